@@ -22,12 +22,14 @@ fn list_files(directory: &str) -> io::Result<Vec<String>> {
             paths.push(path);
         }
     }
+
     paths.sort();
     Ok(paths)
 }
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed={CONSOLE_BUILD_DIRECTORY}");
+
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR"));
     let mut table = String::from("&[\n");
     for (number, path) in list_files("")?.iter().enumerate() {
@@ -36,6 +38,7 @@ fn main() -> io::Result<()> {
             (GzEncoder::new(Vec::new(), Compression::best()), Crc::new());
         gzip.write_all(&content)?;
         checksum.update(&content);
+
         fs::write(out.join(format!("{number}.gz")), gzip.finish()?)?;
         // The tag is weak, because both encodings of a file have it.
         let etag = format!("W/\"{:08x}-{:x}\"", checksum.sum(), content.len());
@@ -45,5 +48,6 @@ fn main() -> io::Result<()> {
             "Asset {{ path: {path:?}, etag: {etag:?}, gzip: {gzip} }},"
         );
     }
+
     fs::write(out.join("assets.rs"), table + "]\n")
 }

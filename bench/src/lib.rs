@@ -35,6 +35,7 @@ pub fn encode_long_request(service: &str, method: &str) -> Result<Vec<u8>, Frame
     let class = "com.alipay.sofa.rpc.core.request.SofaRequest";
     let mut writer = FrameWriter::begin(&mut out, Head::request(1, 1, 3000), class.as_bytes());
     writer.header(|out| write_entry(out, "service", service));
+
     let mut encoder = Encoder::new(Dialect::Draft, writer.content());
     encoder.object_dyn(class, &["methodName", "methodArgSigs"]);
     encoder.str(method);
@@ -42,6 +43,7 @@ pub fn encode_long_request(service: &str, method: &str) -> Result<Vec<u8>, Frame
     encoder.str("long");
     encoder.list_end();
     encoder.long(42);
+
     writer.finish()?;
     Ok(out)
 }

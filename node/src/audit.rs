@@ -126,6 +126,7 @@ impl Audit {
         if !should_sync {
             return Ok(());
         }
+
         let mut synced = lock_ignoring_poison(&self.synced);
         if *synced < line {
             // Group commit: one sync also covers the lines that other threads have appended
@@ -138,6 +139,7 @@ impl Audit {
             file.map_or(Ok(()), |file| file.sync_data())?;
             *synced = lines;
         }
+
         Ok(())
     }
 
@@ -149,6 +151,7 @@ impl Audit {
             old.sync_data()?;
             fs::rename(&path, self.directory.join("changes.old.jsonl"))?;
         }
+
         let (file, bytes) = match &mut written.file {
             Some(open) => open,
             none => {
@@ -160,6 +163,7 @@ impl Audit {
                 none.insert((Arc::new(file), bytes))
             }
         };
+
         (&**file).write_all(line.as_bytes())?;
         *bytes += line.len() as u64;
         written.lines += 1;
@@ -173,6 +177,7 @@ impl Audit {
         is_wanted: impl Fn(&AuditEntry) -> bool,
     ) -> AuditLog {
         let (mut entries_found, mut total) = (std::collections::VecDeque::new(), 0);
+
         for name in ["changes.old.jsonl", "changes.jsonl"] {
             let Ok(file) = File::open(self.directory.join(name)) else {
                 continue;
@@ -191,6 +196,7 @@ impl Audit {
                 }
             }
         }
+
         entries_found.truncate(entries_found.len().saturating_sub(query.offset));
         AuditLog {
             changes: entries_found.into(),
@@ -239,6 +245,7 @@ impl Audit {
         if !is_admin_change(request.method(), request.uri().path()) {
             return handler(request).await;
         }
+
         // The URI of an HTTP/2 request also has the scheme and the host.
         let target = request.uri().path_and_query();
         let what = target.map(ToString::to_string).unwrap_or_default();
@@ -259,12 +266,14 @@ impl Audit {
         else {
             return handler(request).await;
         };
+
         if !is_form(request.headers()) {
             let what = describe_target(request.uri(), b"");
             return self
                 .run_and_record(from, request, what, false, handler)
                 .await;
         }
+
         let (parts, body) = request.into_parts();
         let Ok(body) = to_bytes(body, BODY_BYTES_MAX).await else {
             return StatusCode::PAYLOAD_TOO_LARGE.into_response();
@@ -320,6 +329,7 @@ impl Audit {
     ) -> Response {
         let method = request.method().to_string();
         let what: String = what.chars().take(PATH_CHARS_MAX).collect();
+
         let user =
             |extensions: &Extensions| Some(extensions.get::<Principal>()?.name()?.to_owned());
         let authenticated_user = user(request.extensions());
@@ -328,6 +338,7 @@ impl Audit {
             .then(|| connection_owner_name(from, self.listener))
             .flatten();
         let who = authenticated_user.clone().or(local_user.clone());
+
         // A disconnect is recorded only for a known user, because an anonymous request might have
         // been rejected.
         let pending_entry = who.map(|who| {
@@ -339,6 +350,7 @@ impl Audit {
         let mut guard = PendingChangeGuard(pending_entry);
         let response = handler(request).await;
         guard.0.take();
+
         // A role's port identifies the user only in the response.
         let authenticated_user = authenticated_user.or_else(|| user(response.extensions()));
         let rejection_statuses = [
@@ -352,6 +364,7 @@ impl Audit {
             // out of the log.
             return response;
         }
+
         let who = authenticated_user.or(local_user);
         let outcome = match response.extensions().get() {
             Some(ChangeFailed) => StatusCode::CONFLICT,
@@ -364,6 +377,7 @@ impl Audit {
         if let Err(error) = written {
             tracing::error!(%error, what, "failed to write a change to the audit log");
         }
+
         response
     }
 
@@ -468,12 +482,14 @@ mod tests {
             "127.0.0.1:1".parse().unwrap(),
             NodeClock::default(),
         );
+
         assert!(audit.last_entries(5, "").is_empty());
         for number in 0..7 {
             audit
                 .write(&change_entry(format!("/x/{number}\n")), true)
                 .unwrap();
         }
+
         let reopened = Audit::new(
             root.path(),
             "127.0.0.1:1".parse().unwrap(),
@@ -484,6 +500,7 @@ mod tests {
         assert_eq!(last.len(), 3);
         assert_eq!((&*last[0].what, &*last[2].what), ("/x/5\n", "last"));
         assert_eq!(reopened.last_entries(9, "/x/").len(), 7);
+
         let query = ListQuery {
             offset: 1,
             ..ListQuery::new("/x/", Some(2))
@@ -504,6 +521,7 @@ mod tests {
             "127.0.0.1:1".parse().unwrap(),
             NodeClock::default(),
         );
+
         std::thread::scope(|scope| {
             for who in 0..8 {
                 let audit = &audit;
@@ -516,6 +534,7 @@ mod tests {
                 });
             }
         });
+
         assert_eq!(audit.last_entries(200, "").len(), 160);
     }
 
@@ -560,12 +579,14 @@ mod tests {
             "127.0.0.1:1".parse().unwrap(),
             NodeClock::default(),
         );
+
         let body = "dataId=shop.yaml&group=a%20b&content=secret";
         let from: SocketAddr = "127.0.0.1:1".parse().unwrap();
         let request = Request::post("/nacos/v1/cs/configs?tenant=x")
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
             .extension(ConnectInfo(from))
             .body(Body::from(body));
+
         let handler = async |request: Request| {
             let received = to_bytes(request.into_body(), 1_000).await.unwrap();
             assert_eq!(received, body);
@@ -575,6 +596,7 @@ mod tests {
                 .insert(Principal::application("ann"));
             response
         };
+
         audit.audit_client_request(request.unwrap(), handler).await;
         let last = audit.last_entries(5, "").remove(0);
         let expected = "/nacos/v1/cs/configs?tenant=x&group=a b&dataId=shop.yaml";

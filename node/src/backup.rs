@@ -80,15 +80,18 @@ impl BackupSources {
             );
             return ApiError::with_status(StatusCode::CONFLICT, reason).into_response();
         }
+
         let groups = self.node.ask_each(|node| node.groups()).await;
         let Some(groups) = groups.map(|threads| threads.concat()) else {
             return node_stopped_error().into_response();
         };
+
         if self.is_running.swap(true, Relaxed) {
             let reason = "another backup of this node is in progress";
             return ApiError::with_status(StatusCode::CONFLICT, reason).into_response();
         }
         let is_running = RunningGuard(self.is_running.clone());
+
         let object_store = self.object_store();
         let is_self_contained = query.self_contained == "true";
         let files = if query.traces == "true" {
@@ -98,12 +101,14 @@ impl BackupSources {
         };
         let throttle = BackupThrottle::new(self.node.clone());
         let marker = self.data.join(COMPLETED_FILE);
+
         let (sender, mut chunks) = mpsc::channel(BUFFERED_CHUNKS_MAX);
         let thread = std::thread::Builder::new().name("backup".to_owned());
         let spawn_result = thread.spawn(move || {
             let archives = self.archives.lock();
             let archives = archives.unwrap_or_else(PoisonError::into_inner).clone();
             let started_ms = diwan_clock::unix_time().as_millis();
+
             let written = files.and_then(|files| {
                 let source = Source {
                     head: Head {
@@ -119,6 +124,7 @@ impl BackupSources {
                     archives,
                     files,
                 };
+
                 let chunks = ChunkWriter {
                     out: sender.clone(),
                     throttle,
@@ -126,6 +132,7 @@ impl BackupSources {
                 let out = BufWriter::with_capacity(1 << 20, chunks);
                 diwan_backup::write(&source, out)
             });
+
             drop(is_running);
             match written {
                 Ok(total) => {
@@ -141,9 +148,11 @@ impl BackupSources {
                 }
             }
         });
+
         if let Err(reason) = spawn_result {
             return ApiError::with_status(StatusCode::SERVICE_UNAVAILABLE, reason).into_response();
         }
+
         match chunks.recv().await {
             Some(Ok(first)) => Body::new(BackupBody {
                 first: Some(first),
@@ -177,6 +186,7 @@ fn list_trace_files(data: &std::path::Path) -> io::Result<Vec<(String, PathBuf)>
     if !directory.is_dir() {
         return Ok(Vec::new());
     }
+
     let mut files = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
@@ -188,6 +198,7 @@ fn list_trace_files(data: &std::path::Path) -> io::Result<Vec<(String, PathBuf)>
             files.push((format!("observe/{name}"), entry.path()));
         }
     }
+
     files.sort();
     Ok(files)
 }
@@ -223,6 +234,7 @@ impl BackupThrottle {
             self.is_busy = entries.saturating_sub(self.entries) >= BUSY_ENTRIES;
             (self.checked_at, self.entries) = (Instant::now(), entries);
         }
+
         if self.is_busy {
             std::thread::sleep(Duration::from_secs_f64(bytes as f64 / BUSY_BYTES_PER_S));
         }

@@ -44,6 +44,7 @@ pub(crate) async fn keep_node_certificate_current(
         return;
     };
     expiry.load_from(chain);
+
     let load = || {
         let new = load_node_tls(&tls)?;
         // Check the issuer now. Otherwise a wrong CA would only be noticed when connections fail.
@@ -53,6 +54,7 @@ pub(crate) async fn keep_node_certificate_current(
         expiry.load_from(chain);
         Ok(())
     };
+
     reload_on_change(vec![chain.clone(), key.clone(), ca.clone()], load).await;
 }
 
@@ -66,16 +68,20 @@ pub(crate) async fn reload_on_change(
     let mut loaded_times = modification_times(&files);
     warn_about_expiry(&files);
     let mut warned_at = Instant::now();
+
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
+
         if warned_at.elapsed() >= DAY {
             warn_about_expiry(&files);
             warned_at = Instant::now();
         }
+
         let current_times = modification_times(&files);
         if current_times == loaded_times {
             continue;
         }
+
         match load() {
             Ok(()) => {
                 loaded_times = current_times;
@@ -138,11 +144,13 @@ fn parse_not_after(der: &[u8]) -> Option<i64> {
         })
         .ok()
     };
+
     let fields = elements(elements(der)?.first()?)?;
     // The optional version, serial number, algorithm and issuer precede the validity.
     let first = yasna::parse_der(fields.first()?, |reader| reader.read_tagged_der()).ok()?;
     let has_version = first.tag() == yasna::Tag::context(0);
     let validity = elements(fields.get(3 + usize::from(has_version))?)?;
+
     let expiry = yasna::parse_der(validity.get(1)?, |time| {
         if time.lookahead_tag()? == yasna::tags::TAG_UTCTIME {
             Ok(time.read_utctime()?.datetime().unix_timestamp())
@@ -165,10 +173,12 @@ mod tests {
             let key = rcgen::KeyPair::generate().unwrap();
             let certificate = params.self_signed(&key).unwrap();
             assert_eq!(parse_not_after(certificate.der()), Some(seconds), "{year}");
+
             let root = tempfile::tempdir().unwrap();
             let path = root.path().join("node.pem");
             std::fs::write(&path, certificate.pem()).unwrap();
             assert_eq!(read_expiry_time(&path), Some(seconds));
+
             for cut in 0..200 {
                 assert_eq!(parse_not_after(&certificate.der()[..cut]), None);
             }

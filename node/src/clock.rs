@@ -46,6 +46,7 @@ fn describe_clock(node: &Node, logs: Vec<LogClock>) -> ClockStatus {
     } else {
         "behind"
     };
+
     let (state, problem) = match reading.state {
         ClockState::Unchecked => ("unchecked", None),
         ClockState::Trusted => ("trusted", None),
@@ -66,6 +67,7 @@ fn describe_clock(node: &Node, logs: Vec<LogClock>) -> ClockStatus {
             )),
         ),
     };
+
     let logs = logs.into_iter().filter(|log| log.future_ms.is_some());
     let future_logs: Vec<String> = logs.map(|log| log.log).collect();
     let future_problem = (!future_logs.is_empty()).then(|| {
@@ -75,11 +77,13 @@ fn describe_clock(node: &Node, logs: Vec<LogClock>) -> ClockStatus {
             future_logs.join(", ")
         )
     });
+
     let peers = node.clock().peer_errors_us().into_iter();
     let peers = peers.map(|(node, error_us)| PeerClock {
         node,
         ahead_ms: error_us.map(|error_us| error_us / 1_000),
     });
+
     ClockStatus {
         state: state.to_owned(),
         now_ms: reading.wall_us / 1_000,
@@ -147,6 +151,7 @@ async fn repair_at_leader(node: &NodeHandle, log: &str, peers: &[PeerId]) -> Res
     let (sender, result) = oneshot::channel();
     repair_locally(node, log.to_owned(), |result| drop(sender.send(result)));
     let result = result.await.map_err(|_| "the node has stopped")?;
+
     for peer in peers.iter().filter(|_| result.is_err()) {
         let request = log.to_owned().into();
         let response = node.call(peer.clone(), REPAIR_CLASS, request, REPAIR_TIMEOUT);
@@ -155,6 +160,7 @@ async fn repair_at_leader(node: &NodeHandle, log: &str, peers: &[PeerId]) -> Res
             return Ok(());
         }
     }
+
     result
 }
 
@@ -184,6 +190,7 @@ pub(crate) async fn repair_clock(admin: Admin, _: ApiRequest) -> Result<Response
     let peers = peers.await.ok_or_else(node_stopped_error)?;
     let peers = peers.iter().filter_map(|(name, _)| name.parse().ok());
     let peers: Vec<PeerId> = peers.collect();
+
     let mut logs = Vec::new();
     for clock in clocks {
         let result = repair_at_leader(&admin.node, &clock.log, &peers).await;
@@ -192,6 +199,7 @@ pub(crate) async fn repair_clock(admin: Admin, _: ApiRequest) -> Result<Response
             error: result.err(),
         });
     }
+
     let done = !logs.is_empty() && logs.iter().all(|log| log.error.is_none());
     let audit_outcome = (!done).then_some(Extension(ChangeFailed));
     Ok((audit_outcome, Json(ClockRepair { done, logs })).into_response())

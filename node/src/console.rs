@@ -112,6 +112,7 @@ impl Console {
             },
             Err(error) => (400, json!(ApiError::invalid(error))),
         };
+
         let gaps = gaps.as_ref().and_then(|gaps| gaps.to_str().ok());
         let event = json!({ "path": path, "status": status, "body": body, "gaps": gaps });
         format!("data: {event}\n\n").into()
@@ -125,8 +126,10 @@ impl Console {
         if let Some(response_channel) = responses.get(&watched) {
             return response_channel.subscribe();
         }
+
         let (response_channel, receiver) = watch::channel(Bytes::new());
         responses.insert(watched.clone(), response_channel.clone());
+
         let console = self.clone();
         tokio::spawn(async move {
             let mut changes = console.0.pages.changes.subscribe();
@@ -139,10 +142,12 @@ impl Console {
                     *old = new;
                     is_new
                 });
+
                 let pause = poll_pause(&watched.0, started.elapsed());
                 sleep(PAUSE_MIN).await;
                 // A user expects to see the effect of their own change soon.
                 let _ = timeout(pause - PAUSE_MIN, changes.changed()).await;
+
                 let mut responses = console.lock_responses();
                 if response_channel.receiver_count() == 0 {
                     responses.remove(&watched);
@@ -150,6 +155,7 @@ impl Console {
                 }
             }
         });
+
         receiver
     }
 
@@ -242,6 +248,7 @@ async fn watch_paths(
             "each `path` must start with / and must not be /backup",
         );
     }
+
     let page = OpenPageGuard(console.clone());
     if console.0.pages.open.fetch_add(1, Relaxed) >= PAGES_MAX {
         return console.reject_stream(
@@ -249,6 +256,7 @@ async fn watch_paths(
             "too many console pages are open on this node (limit 100); close some",
         );
     }
+
     let (events, receiver) = mpsc::channel(PATHS_MAX);
     let mut followers = JoinSet::new();
     for path in &paths {
@@ -264,6 +272,7 @@ async fn watch_paths(
             }
         });
     }
+
     tokio::spawn(async move {
         let _guards = (page, followers);
         let heartbeat = Bytes::from_static(b"retry: 250\nevent: beat\ndata:\n\n");
@@ -278,6 +287,7 @@ async fn watch_paths(
             }
         }
     });
+
     let headers = [
         (header::CONTENT_TYPE, "text/event-stream"),
         (header::CACHE_CONTROL, "no-store"),
@@ -320,8 +330,10 @@ mod tests {
                 .await,
             );
         }
+
         assert_eq!(console.lock_responses().len(), PAGES_MAX);
         assert_eq!(console.0.pages.rejected.load(Relaxed), 9_900);
+
         // After this sleep, every path has been polled. The responses never change.
         sleep(PAUSE_MIN).await;
         drop(pages);

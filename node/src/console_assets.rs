@@ -72,6 +72,7 @@ pub(crate) fn serve_asset(path: &str, request: &HeaderMap) -> Response {
     let Some(asset) = ASSETS.iter().find(|asset| asset.path == path) else {
         return ApiError::missing("file", path).into_response();
     };
+
     let headers = [
         (header::CONTENT_TYPE, media_type(path)),
         (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
@@ -81,13 +82,16 @@ pub(crate) fn serve_asset(path: &str, request: &HeaderMap) -> Response {
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
     ];
+
     if weighted_values(request, header::IF_NONE_MATCH).any(|(etag, _)| etag == asset.etag) {
         return (StatusCode::NOT_MODIFIED, headers).into_response();
     }
+
     let mut encodings = weighted_values(request, header::ACCEPT_ENCODING);
     if encodings.any(|(name, weight)| name.eq_ignore_ascii_case("gzip") && weight > 0.0) {
         return (headers, [(header::CONTENT_ENCODING, "gzip")], asset.gzip).into_response();
     }
+
     let mut content = Vec::new();
     match GzDecoder::new(asset.gzip).read_to_end(&mut content) {
         Ok(_) => (headers, content).into_response(),

@@ -20,6 +20,7 @@ fn console_page_for(key: &str, path: &str) -> Option<String> {
         let is_id = (1..=32).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         return is_id.then(|| format!("#/traces/{id}"));
     }
+
     let page = match (key, path.trim_end_matches('/')) {
         (_, "/nacos" | "/nacos/index.html") | ("config.nacos", "") => "#/configs",
         (_, "/xxl-job-admin" | "/xxl-job-admin/toLogin") => "#/jobs",
@@ -65,6 +66,7 @@ pub(crate) async fn redirect_to_console(
         console_page_for(&key, request.uri().path()).filter(|_| request.method() == Method::GET);
     let client = request.extensions().get::<ConnectInfo<SocketAddr>>();
     let is_local = client.is_some_and(|client| client.ip().is_loopback());
+
     let response = next.run(request).await;
     // A role that requires a login rejects the request before it finds that there is no such route.
     let is_unserved = |page: &String| match response.status() {
@@ -72,9 +74,11 @@ pub(crate) async fn redirect_to_console(
         StatusCode::UNAUTHORIZED => !page.is_empty(),
         _ => false,
     };
+
     let Some(page) = page.filter(is_unserved) else {
         return response;
     };
+
     match console.remote.or(is_local.then_some(console.local)) {
         Some(url) => Redirect::temporary(&(url + &page)).into_response(),
         None => {

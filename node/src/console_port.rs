@@ -72,6 +72,7 @@ impl ConsolePort {
             }
             return Ok(None);
         };
+
         let config_error = |what: &str| ConfigError(format!("console.listen = {address}: {what}"));
         let files = match (&table.certificate, &table.key) {
             (None, None) => tls.certificate.clone().zip(tls.key.clone()),
@@ -84,6 +85,7 @@ impl ConsolePort {
                  certificates)",
             )
         })?;
+
         let files = [chain, key];
         let tls = load_server_tls(&files)?;
         Ok(Some(Self {
@@ -102,6 +104,7 @@ impl ConsolePort {
         );
         let listener = listener.map_err(failed(format!("console.listen = {}", self.address)))?;
         let local = listener.local_addr().map_err(failed("console.listen"))?;
+
         let (ready, connections) = mpsc::channel(READY_MAX);
         let (files, active_tls) = (self.files.clone(), self.tls);
         tokio::spawn(certificate::reload_on_change(
@@ -112,6 +115,7 @@ impl ConsolePort {
             },
         ));
         tokio::spawn(accept_tls_connections(listener, ready));
+
         Ok(TlsListener {
             local,
             connections,
@@ -130,9 +134,11 @@ async fn accept_tls_connections(
         "diwan_console_handshakes_dropped",
         "Connections to console.listen that were dropped because their TLS handshake was too slow under load",
     );
+
     let mut handshakes = VecDeque::<(Instant, JoinHandle<()>)>::new();
     loop {
         let incoming = listener.accept(&CONSOLE_CONNECTIONS).await;
+
         handshakes.retain(|(_, handshake)| !handshake.is_finished());
         if handshakes.len() >= HANDSHAKES_MAX
             && let Some((since, mut oldest)) = handshakes.pop_front()
@@ -143,6 +149,7 @@ async fn accept_tls_connections(
             oldest.abort();
             DROPPED.add(1);
         }
+
         let ready = ready.clone();
         let handshake = tokio::spawn(async move {
             if let Some(connection) = incoming.negotiate().await {
@@ -167,6 +174,7 @@ pub(crate) async fn serve_console(mut listener: TlsListener, admin: Admin) {
     if oidc.is_none() {
         tokio::spawn(warn_without_users(admin.users.clone()));
     }
+
     let login = middleware::from_fn_with_state((admin.clone(), oidc), require_login);
     let own_pages = BrowserPolicy {
         serves_pages: true,
@@ -179,6 +187,7 @@ pub(crate) async fn serve_console(mut listener: TlsListener, admin: Admin) {
             reject_foreign_pages,
         ));
     let router = with_body_rules(router, admin_body_rules);
+
     while let Some((stream, remote)) = listener.connections.recv().await {
         tokio::spawn(serve_connection(stream, remote, router.clone()));
     }
@@ -217,6 +226,7 @@ async fn require_login(
         "diwan_console_tokens_refused",
         "Requests to console.listen with an invalid or expired token",
     );
+
     let users = &admin.users;
     let token = session_token(request.headers()).unwrap_or_default();
     match (request.method(), request.uri().path()) {
@@ -242,6 +252,7 @@ async fn require_login(
         (&Method::POST, "/logout") => return log_out(users, token).await,
         _ => {}
     }
+
     let caller = match users.authenticate(token) {
         Ok(caller) => caller,
         Err(AuthError::Unavailable) => return unavailable_response(AuthError::Unavailable),
@@ -255,6 +266,7 @@ async fn require_login(
             return ApiError::with_status(StatusCode::UNAUTHORIZED, message).into_response();
         }
     };
+
     if request.uri().path() == "/whoami" {
         let namespaces = caller
             .namespaces()
@@ -270,6 +282,7 @@ async fn require_login(
         };
         return axum::Json(identity).into_response();
     }
+
     request.extensions_mut().insert(caller);
     next.run(request).await
 }
@@ -301,6 +314,7 @@ async fn log_in(users: &Authenticator, remote: SocketAddr, request: Request) -> 
     let form: Option<Uri> = form.parse().ok();
     let form = form.and_then(|form| Query::<Vec<(String, String)>>::try_from_uri(&form).ok());
     let Query(form) = form.unwrap_or_default();
+
     let field_value = |wanted: &str| {
         let field = form.iter().find(|(name, _)| name == wanted);
         field.map_or("", |(_, value)| value.as_str())
@@ -311,6 +325,7 @@ async fn log_in(users: &Authenticator, remote: SocketAddr, request: Request) -> 
             .authenticate(token)
             .is_ok_and(|user| user.role().is_some())
     };
+
     match users.log_in(name, field_value("password")).await {
         Ok(token) if has_role(&token) => {
             tracing::info!(name, %remote, "console login succeeded");

@@ -59,6 +59,7 @@ impl Authority {
         if name.is_empty() || !name.chars().all(is_plain) {
             return Err(CertificateError::Name(name.to_owned()));
         }
+
         let mut params = CertificateParams::new(vec![name.to_owned()])?;
         set_validity(&mut params, *days);
         params
@@ -69,8 +70,10 @@ impl Authority {
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
+
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, issuer)?;
+
         let file = name.replace([':', '*'], "_");
         let (certificate_file, key_file) = (
             dir.join(format!("{file}.pem")),
@@ -91,6 +94,7 @@ fn load_or_create_authority(dir: &Path, days: u16) -> CertificateResult<Issuer<'
         .push(DnType::CommonName, "Diwan development authority");
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+
     if key_file.exists() {
         let key = fs::read_to_string(&key_file);
         let key = key.map_err(|error| CertificateError::Io(key_file.clone(), error))?;
@@ -101,9 +105,11 @@ fn load_or_create_authority(dir: &Path, days: u16) -> CertificateResult<Issuer<'
         }
         return Ok(Issuer::new(params, key));
     }
+
     if certificate_file.exists() {
         return Err(CertificateError::KeyMissing(certificate_file, key_file));
     }
+
     let key = KeyPair::generate()?;
     write_atomically(&key_file, &key.serialize_pem(), 0o600)?;
     write_atomically(&certificate_file, &params.self_signed(&key)?.pem(), 0o644)?;
@@ -130,6 +136,7 @@ fn write_atomically(path: &Path, text: &str, mode: u32) -> CertificateResult<()>
     let mut temporary_path = path.as_os_str().to_owned();
     temporary_path.push(".part");
     let temporary_path = PathBuf::from(temporary_path);
+
     let mut options = OpenOptions::new();
     let file = options.write(true).create(true).truncate(true).mode(mode);
     let written = file.open(&temporary_path).and_then(|mut file| {
@@ -137,6 +144,7 @@ fn write_atomically(path: &Path, text: &str, mode: u32) -> CertificateResult<()>
         file.sync_all()
     });
     written.map_err(io_error)?;
+
     fs::rename(&temporary_path, path).map_err(io_error)?;
     Ok(())
 }

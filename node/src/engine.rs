@@ -27,12 +27,14 @@ pub(crate) async fn start_external_logs(
         snapshot_bytes_max: engine.snapshot_bytes_max,
         seed: diwan_runtime::random(),
     };
+
     let (address_text, timeout) = (
         address.to_string(),
         Duration::from_millis(engine.timeout_ms),
     );
     let started = Logs::start(node, address, timeout, options, groups).await;
     let logs = started.map_err(|failure| ServeError::Engine(address_text, failure))?;
+
     logs.spread(node, name.to_string(), members);
     Ok(logs)
 }

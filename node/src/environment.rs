@@ -29,10 +29,12 @@ pub(crate) fn merge_variables(
         if !all_keys().any(|candidate| candidate == (table, key)) {
             return Err(ConfigError(format!("{}: unknown setting", variable.name)));
         }
+
         let settings = match &mut merged {
             Some(settings) => settings,
             None => merged.insert(toml::from_str(text).map_err(redacted_toml_error)?),
         };
+
         let defaults = |name: &str| {
             Some((settings_tables()
                 .find(|(table, _)| *table == name)?
@@ -42,6 +44,7 @@ pub(crate) fn merge_variables(
         // A variable may also contain a whole table.
         let whole = defaults(&name).map(Value::Table);
         let default = whole.or_else(|| defaults(table)?.remove(key));
+
         let path = table.split_terminator('.').chain([key]);
         diwan_environment::set_at_path(
             settings,
@@ -50,6 +53,7 @@ pub(crate) fn merge_variables(
         )
         .map_err(|_| ConfigError(format!("{table}: expected a TOML table")))?;
     }
+
     let text = merged
         .map(|settings| toml::to_string(&settings))
         .transpose();
@@ -75,6 +79,7 @@ mod tests {
             merged_table(file, &[("DIWAN_PORT", "tcp://10.0.0.9:80"), ("PATH", "x")]),
             Ok(None)
         );
+
         let variables = [
             ("DIWAN__TX__LISTEN", "0.0.0.0:8091"),
             ("DIWAN__TX__ENABLED", "false"),
@@ -84,6 +89,7 @@ mod tests {
             ("DIWAN__DATA", "2026"),
             ("DIWAN__PROBE__ALLOW", "10.0.0.0/8, ::1"),
         ];
+
         let settings = merged_table(file, &variables).unwrap().unwrap();
         assert_eq!(settings["node"].as_str(), Some("10.0.0.1:8701"));
         assert_eq!(settings["tx"]["listen"].as_str(), Some("0.0.0.0:8091"));
@@ -93,6 +99,7 @@ mod tests {
         assert_eq!(settings["job"]["access_token"].as_str(), Some("1234"));
         assert_eq!(settings["data"].as_str(), Some("2026"));
         assert_eq!(settings["probe"]["allow"][1].as_str(), Some("::1"));
+
         let error = merged_table("", &[("DIWAN__TX__LISTN", "1")]).unwrap_err();
         assert_eq!(error.0, "DIWAN__TX__LISTN: unknown setting");
     }

@@ -36,11 +36,13 @@ pub(crate) fn apply_limits(limits: &Limits) {
     if let Err(error) = setrlimit(Resource::Nofile, file_limit) {
         tracing::info!(%error, "cannot raise the open file limit");
     }
+
     let files = getrlimit(Resource::Nofile).current;
     let files = files.and_then(|files| usize::try_from(files).ok());
     for (pool, share) in POOLS {
         pool.set_limit((files.unwrap_or(usize::MAX) / 32 * share).max(1));
     }
+
     if limits.client_connections_max > 0 {
         let allowed = CLIENT_CONNECTIONS.limit();
         if limits.client_connections_max > allowed {
@@ -51,6 +53,7 @@ pub(crate) fn apply_limits(limits: &Limits) {
         }
         CLIENT_CONNECTIONS.set_limit(limits.client_connections_max.min(allowed));
     }
+
     CLIENT_MEMORY.set_limit(limits.request_memory_bytes_max);
     PEER_MEMORY.set_limit(limits.request_memory_bytes_max);
 }
@@ -105,6 +108,7 @@ pub(crate) fn read_metrics(readings: &Readings) {
             pool.rejected() as f64,
         );
     }
+
     for budget in [&CLIENT_MEMORY, &PEER_MEMORY] {
         let label = ("budget", budget.name());
         let add = |name, help, bytes: usize| readings.add(name, help, &[label], bytes as f64);
@@ -118,6 +122,7 @@ pub(crate) fn read_metrics(readings: &Readings) {
             "Size of the request memory budget",
             budget.limit(),
         );
+
         for (reason, count) in budget.rejected() {
             readings.add(
                 "diwan_requests_rejected_total",

@@ -39,11 +39,13 @@ fn socket_owner_uid(from: SocketAddr, listener: SocketAddr) -> io::Result<Option
         any if any.is_unspecified() => ip,
         address => address.to_canonical(),
     };
+
     let request = encode_diag_request((ip, from.port()), (to, listener.port()));
     let netlink = socket(AddressFamily::NETLINK, SocketType::DGRAM, Some(SOCK_DIAG))?;
     send(&netlink, &request, SendFlags::empty())?;
     let mut response = [0; 512];
     let (_, length) = recv(&netlink, &mut response[..], RecvFlags::DONTWAIT)?;
+
     let is_socket = response[4..6] == SOCK_DIAG_BY_FAMILY.to_ne_bytes();
     let uid = response[..length]
         .get(UID_OFFSET..)
@@ -65,6 +67,7 @@ fn encode_diag_request(from: (IpAddr, u16), to: (IpAddr, u16)) -> Vec<u8> {
     };
     let family = u8::try_from(family.as_raw()).unwrap_or_default();
     let any = u32::MAX.to_ne_bytes();
+
     let content = [
         &[family, TCP, 0, 0][..],
         &any, // states
@@ -77,6 +80,7 @@ fn encode_diag_request(from: (IpAddr, u16), to: (IpAddr, u16)) -> Vec<u8> {
         &any,
     ]
     .concat();
+
     let length = u32::try_from(16 + content.len()).unwrap_or_default();
     [
         &length.to_ne_bytes()[..],

@@ -51,6 +51,7 @@ pub async fn copy(
         Ok(Client::connect(&url.parse()?, timeout).await?)
     };
     let log_error = |log: &String, error: CopyError| LogCopyError::Log(log.clone(), error);
+
     // Returns the requested logs, or all known logs that exist in the store if none was requested.
     let logs_in_store = async |client: &Client| -> Result<Vec<String>, LogCopyError> {
         let mut names = Vec::new();
@@ -62,6 +63,7 @@ pub async fn copy(
         names.extend_from_slice(logs);
         Ok(names)
     };
+
     match (from.contains("://"), to.contains("://")) {
         (true, true) => {
             let (from, to) = (connect(from).await?, connect(to).await?);
@@ -77,6 +79,7 @@ pub async fn copy(
             if logs.is_empty() && nodes.iter().any(|node| node.has_others(&standard_logs)) {
                 return Err(LogCopyError::UnknownLogs);
             }
+
             for log in if logs.is_empty() {
                 &standard_logs
             } else {
@@ -103,5 +106,6 @@ pub async fn copy(
             return Err(LogCopyError::BothLocal);
         }
     }
+
     Ok(())
 }

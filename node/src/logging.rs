@@ -30,6 +30,7 @@ pub fn init(level: &str, format: Format) -> Result<(), ParseError> {
         Ok(filter) => filter,
         Err(_) => EnvFilter::try_new(level)?,
     };
+
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
@@ -37,6 +38,7 @@ pub fn init(level: &str, format: Format) -> Result<(), ParseError> {
         // closed.
         .log_internal_errors(false)
         .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()));
+
     match format {
         Format::Text => {
             let subscriber = subscriber.with_filter_reloading();

@@ -58,6 +58,7 @@ pub(crate) fn render_login_page(
         Alert::Failed(reason) => Some(format!("{}{reason}.", FAILED[language])),
     };
     let alert = alert.map(|alert| format!("<p role=\"alert\">{}</p>", escape_html(&alert)));
+
     let link = oidc.map(|oidc| {
         format!(
             "<p><a href=\"{}\">{}</a></p>",
@@ -65,6 +66,7 @@ pub(crate) fn render_login_page(
             SINGLE_SIGN_ON[language]
         )
     });
+
     let mut text = include_str!("login.html").to_owned();
     for (placeholder, texts) in TEXTS {
         text = text.replace(placeholder, texts[language]);

@@ -44,6 +44,7 @@ pub(crate) fn encode_put(key: &str, value: &[u8]) -> Result<Bytes, String> {
     if value.len() > VALUE_BYTES_MAX {
         return Err(format!("value exceeds {VALUE_BYTES_MAX} bytes"));
     }
+
     let mut command = BytesMut::with_capacity(3 + key.len() + value.len());
     command.put_u8(PUT);
     command.put_u16(key_bytes);
@@ -99,6 +100,7 @@ impl StateMachine for MetaStateMachine {
         let size_max = ENTRIES_MAX * (KEY_BYTES_MAX + VALUE_BYTES_MAX + 8) + 1;
         let mut bytes = Vec::new();
         snapshot.take(size_max as u64).read_to_end(&mut bytes)?;
+
         let mut rest = bytes.as_slice();
         let mut part = || -> Option<Bytes> {
             let (length, after) = rest.split_first_chunk::<4>()?;
@@ -106,6 +108,7 @@ impl StateMachine for MetaStateMachine {
             rest = after;
             Some(Bytes::copy_from_slice(part))
         };
+
         let mut map = BTreeMap::new();
         while let Some(key) = part() {
             map.insert(key, part().ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -116,6 +119,7 @@ impl StateMachine for MetaStateMachine {
                 "invalid snapshot of the node's key-value store",
             ));
         }
+
         *self.0.map() = map;
         Ok(())
     }
@@ -146,8 +150,10 @@ mod tests {
             apply(&mut meta, Bytes::from_static(b"\x01\xff\xffx")),
             MALFORMED
         );
+
         let mut snapshot = Vec::new();
         meta.snapshot()(&mut snapshot).unwrap();
+
         let mut restored = MetaStateMachine(Registers::default());
         restored.restore(&mut snapshot.as_slice()).unwrap();
         assert_eq!(restored.0.get("owner"), Some(Bytes::from_static(b"Ann")));

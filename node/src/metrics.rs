@@ -206,11 +206,13 @@ pub(crate) fn read_node_metrics(
     for group_metrics in &node.groups {
         read_group_metrics(group_metrics, readings);
     }
+
     integrity::read_integrity_metrics(node.integrity, readings);
     read_disk_metrics("wal", &node.disk, readings);
     if let Some(entries) = &node.entries_disk {
         read_disk_metrics("entries", entries, readings);
     }
+
     let (batches, messages) = node.batches_sent;
     let figures = [
         (
@@ -290,6 +292,7 @@ pub(crate) fn read_node_metrics(
         ),
     ];
     readings.add_all("diwan_node_", figures);
+
     if let Some((open, counters)) = connections {
         let help = "Open connections on the node port";
         readings.add("diwan_net_connections", help, &[], open as f64);
@@ -305,11 +308,13 @@ fn read_group_metrics(group: &GroupMetrics, readings: &Readings) {
     for (name, help, value) in GROUP_METRICS {
         readings.add(name, help, &[label], value(group) as f64);
     }
+
     for (role, name) in ROLE_NAMES {
         let help = "1 for the member's current Raft role, otherwise 0";
         let value = f64::from(status.role == role);
         readings.add("diwan_raft_role", help, &[label, ("role", name)], value);
     }
+
     let (not_leader, busy) = group.proposals_refused;
     for (reason, value) in [("not_leader", not_leader), ("busy", busy)] {
         readings.add(
@@ -319,12 +324,14 @@ fn read_group_metrics(group: &GroupMetrics, readings: &Readings) {
             value as f64,
         );
     }
+
     readings.add(
         "diwan_log_clock_ahead_seconds",
         "How far the leader's wall clock is ahead of the log's time; leader only",
         &[label],
         group.clock_ahead_us as f64 / 1e6,
     );
+
     for peer in &status.peers {
         let labels = [label, ("peer", &peer.peer.to_string())];
         for (name, help, value) in [
@@ -373,6 +380,7 @@ fn read_disk_metrics(log: &str, disk: &DiskMetrics, readings: &Readings) {
         let name = format!("{prefix}{name}");
         readings.add_histogram(&name, help, &state.buckets, state.count, state.sum);
     }
+
     let wal = &disk.wal;
     let figures = [
         (

@@ -32,6 +32,7 @@ impl OwnTraces for GlobalTracer {
     fn record(&self, span: FinishedSpan) {
         let header = |name: &str| (name == "traceparent").then_some(&*span.traceparent);
         let context = SpanContext::from_http(header).unwrap_or_default();
+
         for (key, value) in span.attributes {
             match value {
                 AttributeValue::Integer(value) => context.set(key, value),
@@ -41,6 +42,7 @@ impl OwnTraces for GlobalTracer {
         if let Some(message) = span.error_message {
             context.set(ERROR_MESSAGE, message);
         }
+
         let (outcome, result) = if span.failed {
             (Outcome::Failed, ResultCode::Exception)
         } else {

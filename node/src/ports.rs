@@ -60,11 +60,13 @@ pub(crate) fn bind_admin_port(settings: &mut Settings) -> Result<TcpListener, Se
         FALLBACK_PORT_COUNT
     };
     let mut bound = TcpListener::bind(wanted);
+
     let reserved_ports = enabled_role_ports(settings)
         .into_iter()
         .map(|(_, addr, _)| addr);
     let reserved_ports = reserved_ports.chain(settings.probe.as_ref().map(|(addr, _)| *addr));
     let reserved_ports: Vec<u16> = reserved_ports.map(|addr| addr.port()).collect();
+
     let next = (1..=fallback_count).map(|next| wanted.port().saturating_add(next));
     for port in next.filter(|port| !reserved_ports.contains(port)) {
         if !matches!(&bound, Err(error) if error.kind() == ErrorKind::AddrInUse) {
@@ -73,10 +75,12 @@ pub(crate) fn bind_admin_port(settings: &mut Settings) -> Result<TcpListener, Se
         settings.admin.set_port(port);
         bound = TcpListener::bind(settings.admin);
     }
+
     let listener = bound.map_err(super::io_error(format!("admin API at {wanted}")))?;
     listener
         .set_nonblocking(true)
         .map_err(super::io_error("admin API"))?;
+
     if settings.admin != wanted {
         let at = settings.admin;
         tracing::warn!(%wanted, %at, key = "admin", "the default admin port is in use; the admin API and console use the next free port");

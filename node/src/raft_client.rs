@@ -77,6 +77,7 @@ impl RaftClient {
         } else {
             Vec::new()
         };
+
         Self {
             client,
             group,
@@ -111,6 +112,7 @@ impl RaftClient {
         if self.members.is_empty() {
             self.discover_members().await?;
         }
+
         let started = Instant::now();
         loop {
             match self.client.leader(&self.group, &self.members).await {
@@ -138,6 +140,7 @@ impl RaftClient {
             }
             response => response?,
         };
+
         let what = format!("unexpected response {}", response.class());
         let peer = member.clone();
         Ok(MemberResponse::of(response).ok_or(CliError::NoAnswer { peer, what })?)
@@ -156,9 +159,11 @@ impl RaftClient {
             peer: member.clone(),
             what: reason.to_string(),
         };
+
         let request = Request::new(Method::POST, "/raft", &[&self.group, name]).query(&parameters);
         let response = request.send(admin, self.timeout).await;
         let response = response.map_err(|error| no_response_error(&error))?;
+
         if !response.status().is_success() {
             let RaftError { error, code, .. } = parse_rejection(response.body());
             return Err(CliError::Refused {
@@ -167,6 +172,7 @@ impl RaftClient {
                 what: error,
             });
         }
+
         let result =
             serde_json::from_slice(response.body()).map_err(|error| no_response_error(&error))?;
         Ok(MemberResponse::of_change(result))
@@ -215,6 +221,7 @@ impl RaftClient {
                 listed,
             ));
         }
+
         self.at_leader(&Operation::RemoveLearners(vec![peer.clone()]))
             .await?;
         let added = self.at_leader(&Operation::AddPeer(peer.clone())).await;
@@ -230,9 +237,11 @@ impl RaftClient {
         if to.as_ref() == Some(&leader) {
             return Ok((leader.clone(), leader));
         }
+
         let (previous_leader, _) = self
             .at_leader(&Operation::TransferLeader(to.clone()))
             .await?;
+
         let started = Instant::now();
         while started.elapsed() < LEADER_TIMEOUT {
             let current_leader = self.leader().await?;

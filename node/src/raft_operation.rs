@@ -54,6 +54,7 @@ impl Operation {
                 "unknown parameter `{unknown}` for {name}; expected {allowed:?}"
             ));
         }
+
         let peer = || match parameters.get("peer") {
             Some(peer) => peer
                 .parse()
@@ -64,6 +65,7 @@ impl Operation {
             Some(peers) => parse_peers(peers),
             None => Err(format!("{name} needs ?peers=IP:PORT,..")),
         };
+
         Ok(match name {
             // Adding a learner as a voter also removes it from the learners.
             "add-peer" | "promote" => Self::AddPeer(peer()?),
@@ -99,6 +101,7 @@ impl Operation {
     pub fn to_parameters(&self) -> Option<(&'static str, BTreeMap<String, String>)> {
         let peer_parameter = |peer: &PeerId| vec![("peer", peer.to_string())];
         let peers_parameter = |peers: &[PeerId]| vec![("peers", peer_names(peers).join(","))];
+
         let (name, parameters) = match self {
             Self::Peers { .. } => return None,
             Self::AddPeer(peer) => ("add-peer", peer_parameter(peer)),
@@ -120,6 +123,7 @@ impl Operation {
             Self::RemoveLearners(peers) => ("remove-learners", peers_parameter(peers)),
             Self::ResetLearners(peers) => ("reset-learners", peers_parameter(peers)),
         };
+
         let parameters = parameters.into_iter();
         let parameters = parameters.map(|(key, value)| (key.to_owned(), value));
         Some((name, parameters.collect()))
@@ -303,6 +307,7 @@ mod tests {
                 .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
             Operation::parse(name, &parameters.collect())
         };
+
         let peer = PeerId::new("h", 1);
         assert_eq!(
             parse("add-peer", &[("peer", "h:1")]),
@@ -316,6 +321,7 @@ mod tests {
             parse("add-learners", &[("peers", "h:1,")]),
             Ok(Operation::AddLearners(vec![peer]))
         );
+
         for (name, parameters, expected) in [
             ("add-peer", &[][..], "needs ?peer="),
             ("add-peer", &[("per", "h:1")], "unknown parameter `per`"),
@@ -326,6 +332,7 @@ mod tests {
             let error = parse(name, parameters).unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
+
         for name in NAMES {
             let error = parse(name, &[]).err().unwrap_or_default();
             assert!(!error.contains("unknown operation"), "{name}");

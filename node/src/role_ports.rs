@@ -93,6 +93,7 @@ impl RolePorts {
         let mut ports = self.ports_by_address.lock().await;
         let policy = self.transport.policy(key);
         let router = reject_while_suspended(policy.clone(), router);
+
         if let Some(SharedPort {
             routers, bindings, ..
         }) = ports.get_mut(&addr)
@@ -109,6 +110,7 @@ impl RolePorts {
             }
             return Ok(addr);
         }
+
         let covers = |wildcard: SocketAddr| {
             wildcard != addr
                 && wildcard.port() == addr.port()
@@ -124,6 +126,7 @@ impl RolePorts {
             );
             return Err(io::Error::new(ErrorKind::AddrInUse, reason));
         }
+
         let listener = Listener::bind(addr, policy)?;
         let addr = listener.local_addr()?;
         let routers = paths.iter().map(|path| (*path, router.clone()));
@@ -135,6 +138,7 @@ impl RolePorts {
             bindings: Vec::new(),
         };
         ports.insert(addr, port);
+
         let state = (routers, self.audit.for_listener(addr));
         let service = Router::new().fallback(dispatch_by_prefix).with_state(state);
         let service = service.layer(from_fn_with_state(
@@ -143,6 +147,7 @@ impl RolePorts {
         ));
         let service = with_body_rules(service, client_body_rules);
         let service = service.layer(map_request_with_state(rewrite, rewrite_path));
+
         tokio::spawn(serve_with_pool(&CLIENT_CONNECTIONS, listener, service));
         Ok(addr)
     }
@@ -249,6 +254,7 @@ async fn dispatch_by_prefix(
         let longest = matching.max_by_key(|(path, _)| path.len());
         longest.map(|(_, router)| router.clone())
     };
+
     let Some(router) = router else {
         return StatusCode::NOT_FOUND.into_response();
     };
@@ -289,6 +295,7 @@ mod tests {
             crate::clock::create_node_clock(&settings.clock),
         );
         let ports = RolePorts::new(&settings, audit, ConsoleLink::new(&settings));
+
         let any = "127.0.0.1:0".parse().unwrap();
         let addr = ports
             .serve_under(KEY, any, &["/configs/"], responds_with("1"))
@@ -299,16 +306,19 @@ mod tests {
             .serve_under(KEY, addr, &jobs, responds_with("2"))
             .await
             .unwrap();
+
         let get_body = async |path| fetch(addr, path).await;
         assert_eq!(get_body("/configs/app/default").await.unwrap(), "1");
         assert_eq!(get_body("/configs/jobs/7").await.unwrap(), "2");
         assert_eq!(get_body("/api/registry").await.unwrap(), "2");
         assert!(get_body("/else").await.is_none());
+
         let taken = ports
             .serve_under(KEY, addr, &["/x/", "/api/"], responds_with("3"))
             .await;
         assert_eq!(taken.unwrap_err().kind(), ErrorKind::AddrInUse);
         assert!(get_body("/x/").await.is_none());
+
         // Only one role can claim the root path of a port.
         ports
             .serve_under(KEY, addr, &["/"], responds_with("4"))

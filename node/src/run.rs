@@ -88,6 +88,7 @@ impl ServeError {
 /// Runs a node until it is stopped or fails. `version` is recorded in backups.
 pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeError> {
     let settings = Settings::read(arguments).map_err(ServeError::Config)?;
+
     let is_interactive = std::io::stdout().is_terminal() && std::io::stderr().is_terminal();
     // On a terminal, the start banner replaces the info-level log lines.
     let level = if is_interactive && !settings.explicit_keys.contains("log.level") {
@@ -100,6 +101,7 @@ pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeErro
     if !settings.restored.is_empty() {
         tracing::warn!(keys = ?settings.restored, "using settings from the restored backup; add them to the settings of all members");
     }
+
     limits::apply_limits(&settings.limits);
     ports::check_own_address(&settings)?;
     if arguments.rename {
@@ -107,6 +109,7 @@ pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeErro
         logs.push(&settings.raft.group);
         diwan_runtime::rename(&settings.data, &settings.node, logs.into_iter())?;
     }
+
     // Replication runs on its own threads, so a single-threaded runtime is enough here.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -140,6 +143,7 @@ async fn run_node(
     process: Arc<ProcessInfo>,
 ) -> Result<(), ServeError> {
     let mut signals = ShutdownSignals::new(lifeline).map_err(io_error("signals"))?;
+
     let listener = ports::bind_admin_port(&mut settings)?;
     let listener = TcpListener::from_std(listener).map_err(io_error("admin API"))?;
     let admin_at = settings.admin;
@@ -151,6 +155,7 @@ async fn run_node(
         transport.policy("admin").register(admin_at),
         console_address.map(|at| transport.policy("console.listen").register(at)),
     );
+
     let probe = match settings.probe.take() {
         None => None,
         Some((at, access)) => {
@@ -161,15 +166,18 @@ async fn run_node(
             ))
         }
     };
+
     let link = ConsoleLink::new(&settings);
     let console = match settings.console.take() {
         None => None,
         Some(port) => Some(port.bind().await?),
     };
+
     if cluster::has_duplicate_node(&settings).await {
         let reason = "another running node already has this name; give each node a unique name with --node or --host";
         return Err(io_error(&settings.node)(std::io::Error::other(reason)));
     }
+
     let ports_in_use = ports::disable_roles_with_ports_in_use(&mut settings);
     summary.add_ports(&settings);
     for role in &settings.disabled_by_external_store {
@@ -185,6 +193,7 @@ async fn run_node(
             "port stays on loopback because it has no authentication"
         );
     }
+
     let registers = Registers::default();
     let group = settings.raft.group.clone();
     let stop_within = Duration::from_millis(settings.limits.stop_ms);
@@ -201,6 +210,7 @@ async fn run_node(
     };
     let ports = Arc::new(RolePorts::new(&settings, audit.clone(), link));
     ports.keys_in_use().extend(ports_in_use);
+
     let (segment_bytes, has_login) = (
         settings.wal.segment_bytes,
         login::is_login_required(&settings),
@@ -226,6 +236,7 @@ async fn run_node(
         roles.push(admin::RoleState::new(role, reads));
     }
     let roles: Arc<[admin::RoleState]> = roles.into();
+
     let groups = raft_group_options(&settings, registers.clone(), role_groups);
     let engine = std::mem::take(&mut settings.engine);
     let host = node_name.host().parse().unwrap_or([0; 4].into());
@@ -242,6 +253,7 @@ async fn run_node(
         .map(ToString::to_string);
     let monitored_settings = settings.shared.clone();
     let mut static_members = BTreeSet::new();
+
     let (node, logs) = match settings.external_store_address.take() {
         None => (start_node(settings, clock, groups)?, None),
         Some(address) => {
@@ -254,6 +266,7 @@ async fn run_node(
             (node, Some(logs))
         }
     };
+
     let role_node = diwan_role::Node {
         name: node_name.to_string(),
         host: node_name.host().to_owned(),
@@ -271,12 +284,14 @@ async fn run_node(
         is_upgraded: origin::is_upgraded(&storage.data, is_new, version)
             .map_err(io_error("data directory"))?,
     };
+
     cluster::serve_cluster_requests(&node);
     clock::serve_repair_requests(&node);
     process.clone().serve(&node);
     node.on_change(move |from, what, is_done| record_change(from, None, what, is_done));
     crate::repair::start_damage_detection(&role_node, &node, &storage, scrub)
         .map_err(io_error("starting the scrub"))?;
+
     let certificate = certificate::ActiveCertificateExpiry::default();
     if let Some(active_tls) = node_tls {
         tokio::spawn(certificate::keep_node_certificate_current(
@@ -331,6 +346,7 @@ async fn run_node(
             is_running: Default::default(),
         },
     };
+
     let _ = role_node
         .metrics
         .own
@@ -342,6 +358,7 @@ async fn run_node(
     if let Some((listener, access)) = probe {
         tokio::spawn(probe::serve_probe_port(listener, admin_state, access));
     }
+
     let start_roles = async {
         if let Some(logs) = &logs {
             logs.until_read().await;
@@ -356,6 +373,7 @@ async fn run_node(
                 Ok(())
             });
         }
+
         let all_started = async {
             while let Some(started) = starting.join_next().await {
                 started.map_err(|error| io_error("starting a role")(error.into()))??;
@@ -363,6 +381,7 @@ async fn run_node(
             Ok::<(), ServeError>(())
         };
         tokio::pin!(all_started);
+
         // A node that waits to be added to a cluster also counts as running.
         match tokio::time::timeout(START_TIMEOUT, &mut all_started).await {
             Ok(started) => {
@@ -380,23 +399,27 @@ async fn run_node(
         // Startup is complete. Wait for a signal or a failure.
         std::future::pending().await
     };
+
     tokio::select! {
         () = signals.next() => {}
         reason = node.failed() => return Err(ServeError::Failed(reason)),
         result = start_roles => return result,
     }
+
     stopping.store(true, Relaxed);
     service_manager::notify_status("STOPPING=1");
     tracing::info!(node = %node_name, "shutting down: transferring leadership");
     // Flush the node's own spans while its trace port still accepts them.
     let flush = || diwan_trace::Tracer::global().close(TRACE_FLUSH_TIMEOUT);
     let _ = tokio::task::spawn_blocking(flush).await;
+
     for running in roles.iter().filter_map(|role| role.running.get()) {
         running.stop().await;
     }
     if let Some(logs) = logs {
         logs.stop(stop_within / 2).await;
     }
+
     tokio::select! {
         result = tokio::time::timeout(stop_within, node.stop()) => if result.is_err() {
             tracing::warn!(?stop_within, "shutdown timed out before all work in progress had finished");
@@ -425,6 +448,7 @@ fn raft_group_options(
         group.begins_as = Some(raft.group.clone());
         group
     }));
+
     for group in &mut groups {
         group.election_timeout = raft.election_timeout();
         group.snapshot_log_bytes = raft.snapshot_log_bytes;
@@ -435,6 +459,7 @@ fn raft_group_options(
         group.entry_checksums = raft.entry_checksums;
         group.jraft.clone_from(&settings.jraft);
     }
+
     groups
 }
 
@@ -449,6 +474,7 @@ fn start_node(
             "a login is configured, but the node port has neither a token nor mutual TLS. It serves only loopback, members and raft.jraft addresses, and any process on those hosts can bypass the login. Set cluster.token_file"
         );
     }
+
     let mut options = NodeOptions::new(settings.node, settings.data);
     options.members_only = members_only;
     options.entries_thread = true;

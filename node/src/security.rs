@@ -72,6 +72,7 @@ pub(crate) fn load_node_tls(tls: &Tls) -> Result<Option<NodeTls>, ConfigError> {
         ("key", &tls.key),
         ("ca", &tls.ca),
     ];
+
     let (certificate, key, ca) = match (&tls.certificate, &tls.key, &tls.ca) {
         (None, None, None) => return Ok(None),
         (Some(certificate), Some(key), Some(ca)) => (certificate, key, ca),
@@ -83,6 +84,7 @@ pub(crate) fn load_node_tls(tls: &Tls) -> Result<Option<NodeTls>, ConfigError> {
             )));
         }
     };
+
     let loaded = NodeTls::from_files(certificate, key, ca, tls.require_client_certificate);
     let loaded = loaded.map(|node_tls| match tls.mode {
         TlsMode::Offered => node_tls.accepting_plaintext().dialing_plaintext(),
@@ -125,6 +127,7 @@ mod tests {
                 .map(drop)
                 .map_err(|error| error.0)
         };
+
         assert_eq!(read("0123456789abcdef\n", 0o600), Ok(()));
         assert_eq!(read("0123456789abcdef\n", 0o440), Ok(()));
         for (content, mode, expected) in [
@@ -154,6 +157,7 @@ mod tests {
             };
             load_node_tls(&tls).map(drop).map_err(|error| error.0)
         };
+
         assert_eq!(tls(None, None, None), Ok(()));
         for (error, prefix, expected) in [
             (

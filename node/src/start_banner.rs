@@ -54,6 +54,7 @@ impl StartBanner {
         let Self { node, admin, .. } = self;
         let data = std::path::absolute(&self.data);
         let data = data.map_or_else(|_| self.data.clone(), |path| path.display().to_string());
+
         let mut text = if is_ready {
             format!("Diwan {node} is ready.\n")
         } else {
@@ -63,6 +64,7 @@ impl StartBanner {
             )
         };
         let _ = write!(text, "\n  data     {data}\n  console  http://{admin}/\n\n");
+
         let listening = self
             .ports
             .iter()
@@ -71,6 +73,7 @@ impl StartBanner {
         let port_rows =
             listening.map(|(key, addr, description)| (addr.to_string(), *description, &**key));
         let rows: Vec<_> = std::iter::once(node_row).chain(port_rows).collect();
+
         let width =
             |cell_width: fn(&(String, &str, &str)) -> usize| rows.iter().map(cell_width).max();
         let address_width = width(|(addr, ..)| addr.len()).unwrap_or(0);
@@ -82,12 +85,14 @@ impl StartBanner {
                 "  {addr:<address_width$}  {description:<description_width$}  {key}"
             );
         }
+
         if !self.kept_local.is_empty() {
             text += "\nThese ports stay on loopback because they have no authentication:\n";
             for (key, guard) in &self.kept_local {
                 let _ = writeln!(text, "  {key} needs {guard}");
             }
         }
+
         text += "\nPress Ctrl-C to stop; no data is lost. Run `diwan server --print-config` to list all settings.\n";
         text
     }

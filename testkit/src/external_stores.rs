@@ -39,6 +39,7 @@ impl Etcd {
         let scheme = if uses_tls { "https" } else { "http" };
         let client = format!("{scheme}://127.0.0.1:{}", self.port);
         let peer = format!("http://127.0.0.1:{}", self.peer_port);
+
         let log = std::fs::File::create(self.directory.path().join("log")).unwrap();
         let child = Command::new("etcd")
             .args(["--name", "one", "--data-dir"])
@@ -61,6 +62,7 @@ impl Etcd {
             .stderr(log)
             .spawn()
             .unwrap();
+
         self.child = Some(child);
         wait_for_listener(("127.0.0.1", self.port));
     }
@@ -112,6 +114,7 @@ impl Postgres {
             directory,
             port: free_port(),
         };
+
         if is_root() {
             let chown_status = Command::new("chown")
                 .arg("postgres")
@@ -120,16 +123,19 @@ impl Postgres {
                 .unwrap();
             assert!(chown_status.success());
         }
+
         let data = postgres.data_directory();
         let data = data.to_str().unwrap();
         postgres.run_tool(
             "initdb",
             &["-D", data, "-A", "trust", "-U", "postgres", "-N"],
         );
+
         let configuration = postgres.data_directory().join("postgresql.conf");
         let mut text = std::fs::read_to_string(&configuration).unwrap();
         text += settings;
         std::fs::write(&configuration, text).unwrap();
+
         postgres.launch();
         postgres
     }
@@ -215,6 +221,7 @@ impl Postgres {
         } else {
             Command::new(path)
         };
+
         let log = std::fs::File::create(self.directory.path().join(format!("{name}.out"))).unwrap();
         // The server outlives `pg_ctl`, so it must not inherit a pipe from this process.
         let status = command
@@ -227,6 +234,7 @@ impl Postgres {
             .stderr(log)
             .status()
             .unwrap();
+
         let output =
             std::fs::read_to_string(self.directory.path().join(format!("{name}.out"))).unwrap();
         assert!(status.success(), "{name} {arguments:?}: {output}");
@@ -256,6 +264,7 @@ impl PgBouncer {
         let port = free_port();
         let permissions = std::fs::Permissions::from_mode(0o755);
         std::fs::set_permissions(directory.path(), permissions).unwrap();
+
         let text = format!(
             "[databases]\npostgres = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
              unix_socket_dir =\nauth_type = any\npool_mode = {mode}\n",
@@ -265,6 +274,7 @@ impl PgBouncer {
         let text = text.replace("port=", "user=postgres port=");
         let configuration = directory.path().join("pgbouncer.ini");
         std::fs::write(&configuration, text).unwrap();
+
         let log = std::fs::File::create(directory.path().join("log")).unwrap();
         let mut command = Command::new("pgbouncer");
         if is_root() {
@@ -276,6 +286,7 @@ impl PgBouncer {
             .stderr(log)
             .spawn()
             .unwrap();
+
         wait_for_listener(("127.0.0.1", port));
         Self {
             directory,

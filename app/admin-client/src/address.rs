@@ -32,15 +32,18 @@ impl Address {
         if let Ok(ip) = text.parse::<Ipv6Addr>() {
             return Ok(Self(format!("[{ip}]:{default_port}")));
         }
+
         let (origin, path) = Origin::parse(text)?;
         if origin.is_tls() {
             return Err(AddressError::Tls);
         }
+
         let authority = text.split_once("://").map_or(text, |(_, rest)| rest);
         let authority = authority.split(['/', '#']).next().unwrap_or_default();
         let after_host = authority
             .rsplit_once(']')
             .map_or(authority, |(_, rest)| rest);
+
         match after_host
             .split_once(':')
             .map(|(_, port)| port.parse::<u16>())
@@ -66,6 +69,7 @@ impl Address {
         let Some((last, others)) = addresses.split_last() else {
             return Err(self.unreachable_error("the host name has no address"));
         };
+
         // `localhost` often has an IPv6 address on which the node does not listen.
         for address in others.iter().filter(|address| address.ip().is_loopback()) {
             if TcpStream::connect(address).await.is_ok() {
@@ -103,6 +107,7 @@ mod tests {
         ] {
             assert_eq!(Address::parse(text, 8790).unwrap().to_string(), expected);
         }
+
         for text in [
             "",
             "https://localhost",

@@ -92,6 +92,7 @@ impl Request {
             Value::String(text) => text.clone(),
             other => other.to_string(),
         };
+
         let separator = if self.path.contains('?') { '&' } else { '?' };
         let text = utf8_percent_encode(&text, RESERVED);
         let _ = write!(self.path, "{separator}{name}={text}");
@@ -137,6 +138,7 @@ impl Request {
         let (client, origin) = (Client::default(), to.resolve().await?);
         let response = client.stream(&origin, head.uri(self.path), self.body).await;
         let response = response.map_err(|error| to.unreachable_error(error))?;
+
         let (status, mut body, mut error) = (response.status(), response.into_body(), Vec::new());
         while let Some(chunk) = body
             .chunk()
@@ -149,6 +151,7 @@ impl Request {
                 error.extend_from_slice(&chunk);
             }
         }
+
         if status.is_success() {
             Ok(())
         } else {

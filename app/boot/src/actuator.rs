@@ -126,9 +126,11 @@ async fn get_readiness(State(facts): State<Facts>, Query(detail): Query<DetailQu
         _ if is_up => (StatusCode::OK, "UP"),
         _ => (StatusCode::SERVICE_UNAVAILABLE, "DOWN"),
     };
+
     if detail.show_detail == Some(false) {
         return json_response(code, json!({ "status": status_text }));
     }
+
     let checks = json!({
         "status": status_name(facts.checks.is_up()),
         "details": describe_components(&facts.checks.states()),
@@ -139,6 +141,7 @@ async fn get_readiness(State(facts): State<Facts>, Query(detail): Query<DetailQu
         }
         _ => json!({ "status": "UP", "details": {} }),
     };
+
     let details = json!({
         "HealthCheckerInfo": checks,
         "HealthIndicatorInfo": { "status": "UP", "details": {} },
@@ -154,6 +157,7 @@ async fn get_health(State(facts): State<Facts>) -> Response {
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     };
+
     let components = describe_components(&facts.checks.states());
     let groups = ["liveness", "readiness"];
     json_response(
@@ -189,6 +193,7 @@ async fn get_rpc(State(facts): State<Facts>) -> Response {
     let registries = &facts.framework.registry.servers;
     let server = facts.server.upgrade();
     let services = server.iter().flat_map(|server| server.services());
+
     let describe = |name: &str| {
         let mut parts = name.splitn(3, ':');
         let interface = parts.next().unwrap_or_default();
@@ -202,6 +207,7 @@ async fn get_rpc(State(facts): State<Facts>) -> Response {
             "extraInfos": {},
         })
     };
+
     let consumers = Consumer::services().into_iter().map(|name| {
         let mut consumer = describe(&name);
         let bindings = Consumer::bindings_of(&name);
@@ -212,6 +218,7 @@ async fn get_rpc(State(facts): State<Facts>) -> Response {
         consumer
     });
     let consumers: Vec<Value> = consumers.collect();
+
     let bindings = server.iter().flat_map(|server| server.bindings());
     let protocols: Vec<&str> = bindings.map(|binding| binding.scheme()).collect();
     let providers = services.map(|name| {
@@ -225,10 +232,12 @@ async fn get_rpc(State(facts): State<Facts>) -> Response {
         provider
     });
     let providers: Vec<Value> = providers.collect();
+
     let registries = registries.iter().enumerate().map(
         |(index, address)| json!({ "protocol": "sofa", "address": address, "index": index.to_string() }),
     );
     let registries: Vec<Value> = registries.collect();
+
     json_response(
         StatusCode::OK,
         json!({ "provider": providers, "consumer": consumers, "registry": registries }),
@@ -238,6 +247,7 @@ async fn get_rpc(State(facts): State<Facts>) -> Response {
 fn describe_level(levels: &Levels, name: &str) -> Value {
     let all = levels.all();
     let upper = |level: &String| level.to_uppercase();
+
     // The effective level is that of the longest target prefix that has a level.
     let mut matching = all.iter().filter(|(target, _)| {
         let rest = name.strip_prefix(target.as_str());
@@ -260,6 +270,7 @@ async fn list_loggers(State(facts): State<Facts>) -> Response {
             json!({ "error": CUSTOM_SUBSCRIBER_ERROR }),
         );
     };
+
     let all = levels.all();
     let all = all
         .keys()
@@ -299,6 +310,7 @@ async fn set_logger(
             json!({ "error": CUSTOM_SUBSCRIBER_ERROR }),
         );
     };
+
     // Parse the body regardless of its content type, because Spring's tools send several different
     // types.
     let set = serde_json::from_slice(&body).map_err(|error| error.to_string());

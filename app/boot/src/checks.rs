@@ -119,6 +119,7 @@ impl Checks {
             is_up: false,
             problem: Some("the check has not run yet".to_owned()),
         });
+
         let (sender, states) = watch::channel(states.collect());
         let sender = Arc::new(sender);
         for (index, check) in checks.into_iter().enumerate() {
@@ -163,6 +164,7 @@ async fn run_check_loop(check: Check, index: usize, sender: Arc<watch::Sender<Ve
     let options = check.options;
     let (mut failures, mut has_passed) = (0_u32, false);
     let mut unfinished = None;
+
     while !sender.is_closed() {
         let problem = run_attempt(&check, &mut unfinished).await.err();
         failures = match &problem {
@@ -171,6 +173,7 @@ async fn run_check_loop(check: Check, index: usize, sender: Arc<watch::Sender<Ve
         };
         has_passed |= problem.is_none();
         let is_up = has_passed && failures < options.tries.max(1);
+
         sender.send_if_modified(|states| {
             let Some(state) = states.get_mut(index) else {
                 return false;
@@ -188,6 +191,7 @@ async fn run_check_loop(check: Check, index: usize, sender: Arc<watch::Sender<Ve
             (state.is_up, state.problem) = (is_up, problem);
             changed
         });
+
         tokio::time::sleep(match (failures, has_passed) {
             (0, _) => options.every,
             (..STARTUP_FAST_ATTEMPTS, false) => STARTUP_RETRY_INTERVAL,
@@ -207,10 +211,12 @@ async fn run_attempt(
     let timeout_error = || format!("the check timed out after {timeout:?}");
     let (_cancel_on_drop, cancelled) = oneshot::channel::<()>();
     unfinished.take_if(|task| task.is_finished());
+
     let task = unfinished.get_or_insert_with(|| {
         let health_check = check.check.clone();
         thread::spawn_cancellable(cancelled, async move { health_check.check().await })
     });
+
     let result = tokio::time::timeout(timeout, task).await;
     let result = result.map_err(|_| timeout_error())?;
     *unfinished = None;

@@ -46,6 +46,7 @@ pub fn init(level: &str, format: Format) -> Result<Option<Levels>, String> {
     } else {
         parse_levels(&expand_bare_targets(&set)).map_err(|reason| format!("RUST_LOG: {reason}"))?
     };
+
     // A macro is needed because the text and JSON subscribers have different types.
     macro_rules! install {
         ($lines:expr) => {{
@@ -60,6 +61,7 @@ pub fn init(level: &str, format: Format) -> Result<Option<Levels>, String> {
             (Arc::new(apply) as ApplyFilter, installed)
         }};
     }
+
     let lines = tracing_subscriber::fmt();
     let (apply, installed) = match format {
         Format::Text => {
@@ -68,6 +70,7 @@ pub fn init(level: &str, format: Format) -> Result<Option<Levels>, String> {
         }
         Format::Json => install!(lines.json().flatten_event(true)),
     };
+
     let levels = Arc::new(Mutex::new(levels));
     Ok(installed.ok().map(|()| Levels { levels, apply }))
 }
@@ -138,12 +141,14 @@ impl Levels {
                 "invalid log target: expected a crate or module path, such as shop::db".to_owned(),
             );
         }
+
         // The name of the root logger is case-insensitive, as in Spring.
         let target = if target.eq_ignore_ascii_case(ROOT) {
             ROOT
         } else {
             target
         };
+
         let mut levels = self.lock();
         let mut changed = levels.clone();
         match level {
@@ -155,9 +160,11 @@ impl Levels {
             )?),
             None => drop(changed.remove(target).filter(|_| target != ROOT)),
         }
+
         if level.is_none() && target == ROOT {
             return Err("the root log level can be changed but not removed".to_owned());
         }
+
         (self.apply)(build_filter(&changed)?)?;
         *levels = changed;
         Ok(())
@@ -179,14 +186,17 @@ mod tests {
                 Ok(())
             }),
         };
+
         levels.set("shop::db", Some("TRACE")).unwrap();
         let text = applied.lock().unwrap().clone();
         assert!(
             text.contains("shop::db=trace") && text.contains("info"),
             "{text}"
         );
+
         levels.set("shop::db", None).unwrap();
         assert_eq!(levels.all().len(), 2);
+
         for (target, level) in [
             ("shop", Some("loud")),
             ("a,b=trace", Some("info")),

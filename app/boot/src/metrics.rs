@@ -19,10 +19,12 @@ pub(crate) fn collect_metrics(started: Instant, server: &Weak<Server>) -> Vec<Me
         is_total: false,
         value,
     };
+
     let mut metrics = vec![value("process.uptime", started.elapsed().as_secs_f64())];
     let Some(server) = server.upgrade() else {
         return metrics;
     };
+
     metrics.push(value("rpc.server.connections", server.connections() as f64));
     metrics.push(value("rpc.server.in_flight", server.in_flight() as f64));
     metrics.extend(
@@ -36,6 +38,7 @@ pub(crate) fn collect_metrics(started: Instant, server: &Weak<Server>) -> Vec<Me
                 value: count as f64,
             }),
     );
+
     metrics
 }
 
@@ -53,5 +56,6 @@ pub(crate) fn render_prometheus(metrics: &[Metric], app: &str, format: Format) -
         let (name, labels) = (metric.name.clone() + suffix, [("application", app)]);
         readings.add(&name, &metric.name, &labels, metric.value);
     }
+
     readings.text(format, &[("app", app)])
 }

@@ -52,6 +52,7 @@ pub fn run<S: DeserializeOwned, F: Future<Output = Result<App>>>(
         Ok(runtime) => runtime,
         Err(error) => return report_settings_error(&error),
     };
+
     let code = runtime.block_on(run_async(name, version, start));
     // Do not wait for blocked threads. They are terminated when the process exits.
     runtime.shutdown_background();
@@ -78,10 +79,12 @@ pub async fn run_async<S: DeserializeOwned, F: Future<Output = Result<App>>>(
         Err(error) => return report_settings_error(&error),
     };
     version.clone_into(&mut framework.app.version);
+
     let levels = match log::init(&framework.log.level, framework.log.format) {
         Ok(levels) => levels,
         Err(error) => return report_settings_error(&error),
     };
+
     match run_lifecycle(App::new(settings, framework), start, levels, began).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -119,6 +122,7 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
 ) -> Result<()> {
     let mut signals = ShutdownSignals::new()?;
     let within = Duration::from_millis(app.framework.server.stop_ms);
+
     if let Some(node) = &app.framework.trace.node {
         let options = diwan_trace::Options {
             logs: app.framework.trace.logs.clone(),
@@ -132,6 +136,7 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
     } else if app.framework.trace.logs.is_some() {
         tracing::warn!("trace.logs is ignored because trace.node is not set");
     }
+
     let watchdog = tokio::spawn(exit_if_start_blocks(ShutdownSignals::new()?, within));
     let app = tokio::select! {
         app = start(app) => Some(app),
@@ -144,6 +149,7 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
     else {
         return Ok(());
     };
+
     let AppParts {
         services,
         changes,
@@ -165,6 +171,7 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
         None
     };
     let admin_address = admin.as_ref().map(TcpListener::local_addr).transpose()?;
+
     let mut builder = Server::builder(&framework.server.listen);
     for service in services {
         builder = builder.publish(service.health(StartupGate(gate.clone())));
@@ -184,6 +191,7 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
         }
         builder = builder.register(&registry, announcement);
     }
+
     let server = Arc::new(builder.start().map_err(|error| match error {
         SetupError::Duplicate(_) => error.to_string(),
         _ => format!("server.listen: {error}"),
@@ -218,11 +226,13 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
         phase.send_replace(Phase::Serving);
         Ok::<(), String>(())
     };
+
     let was_started = tokio::select! {
         biased;
         () = signals.next() => Ok(false),
         started = started => started.map(|()| true),
     };
+
     if let Ok(true) = was_started {
         let (at, admin) = (
             server.local_addr(),
@@ -234,6 +244,7 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
             () = signals.next() => {}
         }
     }
+
     phase.send_replace(Phase::Stopping);
     tracing::info!(app = framework.app.name, "stopping");
     let stop = async {
@@ -250,12 +261,14 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
             }
         }
     };
+
     tokio::select! {
         ended = timeout(within, stop) => if ended.is_err() {
             tracing::warn!(?within, "shutdown timed out with work still in progress");
         },
         () = signals.next() => tracing::warn!("received a second shutdown signal; exiting immediately"),
     }
+
     // Blocking is acceptable here, because this thread has no other work left.
     diwan_trace::Tracer::global().close(TRACE_FLUSH_TIMEOUT);
     was_started.map(drop).map_err(Into::into)
@@ -349,6 +362,7 @@ async fn bind_admin_port(set: Option<SocketAddr>) -> Result<TcpListener> {
         let listener = TcpListener::bind(at).await;
         return listener.map_err(|error| format!("admin.listen = {at}: {error}").into());
     }
+
     let mut last_error = io::Error::from(io::ErrorKind::AddrInUse);
     for port in ADMIN_PORT..ADMIN_PORT + ADMIN_PORTS {
         match TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await {

@@ -179,6 +179,7 @@ pub fn read<S: DeserializeOwned>(name: &str) -> Result<(S, Framework), SettingsE
             _ => {}
         }
     }
+
     let path = Path::new(explicit_path.as_deref().unwrap_or(DEFAULT_FILE));
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
@@ -187,6 +188,7 @@ pub fn read<S: DeserializeOwned>(name: &str) -> Result<(S, Framework), SettingsE
         }
         Err(error) => return Err(SettingsError(format!("{}: {error}", path.display()))),
     };
+
     let variables = std::env::vars_os().filter_map(|(variable, value)| {
         Some((variable.into_string().ok()?, value.into_string().ok()?))
     });
@@ -209,11 +211,13 @@ pub fn from<S: DeserializeOwned>(
     let in_file =
         |error: toml::de::Error| SettingsError(format!("{file}: {}", error.to_string().trim_end()));
     let mut table: Table = toml::from_str(text).map_err(in_file)?;
+
     let variables = diwan_environment::application_variables(name, variables);
     let mut variables: Vec<EnvironmentOverride> = variables.map(EnvironmentOverride::new).collect();
     for variable in &mut variables {
         variable.apply_next_candidate(&mut table)?;
     }
+
     let names: Vec<&str> = variables
         .iter()
         .map(|candidate| &*candidate.variable.name)
@@ -223,6 +227,7 @@ pub fn from<S: DeserializeOwned>(
     } else {
         format!("{file} with {}", names.join(", "))
     };
+
     // Only the application's types determine whether `123456` is a number or a string. On a type
     // error, retry with the variable's next candidate value.
     let (settings, mut framework) = loop {
@@ -238,6 +243,7 @@ pub fn from<S: DeserializeOwned>(
             None => return Err(SettingsError(format!("{sources}: {reason}"))),
         }
     };
+
     if framework.app.name.is_empty() {
         name.clone_into(&mut framework.app.name);
     }
@@ -331,11 +337,13 @@ mod tests {
             ("MY_SHOP__ADMIN__ENABLED", "false"),
             ("MY_SHOP_PORT", "tcp://10.0.0.1:80"),
         ];
+
         let (shop, framework) = read_shop_settings(text, &variables).unwrap();
         let db = Database {
             url: "b".into(),
             connections_max: 7,
         };
+
         assert_eq!((&*shop.greeting, shop.db), ("Hello", db));
         assert_eq!(framework.server.listen, "127.0.0.1:1");
         assert_eq!(

@@ -59,6 +59,7 @@ fn summarize_response(frame: &diwan::net::bolt::OwnedFrame) -> String {
     let Kind::Response { status } = frame.head.kind else {
         panic!("{frame:?}")
     };
+
     if status == Status::Success.code() {
         assert_eq!(frame.class, RESPONSE_CLASS.as_bytes());
         let response = read_response(
@@ -81,6 +82,7 @@ fn summarize_response(frame: &diwan::net::bolt::OwnedFrame) -> String {
             CallResult::Failure { .. } => unreachable!(),
         };
     }
+
     assert_eq!(frame.class, SERVER_EXCEPTION_CLASS.as_bytes());
     assert_eq!(frame.head.codec, 1, "whatever codec was asked in");
     let thrown = Throwable::decode(&mut Decoder::new(frame.content)).unwrap();
@@ -126,6 +128,7 @@ async fn invalid_requests_get_sofarpc_errors_and_keep_the_connection() {
         "{}",
         summarize_response(&response)
     );
+
     let response = raw
         .call(|out, id| {
             write_call(out, id, 1, (HELLO, "say"), string, |e| {
@@ -138,6 +141,7 @@ async fn invalid_requests_get_sofarpc_errors_and_keep_the_connection() {
         "{}",
         summarize_response(&response)
     );
+
     let response = raw
         .call(|out, id| {
             write_call(
@@ -244,6 +248,7 @@ async fn hostile_hessian_is_rejected_with_bounded_work() {
         arguments(&mut content);
         content
     };
+
     let cases: [(&str, Vec<u8>); 4] = [
         // Lists nested 100,000 deep.
         (
@@ -263,6 +268,7 @@ async fn hostile_hessian_is_rejected_with_bounded_work() {
             body(&|out| out.extend_from_slice(b"Vl\x7f\xff\xff\xff")),
         ),
     ];
+
     for (name, content) in cases {
         let response = raw
             .call(|out, id| write_raw_request(out, id, &content))
@@ -285,6 +291,7 @@ async fn hostile_hessian_is_rejected_with_bounded_work() {
         }
         out.push(b'z');
     });
+
     let response = raw.call(|out, id| write_raw_request(out, id, &bomb)).await;
     assert!(
         summarize_response(&response).starts_with("status 0x12 "),

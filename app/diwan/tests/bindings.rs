@@ -58,6 +58,7 @@ async fn one_port_serves_every_kind_of_method_in_every_binding() {
             "Hello, Ann!",
             "{url}"
         );
+
         let large = "x".repeat(3 << 20);
         assert_eq!(client.say(large).await.unwrap().len(), (3 << 20) + 8);
         let ann = |age| Person {
@@ -69,12 +70,14 @@ async fn one_port_serves_every_kind_of_method_in_every_binding() {
             [ann(7), ann(8)],
             "{url}"
         );
+
         client.nothing().await.unwrap();
         assert_eq!(client.block(1).await.unwrap(), 1);
         assert_ne!(
             client.overloaded_one("a".into()).await.unwrap(),
             client.overloaded_two("a".into(), 1).await.unwrap()
         );
+
         match client.fail(7).await.unwrap_err() {
             RpcError::Exception(exception) => assert_eq!(exception.code, 7),
             error => {
@@ -88,11 +91,13 @@ async fn one_port_serves_every_kind_of_method_in_every_binding() {
                 );
             }
         }
+
         assert_eq!(
             client.panic().await.unwrap_err().kind(),
             Some(ErrorKind::Server),
             "{url}"
         );
+
         let short_timeout = client.with(CallOptions {
             timeout: Some(Duration::from_millis(20)),
             ..CallOptions::default()
@@ -102,6 +107,7 @@ async fn one_port_serves_every_kind_of_method_in_every_binding() {
             Some(ErrorKind::Timeout),
             "{url}"
         );
+
         client.note("oneway".into()).unwrap();
         eventually_value_async(
             async || client.notes().await.unwrap(),
@@ -147,6 +153,7 @@ async fn versions_and_groups_select_the_service() {
         .publish(hello_service("blue ").unique_id("blue"))
         .start()
         .unwrap();
+
     for binding in [Binding::Dubbo, Binding::Triple, Binding::Rest] {
         for (version, group, expected) in [
             ("1.0", "", Some("one ")),
@@ -165,6 +172,7 @@ async fn versions_and_groups_select_the_service() {
             let client =
                 HelloClient::direct(&format!("{binding}://{}", server.local_addr()), options)
                     .unwrap();
+
             let result = client
                 .say(String::new())
                 .await
@@ -235,6 +243,7 @@ async fn the_xid_baggage_trace_and_deadline_cross_every_pair_of_bindings() {
     let trace = SpanContext::from_text("tcid=0a0fe8631612345678901100112345&spid=0.1&")
         .unwrap()
         .shared();
+
     for (first, second) in urls
         .iter()
         .flat_map(|first| urls.iter().map(move |second| (first, second)))
@@ -248,8 +257,10 @@ async fn the_xid_baggage_trace_and_deadline_cross_every_pair_of_bindings() {
             response_baggage: Some(returned.clone()),
             ..CallOptions::default()
         });
+
         let call = in_span(trace.clone(), client.relay(vec![second.clone()]));
         let arrived = in_transaction("10.0.0.1:8091:7", call).await.unwrap();
+
         // A Bolt header keeps the lower case that HTTP has given to a key. Dubbo's Triple restores it.
         let loses_case = first.ends_with("sofa") || first.starts_with("rest");
         let order = if loses_case && second.starts_with("bolt") {
@@ -290,6 +301,7 @@ impl ServerFilter for RecordingFilter {
 async fn filters_and_rate_limits_apply_to_every_binding() {
     // The rule names an origin, so that it does not block the call in the consumer.
     add_flow_rules(r#"[{"resource": "com.x.Relay#limited()", "limitApp": "guest", "count": 0}]"#);
+
     struct Guest;
     impl diwan::rpc::client::ClientFilter for Guest {
         fn before(
@@ -301,12 +313,14 @@ async fn filters_and_rate_limits_apply_to_every_binding() {
             Ok(())
         }
     }
+
     let seen = RecordingFilter::default();
     let server = all_bindings_builder()
         .publish(RelayServer::new(RelayService))
         .filter(seen.clone())
         .start()
         .unwrap();
+
     for url in binding_urls(server.local_addr()) {
         let filters = vec![Arc::new(Guest) as _];
         let client = RelayClient::direct(
@@ -317,6 +331,7 @@ async fn filters_and_rate_limits_apply_to_every_binding() {
             },
         )
         .unwrap();
+
         assert!(
             client
                 .forbidden()
@@ -329,6 +344,7 @@ async fn filters_and_rate_limits_apply_to_every_binding() {
         let limited = client.limited().await.unwrap_err();
         assert!(limited.retry_after().is_some(), "{url}: {limited}");
         client.relay(Vec::new()).await.unwrap();
+
         eventually_value_async(async || seen.0.lock().unwrap().len(), |count| *count == 2).await;
         let expected = [
             ("com.x.Relay:1.0 limited".into(), Outcome::Failed),
@@ -356,6 +372,7 @@ async fn a_stopping_provider_fails_no_call() {
             stopping.local_addr(),
             staying.local_addr()
         );
+
         let client = HelloClient::direct(
             &urls,
             ConsumerOptions {
@@ -368,15 +385,18 @@ async fn a_stopping_provider_fails_no_call() {
             target: Some(stopping.local_addr()),
             ..CallOptions::default()
         });
+
         let slow = tokio::spawn(async move { pinned.sleep(500).await });
         eventually_async("the slow call to arrive", async || {
             stopping.in_flight() == 1 || slow.is_finished()
         })
         .await;
+
         let stopped = tokio::spawn(stopping.stop(Duration::from_secs(30)));
         while !stopped.is_finished() {
             client.say(String::new()).await.unwrap();
         }
+
         assert_eq!(slow.await.unwrap().unwrap(), 500, "{binding}");
         for _ in 0..4 {
             assert_eq!(
@@ -397,6 +417,7 @@ async fn calls_skip_a_provider_that_is_down() {
     // A socket that is bound but does not listen rejects connections, and keeps its port.
     let down = tokio::net::TcpSocket::new_v4().unwrap();
     down.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+
     for binding in Binding::ALL {
         let urls = format!(
             "{binding}://{},{binding}://{}",
@@ -411,6 +432,7 @@ async fn calls_skip_a_provider_that_is_down() {
             },
         )
         .unwrap();
+
         for _ in 0..4 {
             assert_eq!(
                 client.say("Ann".into()).await.unwrap(),

@@ -38,6 +38,7 @@ fn dubbo_request(path: &str, method: &str, descriptor: &str, argument: &str) -> 
         version: "1.0".into(),
         method: method.into(),
     };
+
     let mut request = Vec::new();
     write_invocation(
         &mut request,
@@ -68,12 +69,14 @@ async fn invalid_dubbo_requests_get_errors_and_keep_the_connection() {
     const STRING: &str = "Ljava/lang/String;";
     let (server, mut stream) = start_server_and_connect().await;
     let valid = dubbo_request("com.x.Hello", "say", STRING, "Ann");
+
     let (mut java_serialization, mut truncated, mut heartbeat) =
         (valid.clone(), valid.clone(), Vec::new());
     java_serialization[2] += 1;
     truncated.truncate(valid.len() - 4);
     truncated[15] -= 4;
     write_heartbeat(&mut heartbeat, 1);
+
     for (request, status, expected_text) in [
         (
             dubbo_request("com.x.Nowhere", "say", STRING, ""),
@@ -116,12 +119,14 @@ async fn invalid_dubbo_requests_get_errors_and_keep_the_connection() {
         (valid, 20, "Hello, Ann!"),
     ] {
         stream.write_all(&request).await.unwrap();
+
         let (_, actual_status, body) = read_dubbo_frame(&mut stream).await;
         assert!(
             actual_status == status && body.contains(expected_text),
             "{expected_text}: {actual_status} {body}"
         );
     }
+
     let stats = server.stats().clone();
     assert_eq!(
         (
@@ -160,14 +165,17 @@ async fn an_exception_is_a_grpc_status_for_dubbo_go() {
     let (_server, stream) = start_server_and_connect().await;
     let (mut client, connection) = h2::client::handshake(stream).await.unwrap();
     tokio::spawn(connection);
+
     let request = http::Request::post("http://localhost/com.x.Hello/fail")
         .header("content-type", "application/grpc+proto")
         .header("user-agent", "grpc-go-triple/0.1.0 (go1.24)");
     let (response, mut sender) = client
         .send_request(request.body(()).unwrap(), false)
         .unwrap();
+
     let body = wrapped_argument_frame("hessian2", b"\x91");
     sender.send_data(body.into(), true).unwrap();
+
     let response = response.await.unwrap();
     let field = |name| response.headers()[name].to_str().unwrap();
     assert_eq!(field("grpc-status"), "2");
@@ -179,8 +187,10 @@ async fn invalid_triple_requests_get_errors_and_keep_the_connection() {
     let (server, stream) = start_server_and_connect().await;
     let (client, connection) = h2::client::handshake(stream).await.unwrap();
     tokio::spawn(connection);
+
     let valid = wrapped_argument_frame("hessian4", b"\x03Ann");
     let say = "/com.x.Hello/say";
+
     for (path, body, code, expected_text) in [
         (
             "/com.x.Nowhere/say",
@@ -227,16 +237,19 @@ async fn invalid_triple_requests_get_errors_and_keep_the_connection() {
     ] {
         let request = http::Request::post(format!("http://localhost{path}"))
             .header("content-type", "application/grpc");
+
         let mut client = client.clone().ready().await.unwrap();
         let (response, mut sender) = client
             .send_request(request.body(()).unwrap(), false)
             .unwrap();
         sender.send_data(Bytes::from(body), true).unwrap();
+
         let (mut head, mut body) = response.await.unwrap().into_parts();
         if !head.headers.contains_key("grpc-status") {
             while body.data().await.is_some() {}
             head.headers = body.trailers().await.unwrap().unwrap();
         }
+
         let field = |name| {
             head.headers
                 .get(name)
@@ -248,6 +261,7 @@ async fn invalid_triple_requests_get_errors_and_keep_the_connection() {
             "{expected_text}: {status:?}"
         );
     }
+
     assert_eq!(server.stats().requests_unserved.load(Relaxed), 11);
 }
 
@@ -255,11 +269,13 @@ async fn invalid_triple_requests_get_errors_and_keep_the_connection() {
 async fn invalid_rest_requests_get_errors_and_keep_the_connection() {
     let (server, stream) = start_server_and_connect().await;
     let mut stream = BufReader::new(stream);
+
     let (say, deep, large) = (
         "POST /com.x.Hello/say",
         "[".repeat(500),
         " ".repeat(REQUEST_BYTES_MAX + 1),
     );
+
     for (line, body, status, expected_text) in [
         ("POST /com.x.Nowhere/say", "[]", 404, "cannot find service"),
         (
@@ -298,6 +314,7 @@ async fn invalid_rest_requests_get_errors_and_keep_the_connection() {
             body.len()
         );
         stream.write_all(request.as_bytes()).await.unwrap();
+
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             assert_ne!(
@@ -306,16 +323,19 @@ async fn invalid_rest_requests_get_errors_and_keep_the_connection() {
                 "{expected_text}"
             );
         }
+
         let length = head
             .lines()
             .find_map(|line| line.strip_prefix("content-length: "));
         let mut body = vec![0; length.unwrap().parse().unwrap()];
         stream.read_exact(&mut body).await.unwrap();
         let body = String::from_utf8(body).unwrap();
+
         assert!(
             head.starts_with(&format!("HTTP/1.1 {status}")) && body.contains(expected_text),
             "{expected_text}: {head}{body}"
         );
     }
+
     assert_eq!(server.stats().requests_unserved.load(Relaxed), 9);
 }

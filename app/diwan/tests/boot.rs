@@ -30,6 +30,7 @@ async fn build_application(app: App<Settings>) -> Result<App> {
     if mode == "refuses" {
         return Err("no such database".into());
     }
+
     let (db, mode) = (db.clone(), mode.clone());
     let blocks_in = |phase: &'static str| {
         let blocks = mode == format!("blocks in {phase}");
@@ -41,9 +42,11 @@ async fn build_application(app: App<Settings>) -> Result<App> {
             async { Ok(()) }
         }
     };
+
     blocks_in("main")().await?;
     let app = app.on_ready("early", blocks_in("on_ready"));
     let app = app.on_stop("late", blocks_in("on_stop"));
+
     let database_exists = move || {
         let db = db.clone();
         async move {
@@ -52,6 +55,7 @@ async fn build_application(app: App<Settings>) -> Result<App> {
                 .map_err(|error| error.to_string())
         }
     };
+
     let frequent_check = CheckOptions {
         every: Duration::from_millis(20),
         tries: 1,
@@ -62,12 +66,14 @@ async fn build_application(app: App<Settings>) -> Result<App> {
         required: false,
         ..frequent_check
     };
+
     let hangs = || std::future::pending::<std::result::Result<(), String>>();
     let blocks = || async {
         std::thread::sleep(Duration::MAX);
         Ok::<(), String>(())
     };
     let panics = || async { panic!("a check that panics") };
+
     let client = HelloClient::direct("bolt://127.0.0.1:1", ConsumerOptions::default())?;
     let app = app
         .check_with(check("db", database_exists), frequent_check)
@@ -158,6 +164,7 @@ impl Shop {
             "{request} HTTP/1.1\r\nHost: {admin}\r\nConnection: close\r\n{extra_headers}Content-Length: {length}\r\n\r\n{body}"
         )
         .ok()?;
+
         let mut response = String::new();
         stream.read_to_string(&mut response).ok()?;
         let (head, body) = response.split_once("\r\n\r\n")?;
@@ -216,6 +223,7 @@ fn readiness_follows_the_database_health_check() {
         "DOWN"
     );
     assert_eq!(shop.get("health/liveness").0, 200);
+
     let hello = HelloClient::direct(
         &format!("bolt://{}", shop.listen),
         ConsumerOptions::default(),
@@ -227,12 +235,14 @@ fn readiness_follows_the_database_health_check() {
     let ready = shop.wait_for_status("readiness?showDetail=false", 200);
     assert_eq!(ready, json!({ "status": "UP" }));
     assert!(block_on(hello.say("Ann".into())).unwrap().contains("Ann"));
+
     let health = shop.get("health").1;
     assert_eq!(health["status"], "UP");
     shop.wait_for_check("panics", "the check panicked");
     for name in ["hangs", "blocks", "blocks too"] {
         shop.wait_for_check(name, "the check timed out after");
     }
+
     assert_eq!(
         shop.get("info").1["app"],
         json!({ "name": "shop", "version": "1.2.3" })
@@ -262,6 +272,7 @@ fn readiness_follows_the_database_health_check() {
         .0,
         400
     );
+
     let origin_header = "Origin: http://example.com\r\n";
     assert_eq!(
         shop.send_request("GET /actuator/info", origin_header, "")
@@ -269,6 +280,7 @@ fn readiness_follows_the_database_health_check() {
             .0,
         403
     );
+
     let metrics = shop.get("prometheus").1;
     assert!(
         metrics

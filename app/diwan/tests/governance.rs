@@ -28,6 +28,7 @@ fn start_servers(count: usize) -> (Vec<Server>, StaticDiscovery) {
                 .unwrap()
         })
         .collect();
+
     let discovery = StaticDiscovery::new();
     discovery.set(
         NAME,
@@ -79,6 +80,7 @@ async fn calls_are_spread_by_weight() {
         .collect();
     providers[1].weight = 300;
     discovery.set(NAME, providers);
+
     let round_robin_client = HelloClient::discovered(
         &discovery,
         options_with_balancer(Balancer::WeightRoundRobin),
@@ -91,6 +93,7 @@ async fn calls_are_spread_by_weight() {
             .collect::<Vec<_>>(),
         [100, 300]
     );
+
     let random_client =
         HelloClient::discovered(&discovery, options_with_balancer(Balancer::Random)).unwrap();
     let counts = count_calls_per_server(&random_client, 400).await;
@@ -102,6 +105,7 @@ async fn consistent_hash_keeps_a_key_with_its_server() {
     for balancer in [Balancer::ConsistentHash, Balancer::WeightConsistentHash] {
         let (_servers, discovery) = start_servers(3);
         let hello = HelloClient::discovered(&discovery, options_with_balancer(balancer)).unwrap();
+
         let mut owners = BTreeMap::new();
         for round in 0..3 {
             for key in 0..30 {
@@ -112,6 +116,7 @@ async fn consistent_hash_keeps_a_key_with_its_server() {
                 assert_eq!(*owner, response[..1], "{balancer:?} round {round}");
             }
         }
+
         let used: std::collections::BTreeSet<_> = owners.values().collect();
         assert_eq!(used.len(), 3, "{balancer:?}");
     }
@@ -123,6 +128,7 @@ async fn client_follows_provider_list_changes() {
     let hello =
         HelloClient::discovered(&discovery, options_with_balancer(Balancer::RoundRobin)).unwrap();
     assert_eq!(count_calls_per_server(&hello, 10).await.len(), 2);
+
     discovery.set(NAME, [Provider::new(servers[1].local_addr())]);
     assert_eq!(
         count_calls_per_server(&hello, 10)
@@ -131,6 +137,7 @@ async fn client_follows_provider_list_changes() {
             .collect::<Vec<_>>(),
         ["b"]
     );
+
     discovery.set(NAME, []);
     let error = hello.say("x".into()).await.unwrap_err();
     assert_eq!(error.kind(), Some(ErrorKind::NoProvider), "{error}");
@@ -146,6 +153,7 @@ async fn sticky_client_keeps_one_server_unless_a_target_is_set() {
     };
     let hello = HelloClient::discovered(&discovery, options).unwrap();
     assert_eq!(count_calls_per_server(&hello, 20).await.len(), 1);
+
     let target = CallOptions {
         target: Some(servers[2].local_addr()),
         ..CallOptions::default()
@@ -197,6 +205,7 @@ async fn routers_narrow_the_choice() {
             .collect::<Vec<_>>(),
         ["b"]
     );
+
     options
         .routers
         .push(Arc::new(PortRouter(servers[2].local_addr().port())));
@@ -229,6 +238,7 @@ async fn failover_skips_unreachable_servers() {
     let hello =
         HelloClient::discovered(&discovery, options_with_balancer(Balancer::RoundRobin)).unwrap();
     assert_eq!(count_calls_per_server(&hello, 20).await["a"], 20);
+
     discovery.set(NAME, [Provider::new(unused_address())]);
     let error = hello.say("x".into()).await.unwrap_err();
     assert_eq!(error.kind(), Some(ErrorKind::NoProvider), "{error}");
@@ -251,9 +261,11 @@ async fn timeouts_are_retried_only_as_configured() {
             ..ConsumerOptions::default()
         };
         let hello = HelloClient::discovered(&discovery, options).unwrap();
+
         let started_at = std::time::Instant::now();
         let error = hello.sleep(10_000).await.unwrap_err();
         assert_eq!(error.kind(), Some(ErrorKind::Timeout));
+
         assert!(
             started_at.elapsed() >= Duration::from_millis(30 * attempts),
             "{retries} {cluster:?}"
@@ -309,6 +321,7 @@ async fn client_filters_can_add_baggage_and_reject_calls() {
         hello.context("added".into()).await.unwrap()[0],
         "by a filter"
     );
+
     count.refuse.store(true, Relaxed);
     assert_eq!(
         hello.say("x".into()).await.unwrap_err().kind(),
@@ -329,6 +342,7 @@ async fn fault_tolerance_shifts_calls_away_from_a_failing_server() {
     let silent_addr = silent.local_addr().unwrap();
     providers.push(Provider::new(silent_addr));
     discovery.set(NAME, providers);
+
     let to_silent = Arc::new(AddressCallCounter {
         addr: silent_addr,
         count: Mutex::new(0),
@@ -343,6 +357,7 @@ async fn fault_tolerance_shifts_calls_away_from_a_failing_server() {
         ..options_with_balancer(Balancer::WeightRoundRobin)
     };
     let hello = HelloClient::discovered(&discovery, options).unwrap();
+
     let round = async || {
         let call = |_| {
             let hello = hello.clone();
@@ -355,6 +370,7 @@ async fn fault_tolerance_shifts_calls_away_from_a_failing_server() {
         }
         std::mem::take(&mut *to_silent.count.lock().unwrap())
     };
+
     assert_eq!(round().await, 20, "an equal share of 180 calls");
     // The provider is evaluated when a later burst closes its window. On a busy machine, a window
     // can contain too few calls, or timeouts of the other providers.
@@ -391,6 +407,7 @@ async fn a_graceful_stop_under_load_fails_no_call() {
     let hello =
         HelloClient::discovered(&discovery, options_with_balancer(Balancer::RoundRobin)).unwrap();
     assert_eq!(count_calls_per_server(&hello, 10).await.len(), 2);
+
     let stopped = Arc::new(AtomicBool::new(false));
     let callers: Vec<_> = (0..8)
         .map(|_| {
@@ -405,6 +422,7 @@ async fn a_graceful_stop_under_load_fails_no_call() {
             })
         })
         .collect();
+
     count_calls_per_server(&hello, 50).await;
     servers.remove(0).stop(Duration::from_secs(20)).await;
     stopped.store(true, Relaxed);

@@ -51,9 +51,11 @@ async fn blocked_calls_get_a_retry_delay() {
     let server = server.start().unwrap();
     let url = format!("bolt://{}", server.local_addr());
     let client = LimitedClient::direct(&url, ConsumerOptions::default()).unwrap();
+
     let error = client.say("Ann".into()).await.unwrap_err();
     assert!(error.retry_after().is_some(), "{error}");
     assert!(error.kind().is_some_and(ErrorKind::was_not_executed));
+
     // A call that no client-side rule matches is blocked by the server.
     let consumer = Consumer::direct("com.x.Limited", &url, ConsumerOptions::default()).unwrap();
     let generic_result = consumer
@@ -72,9 +74,11 @@ async fn blocked_calls_get_a_retry_delay() {
 async fn each_argument_value_has_its_own_limit() {
     let rule = r#"{"param": [{"resource": "com.x.Limited#greet(java.lang.String,int)", "paramIdx": 0, "count": 2, "durationInSec": 60}]}"#;
     Guard::global().set_rules(Rules::parse(rule).unwrap());
+
     let server = Server::builder("127.0.0.1:0").publish(LimitedServer::new(LimitedService));
     let server = server.start().unwrap();
     let url = format!("bolt://{}", server.local_addr());
+
     // Client and server share this process's counters, so each call is counted twice.
     let client = LimitedClient::direct(&url, ConsumerOptions::default()).unwrap();
     for name in ["Ann", "Bob"] {
@@ -88,10 +92,12 @@ async fn each_argument_value_has_its_own_limit() {
 async fn pacing_rule_queues_calls() {
     let pace = r#"[{"resource": "com.x.Limited#paced()", "count": 20, "controlBehavior": 2, "maxQueueingTimeMs": 5000}]"#;
     add_flow_rules(pace);
+
     let server = Server::builder("127.0.0.1:0").publish(LimitedServer::new(LimitedService));
     let server = server.start().unwrap();
     let url = format!("bolt://{}", server.local_addr());
     let client = LimitedClient::direct(&url, ConsumerOptions::default()).unwrap();
+
     let started_at = Instant::now();
     for _ in 0..4 {
         assert_eq!(client.paced().await.unwrap(), 1);
@@ -159,6 +165,7 @@ async fn rules_apply_to_guarded_functions_and_layers() {
     add_flow_rules(
         r#"[{"resource": "guarded-blocking", "count": 0}, {"resource": "guarded-layer", "count": 1}]"#,
     );
+
     assert_eq!(guarded(false).await.unwrap(), 1);
     guarded(true).await.unwrap_err();
     let report = Guard::global().report();
@@ -173,11 +180,14 @@ async fn rules_apply_to_guarded_functions_and_layers() {
         ),
         (2, 1)
     );
+
     let refused = guarded_blocking().unwrap_err();
     assert_eq!(&*refused.resource, "guarded-blocking");
+
     let layered = ServiceBuilder::new().layer(GuardLayer::new("guarded-layer"));
     let mut layered = layered.service(service_fn(async |number: u32| Ok::<_, Refused>(number)));
     assert_eq!(layered.ready().await.unwrap().call(7).await.unwrap(), 7);
+
     let mut refused = 0;
     for _ in 0..3 {
         refused += u32::from(layered.ready().await.unwrap().call(7).await.is_err());

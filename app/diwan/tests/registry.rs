@@ -106,6 +106,7 @@ fn start_registered_server(registry: &RegistryClient, name: &str) -> Server {
 async fn consumer_discovers_a_published_service() {
     let registry = start_registry(any_port());
     let (provider_registry, mut events) = start_client_with_events(options_for(registry.addr()));
+
     let announcement = Announcement {
         weight: 30,
         warmup: Some(Warmup {
@@ -119,6 +120,7 @@ async fn consumer_discovers_a_published_service() {
         .publish(hello_service(""))
         .register(&provider_registry, announcement);
     let server = server.start().unwrap();
+
     wait_for_event(&mut events, |event| {
         matches!(event, RegistryEvent::Registered { .. })
     })
@@ -128,18 +130,21 @@ async fn consumer_discovers_a_published_service() {
     // Only the first call has to wait for the provider list.
     let hello = HelloClient::discovered(&consumer_registry, ConsumerOptions::default()).unwrap();
     assert_eq!(hello.say("Ann".into()).await.unwrap(), "Hello, Ann!");
+
     let providers = consumer_registry.subscribe(SERVICE).borrow().clone();
     assert_eq!(providers.len(), 1);
     assert_eq!(providers[0].addr, server.local_addr());
     assert_eq!((providers[0].weight, providers[0].warmup_weight), (30, 3));
     assert!(providers[0].warmup_until.is_some());
     assert_eq!(providers[0].attributes["color"], "blue");
+
     // A second consumer has the list immediately, even without a runtime.
     let second_client =
         HelloClient::discovered(&consumer_registry, ConsumerOptions::default()).unwrap();
     let call = move || block_on(second_client.say("Bob".into()));
     let response = tokio::task::spawn_blocking(call).await.unwrap();
     assert_eq!(response.unwrap(), "Hello, Bob!");
+
     registry.stop().await;
 }
 
@@ -151,6 +156,7 @@ async fn calls_fail_with_no_list_while_the_registry_is_unreachable() {
     };
     let (consumer_registry, mut events) = start_client_with_events(options);
     let hello = HelloClient::discovered(&consumer_registry, ConsumerOptions::default()).unwrap();
+
     let error = hello.say("Ann".into()).await.unwrap_err();
     assert_eq!(error.kind(), Some(ErrorKind::NoList), "{error}");
     assert!(ErrorKind::NoList.was_not_executed());
@@ -158,8 +164,10 @@ async fn calls_fail_with_no_list_while_the_registry_is_unreachable() {
         error.to_string().contains("no provider list arrived"),
         "{error}"
     );
+
     let error = hello.note("oneway".into()).unwrap_err();
     assert_eq!(error.kind(), Some(ErrorKind::NoList), "{error}");
+
     wait_for_event(&mut events, |event| {
         matches!(event, RegistryEvent::ConnectFailed { .. })
     })
@@ -198,11 +206,13 @@ async fn a_service_is_listed_once_it_is_ready() {
     let server = server_builder().publish(hello_service("")).publish(gated);
     let server = server.register(&provider_registry, Announcement::default());
     let server = server.start().unwrap();
+
     let event = wait_for_event(&mut events, |event| {
         matches!(event, RegistryEvent::Registered { .. })
     })
     .await;
     assert!(matches!(event, RegistryEvent::Registered { service, .. } if service == SERVICE));
+
     let consumer_registry = RegistryClient::start(options_for(registry.addr())).unwrap();
     let mut list = consumer_registry.subscribe("com.x.Hello:1.0:gated");
     timeout(wait_timeout(), list.changed())
@@ -210,9 +220,11 @@ async fn a_service_is_listed_once_it_is_ready() {
         .unwrap()
         .unwrap();
     assert_eq!(list.borrow_and_update().len(), 0);
+
     flag.store(true, Relaxed);
     wait_for_providers(&mut list, 1).await;
     assert_eq!(list.borrow()[0].addr, server.local_addr());
+
     registry.stop().await;
 }
 
@@ -227,12 +239,14 @@ async fn graceful_server_stop_fails_no_call() {
     );
     let mut list = consumer_registry.subscribe(SERVICE);
     wait_for_providers(&mut list, 2).await;
+
     // Disable retries, so that a stale provider list shows up as a failed call.
     let options = ConsumerOptions {
         cluster: Cluster::Failfast,
         ..ConsumerOptions::default()
     };
     let hello = HelloClient::discovered(&consumer_registry, options).unwrap();
+
     let ended = Arc::new(AtomicBool::new(false));
     let calling = tokio::spawn({
         let ended = ended.clone();
@@ -245,10 +259,12 @@ async fn graceful_server_stop_fails_no_call() {
             calls
         }
     });
+
     stopping.stop(Duration::from_secs(5)).await;
     assert_eq!(list.borrow().len(), 1, "it was taken off before it stopped");
     ended.store(true, Relaxed);
     assert!(calling.await.unwrap() > 0);
+
     drop(surviving);
     wait_for_providers(&mut list, 0).await;
     registry.stop().await;
@@ -264,14 +280,17 @@ async fn registry_restart_does_not_empty_provider_lists() {
     let mut list = consumer_registry.subscribe(SERVICE);
     wait_for_providers(&mut list, 1).await;
     list.mark_unchanged();
+
     first.stop().await;
     let lost = |event: &RegistryEvent| matches!(event, RegistryEvent::Lost { .. });
     wait_for_event(&mut events, lost).await;
     wait_for_event(&mut consumer_events, lost).await;
+
     let second = start_registry(addr);
     let registered = |event: &RegistryEvent| matches!(event, RegistryEvent::Registered { .. });
     wait_for_event(&mut events, registered).await;
     wait_for_event(&mut consumer_events, registered).await;
+
     // A new client sees the contents of the new registry.
     let newcomer = RegistryClient::start(options_for(addr)).unwrap();
     let mut new_list = newcomer.subscribe(SERVICE);
@@ -288,6 +307,7 @@ async fn empty_list_after_registry_failover_is_held_back() {
     let first = start_registry(any_port());
     let provider_registry = RegistryClient::start(options_for(first.addr())).unwrap();
     let _server = start_registered_server(&provider_registry, "");
+
     let second = unused_address();
     let servers = Servers::Fixed(vec![first.addr().to_string(), second.to_string()]);
     let (consumer_registry, mut events) = start_client_with_events(RegistryOptions {
@@ -299,6 +319,7 @@ async fn empty_list_after_registry_failover_is_held_back() {
     });
     let mut list = consumer_registry.subscribe(SERVICE);
     wait_for_providers(&mut list, 1).await;
+
     // The consumer fails over to another registry server, where the provider is never registered.
     let second = start_registry(second);
     first.stop().await;
@@ -307,6 +328,7 @@ async fn empty_list_after_registry_failover_is_held_back() {
     assert_eq!(list.borrow().len(), 1);
     let hello = HelloClient::discovered(&consumer_registry, ConsumerOptions::default()).unwrap();
     assert_eq!(hello.say("Ann".into()).await.unwrap(), "Hello, Ann!");
+
     let released = |event: &RegistryEvent| matches!(event, RegistryEvent::ListReleased { .. });
     wait_for_event(&mut events, released).await;
     wait_for_providers(&mut list, 0).await;
@@ -321,11 +343,13 @@ async fn snapshot_provides_lists_while_the_registry_is_down() {
         snapshot_after: Duration::from_millis(50),
         ..options_for(addr)
     };
+
     let registry = start_registry(any_port());
     let provider_registry = RegistryClient::start(options_for(registry.addr())).unwrap();
     let _server = start_registered_server(&provider_registry, "");
     let consumer_registry = RegistryClient::start(options(registry.addr())).unwrap();
     wait_for_providers(&mut consumer_registry.subscribe(SERVICE), 1).await;
+
     let read_cache =
         async || std::fs::read_to_string(directory.path().join("lists.json")).unwrap_or_default();
     eventually_value_async(read_cache, |text| text.contains("127.0.0.1")).await;
@@ -355,6 +379,7 @@ async fn another_server_of_the_registry_takes_over() {
     let servers = Servers::Fixed(vec![first.addr().to_string(), second.addr().to_string()]);
     let (provider_registry, mut events) = start_client_with_events(RegistryOptions::new(servers));
     let server = start_registered_server(&provider_registry, "");
+
     let connected = |event: &RegistryEvent| matches!(event, RegistryEvent::Connected { .. });
     let RegistryEvent::Connected { addr } = wait_for_event(&mut events, connected).await else {
         panic!()
@@ -364,6 +389,7 @@ async fn another_server_of_the_registry_takes_over() {
     } else {
         (second, first)
     };
+
     stopping.stop().await;
     let consumer_registry = RegistryClient::start(options_for(surviving.addr())).unwrap();
     let list = wait_for_providers(&mut consumer_registry.subscribe(SERVICE), 1).await;
@@ -382,6 +408,7 @@ impl Handler for FaultyRegistry {
             .send(Status::Success, b"java.lang.String", |writer| {
                 writer.content().extend(b"\x03yes");
             });
+
         let pushes: [(&[u8], &[u8]); 4] = [
             (
                 b"com.alipay.sofa.registry.core.model.ReceivedData",
@@ -391,6 +418,7 @@ impl Handler for FaultyRegistry {
             (b"com.x.Unknown", b"N"),
             (b"", b""),
         ];
+
         for (class, content) in pushes {
             let call = peer.call(wait_timeout(), |frame, id| {
                 let head = Head::request(id, 1, 1000);
@@ -410,10 +438,12 @@ async fn malformed_registry_messages_are_counted_and_ignored() {
     let bolt = Bolt::new(handler, SessionOptions::default());
     let faulty_registry =
         NetServer::start(any_port(), vec![bolt], ServerOptions::default()).unwrap();
+
     let (consumer_registry, mut events) =
         start_client_with_events(options_for(faulty_registry.local_addr()));
     let list = consumer_registry.subscribe(SERVICE);
     let stats = consumer_registry.stats().clone();
+
     let all_counted = |_: &RegistryEvent| {
         let refused = stats.pushes_refused.load(Relaxed);
         refused >= 4 && stats.not_registered.load(Relaxed) >= 1
@@ -433,16 +463,20 @@ async fn server_can_deregister_temporarily_unless_it_is_the_last() {
         start_registered_server(&provider_registry, "two"),
     );
     wait_for_providers(&mut list, 2).await;
+
     assert_eq!(first.leave_registries().await, [""; 0]);
     let remaining = wait_for_providers(&mut list, 1).await;
     assert_eq!(remaining[0].addr, second.local_addr());
+
     assert_eq!(second.leave_registries().await, [SERVICE]);
     assert_eq!(
         wait_for_providers(&mut list, 1).await[0].addr,
         second.local_addr()
     );
+
     first.return_to_registries().unwrap();
     wait_for_providers(&mut list, 2).await;
+
     second.return_to_registries().unwrap();
     first.stop(Duration::from_secs(1)).await;
     let remaining = wait_for_providers(&mut list, 1).await;
@@ -461,8 +495,10 @@ async fn concurrent_deregistration_always_leaves_one_provider() {
     both.sort_by_key(|server| server.local_addr());
     let [first, second] = both;
     wait_for_providers(&mut list, 2).await;
+
     let stay = tokio::join!(first.leave_registries(), second.leave_registries());
     assert_eq!(stay, (vec![SERVICE.to_owned()], Vec::new()));
+
     first.stop(Duration::from_secs(1)).await;
     assert_eq!(second.leave_registries().await, [SERVICE]);
     assert_eq!(

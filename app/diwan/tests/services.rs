@@ -23,6 +23,7 @@ async fn calls_return_values_objects_and_unit() {
         hello.say("Ann \u{1f600}".into()).await.unwrap(),
         "Hello, Ann \u{1f600}!"
     );
+
     let person = Person {
         name: "Ann".into(),
         age: 30,
@@ -32,6 +33,7 @@ async fn calls_return_values_objects_and_unit() {
         people.iter().map(|person| person.age).collect::<Vec<_>>(),
         [30, 31, 32]
     );
+
     hello.nothing().await.unwrap();
     assert_eq!(hello.overloaded_one("x".into()).await.unwrap(), "x");
     assert_eq!(hello.overloaded_two("x".into(), 7).await.unwrap(), "x 7");
@@ -47,11 +49,13 @@ async fn provider_timeout_applies_unless_the_caller_overrides_it() {
     let hello = HelloClient::direct(&url, ConsumerOptions::default()).unwrap();
     let error = hello.sleep(5_000).await.unwrap_err();
     assert_eq!(error.kind(), Some(ErrorKind::Timeout));
+
     let longer = hello.with(CallOptions {
         timeout: Some(Duration::from_secs(9)),
         ..CallOptions::default()
     });
     assert_eq!(longer.sleep(300).await.unwrap(), 300);
+
     // The consumer's timeout also takes precedence when it equals the default.
     let options = ConsumerOptions {
         timeout: Duration::from_secs(3),
@@ -99,6 +103,7 @@ async fn declared_exception_is_distinct_from_a_server_failure() {
         }
         other => panic!("{other}"),
     }
+
     let panicked = hello.panic().await.unwrap_err();
     assert_eq!(panicked.kind(), Some(ErrorKind::Server));
     assert_eq!(
@@ -132,16 +137,19 @@ async fn interface_mismatches_produce_typed_errors() {
         }
         other => panic!("{other}"),
     }
+
     match older.fail_undeclared(1).await.unwrap_err() {
         RpcError::Thrown(thrown) => assert_eq!(thrown.class, "com.x.HelloException"),
         other => panic!("{other}"),
     }
+
     assert_eq!(
         older.gone().await.unwrap_err().kind(),
         Some(ErrorKind::NotFound)
     );
     let mismatch = older.sleep_text("soon".into()).await.unwrap_err();
     assert_eq!(mismatch.kind(), Some(ErrorKind::NotFound), "{mismatch}");
+
     let codec_error = older.say_number("Ann".into()).await.unwrap_err();
     assert_eq!(codec_error.kind(), Some(ErrorKind::Codec), "{codec_error}");
 }
@@ -166,6 +174,7 @@ async fn blocking_calls_beyond_the_pool_size_fail_as_busy() {
         .start()
         .unwrap();
     let hello = hello_client(&server);
+
     let calls: Vec<_> = (0..3)
         .map(|_| {
             tokio::spawn({
@@ -174,6 +183,7 @@ async fn blocking_calls_beyond_the_pool_size_fail_as_busy() {
             })
         })
         .collect();
+
     let mut busy = 0;
     for call in calls {
         match call.await.unwrap() {
@@ -185,6 +195,7 @@ async fn blocking_calls_beyond_the_pool_size_fail_as_busy() {
             Ok(other) => panic!("{other}"),
         }
     }
+
     assert_eq!(busy, 1);
 }
 
@@ -202,6 +213,7 @@ async fn generic_calls_carry_any_value() {
         [("name", Value::str("Ann")), ("age", Value::int(30))],
     );
     let options = CallOptions::default();
+
     let response = consumer
         .generic(
             "greet",
@@ -221,6 +233,7 @@ async fn generic_calls_carry_any_value() {
             .as_i64(),
         Some(30)
     );
+
     let thrown = consumer
         .generic("fail", &["int"], &[Value::int(7)], &options)
         .await
@@ -297,6 +310,7 @@ async fn server_supports_json_protobuf_and_hessian_codecs() {
         .publish(ProtoServer::new(ProtoService))
         .start()
         .unwrap();
+
     for codec in [None, Some(1), Some(12)] {
         let options = ConsumerOptions {
             codec,
@@ -310,6 +324,7 @@ async fn server_supports_json_protobuf_and_hessian_codecs() {
             "a-b"
         );
         assert_eq!(json.count(vec!["a".into()]).await.unwrap(), 1);
+
         let failed = json.fail().await.unwrap_err();
         if codec == Some(1) {
             assert!(matches!(failed, RpcError::Exception(_)));
@@ -317,6 +332,7 @@ async fn server_supports_json_protobuf_and_hessian_codecs() {
             assert!(failed.to_string().ends_with(": declined"), "{failed}");
         }
     }
+
     let proto = ProtoClient::direct(&bolt_url(&server), ConsumerOptions::default()).unwrap();
     assert_eq!(
         proto.shout(Text { text: "hi".into() }).await.unwrap().text,
@@ -327,8 +343,10 @@ async fn server_supports_json_protobuf_and_hessian_codecs() {
         "",
         "an empty message has no bytes at all"
     );
+
     let failed = proto.fail(Text { text: "no".into() }).await.unwrap_err();
     assert!(failed.to_string().ends_with(": no"), "{failed}");
+
     let options = ConsumerOptions {
         codec: Some(1),
         ..ConsumerOptions::default()
@@ -372,16 +390,19 @@ async fn baggage_trace_and_deadline_propagate_across_servers() {
         .publish(RelayServer::new(RelayService(hello_client(&last))))
         .start()
         .unwrap();
+
     let options = ConsumerOptions {
         filters: vec![Arc::new(Tracer)],
         ..ConsumerOptions::default()
     };
     let relay = RelayClient::direct(&bolt_url(&middle), options).unwrap();
+
     let options = CallOptions {
         timeout: Some(Duration::from_millis(700)),
         baggage: vec![("user".into(), "ann".into())],
         ..CallOptions::default()
     };
+
     let context_values = relay.with(options).context("user".into()).await.unwrap();
     assert_eq!(context_values[..2], ["ann", "c0000202"]);
     // The relay's own timeout is 3 s: the last server sees what is left of the first caller's 700 ms.
@@ -417,10 +438,12 @@ async fn a_service_is_published_when_its_health_checks_pass() {
         .publish(gated)
         .start()
         .unwrap();
+
     assert_eq!(
         server.services(),
         ["com.x.Hello:1.0", "com.x.Hello:1.0:gated"]
     );
+
     let options = ConsumerOptions {
         unique_id: "gated".into(),
         ..ConsumerOptions::default()
@@ -434,6 +457,7 @@ async fn a_service_is_published_when_its_health_checks_pass() {
         hello_client(&server).say("x".into()).await.is_ok(),
         "the other one is not held up"
     );
+
     flag.store(true, Relaxed);
     server.ready().await;
     assert!(gated.say("x".into()).await.is_ok());
@@ -473,15 +497,18 @@ async fn server_filters_observe_and_reject_requests() {
         .start()
         .unwrap();
     let hello = hello_client(&server);
+
     hello.say("x".into()).await.unwrap();
     hello.fail(1).await.unwrap_err();
     hello.sleep(1).await.unwrap();
+
     let intruder = hello.with(CallOptions {
         baggage: vec![("password".into(), "wrong".into())],
         ..CallOptions::default()
     });
     let error = intruder.say("x".into()).await.unwrap_err();
     assert!(error.to_string().ends_with("access denied"), "{error}");
+
     let seen = filter_log.seen.lock().unwrap().clone();
     let expected = [
         ("say", Outcome::Value),

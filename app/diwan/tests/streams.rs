@@ -90,6 +90,7 @@ impl Ticker for Feeder {
 
 fn start_feed_server(write_timeout: Duration) -> (Server, Arc<Feeder>, FeedClient) {
     let feeder = Arc::new(Feeder::default());
+
     let limits = ConnectionLimits {
         write_timeout,
         ..ConnectionLimits::default()
@@ -103,6 +104,7 @@ fn start_feed_server(write_timeout: Duration) -> (Server, Arc<Feeder>, FeedClien
         .publish(TickerServer::shared(feeder.clone()))
         .start()
         .unwrap();
+
     let client = FeedClient::direct(
         &format!("tri://{}", server.local_addr()),
         long_timeout_options(),
@@ -124,6 +126,7 @@ async fn read_until_error<T: Send + 'static>(mut stream: Streaming<T>) -> (usize
 #[tokio::test]
 async fn a_stream_that_is_never_read_stops_its_producer_and_then_fails() {
     let (server, feeder, client) = start_feed_server(Duration::from_millis(300));
+
     let unread = client.endless(0).await.unwrap();
     eventually_value_async(async || feeder.stopped.load(Relaxed), |count| *count == 1).await;
     assert!(
@@ -131,11 +134,13 @@ async fn a_stream_that_is_never_read_stops_its_producer_and_then_fails() {
         "{:?}",
         feeder.produced
     );
+
     let (_, error) = read_until_error(unread).await;
     assert!(
         error.to_string().contains("the client has not read"),
         "{error}"
     );
+
     assert_eq!(
         client.count(Streaming::iter(["a".into()])).await.unwrap(),
         1
@@ -159,10 +164,12 @@ async fn requests_that_are_never_read_stop_the_client_until_its_deadline() {
         counter.fetch_add(1, Relaxed);
         "x".repeat(ITEM_BYTES)
     });
+
     let client = client.with(CallOptions {
         timeout: Some(Duration::from_millis(300)),
         ..CallOptions::default()
     });
+
     assert_eq!(
         client
             .ignore(Streaming::iter(items))
@@ -180,9 +187,11 @@ async fn unread_streams_of_tiny_messages_leave_the_connection_open() {
     // Each stream fits into its window. Together they have more frames than `h2` buffers.
     const STREAMS: usize = 4;
     const TICKS: u32 = 36_000;
+
     let (server, feeder, _) = start_feed_server(Duration::from_secs(600));
     let url = format!("tri://{}", server.local_addr());
     let ticker = TickerClient::direct(&url, long_timeout_options()).unwrap();
+
     let mut unread = Vec::new();
     for count in 1..=STREAMS {
         unread.push(ticker.ticks(TICKS).await.unwrap());
@@ -197,12 +206,14 @@ async fn unread_streams_of_tiny_messages_leave_the_connection_open() {
             .await;
         }
     }
+
     for mut stream in unread {
         for tick in 0..TICKS {
             assert_eq!(stream.message().await.unwrap(), Some(1 + tick % 100));
         }
         assert_eq!(stream.message().await.unwrap(), None);
     }
+
     // Closing the connection would also have ended the calls that ignore their requests.
     eventually_value_async(async || server.in_flight(), |count| *count == STREAMS).await;
 }

@@ -73,6 +73,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
             let cached = cache.get(&(self.method.to_owned(), count));
             candidates.extend(cached.into_iter().flatten().cloned());
         }
+
         let mut choices: Vec<Vec<String>> = (0..count)
             .map(|index| {
                 match self
@@ -84,6 +85,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
                 }
             })
             .collect();
+
         let padding_max = if self.allows_arity_mismatch && self.declared_types.is_none() {
             NULL_ARGUMENTS_MAX
         } else {
@@ -109,6 +111,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
             }
             choices.push(candidate_types(&Json::Null, self.types));
         }
+
         candidates
     }
 
@@ -131,6 +134,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
         let mut decode_errors = Vec::new();
         let mut signatures = self.candidate_signatures(cache).into_iter();
         let mut retry_signature = None;
+
         while let Some(types) = retry_signature.take().or_else(|| signatures.next()) {
             let (signature, values) =
                 match self.convert_arguments(&types, self.arguments.iter().map(J::as_ref)) {
@@ -143,6 +147,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
             if tried.contains(&signature) {
                 continue;
             }
+
             let mut result = attempt(signature.clone(), values).await;
             if result.as_ref().is_err_and(is_undecodable_for_dubbo) {
                 for values in self.alternatives_with_doubles(&types) {
@@ -152,6 +157,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
                     }
                 }
             }
+
             match result {
                 Err(error) if is_no_method(&error) => {
                     not_found_error.get_or_insert(error);
@@ -186,6 +192,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
                 }
             }
         }
+
         if !decode_errors.is_empty() {
             return Err(CallError::Call(Box::new(decode_errors.swap_remove(0))));
         }
@@ -223,6 +230,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
     ) -> Result<(Vec<String>, Vec<Value<'static>>), String> {
         let mut signature = Vec::with_capacity(types.len());
         let mut values = Vec::with_capacity(types.len());
+
         for (number, type_name) in types.iter().enumerate() {
             let argument = arguments.next().unwrap_or(&Json::Null);
             let converted = to_value(argument, Some(type_name), self.types);
@@ -231,6 +239,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
             values.push(value);
             signature.push(type_name);
         }
+
         Ok((signature, values))
     }
 
@@ -243,10 +252,12 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
         if self.is_declared() {
             return;
         }
+
         let mut cache = cache.0.lock().unwrap_or_else(PoisonError::into_inner);
         if cache.len() >= CACHED_METHODS_MAX {
             cache.clear();
         }
+
         let cached = cache
             .entry((self.method.to_owned(), self.arguments.len()))
             .or_default();
@@ -283,6 +294,7 @@ fn append_combinations(
         }
         return;
     };
+
     for (index, type_name) in first.iter().enumerate().take(distance + 1) {
         if candidates.len() >= len_max {
             return;
@@ -347,6 +359,7 @@ const STRING_CANDIDATES: &[&str] = &[
 fn candidate_types(argument: &Json, types: &Types) -> Vec<String> {
     let guess = infer_type(argument);
     let first = guess.signature().to_owned();
+
     let others: &[&str] = match &guess {
         InferredType::Null => &[
             "java.lang.String",
@@ -394,8 +407,10 @@ fn candidate_types(argument: &Json, types: &Types) -> Vec<String> {
             ],
         },
     };
+
     let parents = types.parents(&first).map(str::to_owned).collect::<Vec<_>>();
     let others = others.iter().map(ToString::to_string);
+
     let mut candidates = vec![first];
     for candidate in parents.into_iter().chain(others) {
         if !candidates.contains(&candidate) {
@@ -435,6 +450,7 @@ mod tests {
             .collect();
         let declared: Option<Vec<String>> =
             declared.map(|names| names.iter().map(ToString::to_string).collect());
+
         let method_call = MethodCall {
             interface: "com.shop.facade.ShopService",
             method: "reserve",
@@ -443,10 +459,12 @@ mod tests {
             types,
             allows_arity_mismatch: server_signature.starts_with("fills "),
         };
+
         let matches_loosely = server_signature.starts_with("reads ");
         let server_signature = server_signature
             .trim_start_matches("fills ")
             .trim_start_matches("reads ");
+
         let attempts = RefCell::new(0);
         let server = |signature: Vec<String>, values: Vec<Value<'static>>| {
             *attempts.borrow_mut() += 1;
@@ -470,6 +488,7 @@ mod tests {
                 }
             }
         };
+
         let output = match block_on(method_call.call(cache, server)) {
             Ok(value) => diwan_java::from_value(&value).to_string(),
             Err(CallError::Argument(reason)) => reason,
@@ -485,6 +504,7 @@ mod tests {
         let server_signature =
             "java.lang.String,java.lang.Long,java.math.BigDecimal,java.lang.Integer";
         let arguments = json!(["b1", 7, 99.5, 2]);
+
         let (attempts, output) =
             call_mock_server(&cache, &types, server_signature, arguments.clone(), None);
         assert_eq!(output, r#"["b1",7,{"$decimal":"99.5"},2]"#);
@@ -493,6 +513,7 @@ mod tests {
             call_mock_server(&cache, &types, server_signature, arguments, None).0,
             1
         );
+
         // The cached signature also applies to values that suggest other types.
         let other = call_mock_server(
             &cache,
@@ -516,6 +537,7 @@ mod tests {
             None,
         );
         assert_eq!(attempts.1, "[99.5]");
+
         let (attempts, output) = call_mock_server(
             &SignatureCache::default(),
             &types,
@@ -557,11 +579,13 @@ mod tests {
                 && output.starts_with("no reserve(java.lang.String,int,"),
             "{attempts} {output}"
         );
+
         let declared = Some(&["java.lang.String"][..]);
         assert_eq!(
             call_mock_server(&cache, &types, "", json!(["a"]), declared),
             (1, "no reserve(java.lang.String) and 0".into())
         );
+
         let declared = Some(&["int"][..]);
         assert_eq!(
             call_mock_server(&cache, &types, "", json!(["a"]), declared),
@@ -575,6 +599,7 @@ mod tests {
         let jar = include_bytes!("../../../bin/diwan/tests/data/shop.jar");
         types.add_jar(jar, &[]).unwrap();
         let server_signature = "java.lang.String,java.lang.String,java.lang.Integer";
+
         let outcome = call_mock_server(
             &SignatureCache::default(),
             &types,

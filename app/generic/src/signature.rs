@@ -8,6 +8,7 @@ use diwan_rpc::{Binding, ConsumerOptions, NO_VERSION};
 pub fn parse_service(name: &str, binding: Binding) -> (&str, ConsumerOptions) {
     let mut parts = name.splitn(3, ':');
     let interface = parts.next().unwrap_or_default();
+
     let default_version = if binding == Binding::Bolt {
         "1.0"
     } else {
@@ -34,6 +35,7 @@ pub fn parse_method(text: &str) -> Result<(&str, Option<Vec<String>>), String> {
     let Some((name, rest)) = text.split_once('(') else {
         return Ok((text, None));
     };
+
     let types = rest
         .strip_suffix(')')
         .ok_or_else(|| format!("{text:?} has no closing parenthesis"))?;

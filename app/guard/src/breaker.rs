@@ -56,6 +56,7 @@ impl Breaker {
                 if remaining_ms > 0 && remaining_ms <= self.open_ms() {
                     return Err(remaining_ms);
                 }
+
                 self.state = BreakerState::HalfOpen;
                 Ok(())
             }
@@ -79,12 +80,14 @@ impl Breaker {
             self.start_ms = now_ms - now_ms % interval;
             (self.total_calls, self.bad_calls) = (0, 0);
         }
+
         let is_bad = match self.rule.trip {
             TripCondition::SlowRatio { longest_ms, .. } => rt_ms > longest_ms,
             TripCondition::ErrorRatio(_) | TripCondition::Errors(_) => error,
         };
         self.total_calls += 1;
         self.bad_calls += u64::from(is_bad);
+
         match self.state {
             BreakerState::Open => {}
             BreakerState::HalfOpen if is_bad => self.open(now_ms),

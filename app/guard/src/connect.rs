@@ -91,13 +91,16 @@ impl Guard {
     /// Fails if the file cannot be read initially or contains invalid rules.
     pub fn watch_file(&self, file: impl Into<PathBuf>) -> io::Result<()> {
         self.enable_host_monitoring();
+
         let file = file.into();
         let apply_text = |guard: &Self, text: &str| -> io::Result<()> {
             guard.set_rules(Rules::parse(text).map_err(io::Error::other)?);
             Ok(())
         };
+
         let mut loaded_text = std::fs::read_to_string(&file)?;
         apply_text(self, &loaded_text)?;
+
         let guard = self.downgrade();
         thread::Builder::new()
             .name("guard-file".into())
@@ -117,6 +120,7 @@ impl Guard {
                     }
                 }
             })?;
+
         Ok(())
     }
 
@@ -140,12 +144,14 @@ impl Guard {
     /// Fails if the background thread cannot be spawned.
     pub fn connect(&self, node: impl Into<String>, app: impl Into<String>) -> io::Result<()> {
         self.enable_host_monitoring();
+
         let (node, guard) = (node.into(), self.downgrade());
         let mut message = Message {
             app: app.into(),
             process: std::process::id(),
             ..Message::default()
         };
+
         thread::Builder::new()
             .name("guard-node".into())
             .spawn(move || {
@@ -157,12 +163,14 @@ impl Guard {
                     if message.recorded.is_empty() {
                         message.recorded = guard.take_recorded();
                     }
+
                     match send_report(&node, &message) {
                         Ok(response) => {
                             has_warned = false;
                             message.revision = response.revision;
                             message.recorded.clear();
                             guard.record(&response.record);
+
                             if let Some(tokens) = response.tokens
                                 && let Err(error) = tokens::use_token_server(&tokens, &message.app)
                             {
@@ -216,6 +224,7 @@ impl Guard {
                 Some(before) => report.times.since(&before.times),
                 None => report.times.clone(),
             };
+
             let resource_figures = ResourceFigures {
                 resource: report.resource.to_string(),
                 pass: since(|report| report.figures.pass),
@@ -228,6 +237,7 @@ impl Guard {
                 breakers: report.breakers.clone(),
                 why: None,
             };
+
             if resource_figures.pass
                 + resource_figures.refused
                 + resource_figures.waiting
@@ -237,6 +247,7 @@ impl Guard {
             {
                 active_resources.push(resource_figures);
             }
+
             let is_same = |before: &Report| {
                 before.figures == report.figures && before.waited == report.waited
             };
@@ -244,10 +255,12 @@ impl Guard {
                 previous_totals.insert(report.resource.clone(), report);
             }
         }
+
         active_resources.sort_unstable_by_key(|resource_figures| {
             std::cmp::Reverse(resource_figures.pass + resource_figures.refused)
         });
         active_resources.truncate(REPORTED_RESOURCES_MAX);
+
         for resource_figures in active_resources.iter_mut().filter(|resource_figures| {
             resource_figures.refused > 0 || !resource_figures.breakers.is_empty()
         }) {

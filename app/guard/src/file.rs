@@ -35,6 +35,7 @@ impl RuleFile {
             warnings.extend(unknown_fields(kind, list));
             warnings.extend(duplicate_flow_ids(kind, list));
         }
+
         let mut invalid = HashSet::new();
         errors.retain(|error| invalid.insert((error.kind, error.index)));
         Ok(Self {

@@ -153,9 +153,11 @@ impl Guard {
         let mut current_rules = lock_ignoring_poison(&self.0.rules);
         current_rules.0.replace(rules);
         current_rules.1 = RuleIndex::new(&current_rules.0);
+
         let has_system = lock_ignoring_poison(&self.0.system)
             .replace_rules(current_rules.0.system.as_deref().unwrap_or_default());
         self.0.has_system.store(has_system, Relaxed);
+
         let cells = self.0.cells.read().unwrap_or_else(PoisonError::into_inner);
         for cell in cells.values() {
             let resource_rules = current_rules.1.rules_of(&cell.name);
@@ -164,6 +166,7 @@ impl Guard {
             }
         }
         drop(cells);
+
         self.start_host_monitor_if_needed();
     }
 
@@ -212,12 +215,14 @@ impl Guard {
         // Take the locks in the same order as `set_rules`, to avoid a deadlock.
         let rules = lock_ignoring_poison(&self.0.rules);
         let mut cells = self.0.cells.write().unwrap_or_else(PoisonError::into_inner);
+
         let name = if cells.len() < RESOURCES_MAX {
             name
         } else {
             OVERFLOW_RESOURCE
         };
         let resource_rules = rules.1.rules_of(name);
+
         let create_cell = || {
             let cell = ResourceCell {
                 name: name.into(),
@@ -232,6 +237,7 @@ impl Guard {
             }
             Arc::new(cell)
         };
+
         cells.entry(name.into()).or_insert_with(create_cell).clone()
     }
 
@@ -292,6 +298,7 @@ impl ResourceCell {
         figures.pass += calls;
         figures.ended += calls;
         figures.errors += errors;
+
         Report {
             resource: self.name.clone(),
             figures,
@@ -335,6 +342,7 @@ impl Resource {
             if !entry.is_tracked {
                 return Decision::Pass;
             }
+
             let count = call.count.into();
             let passes = || {
                 self.cell
@@ -348,6 +356,7 @@ impl Resource {
                 self.check_first_time(call, entry, now_ns)
             };
         }
+
         self.check_after_wait(call, entry, now_ns)
     }
 
@@ -387,6 +396,7 @@ impl Resource {
             rule: 0,
             retry_after: Duration::ZERO,
         };
+
         let (mut result, mut is_shadowed) = (Ok(()), false);
         if !state.admits(call.caller) {
             if state.has_authority_shadow() {
@@ -395,6 +405,7 @@ impl Resource {
                 result = Err(rejection_of(Kind::Authority))
             }
         }
+
         if entry.is_in_system {
             let mut system = lock_ignoring_poison(&self.shared.system);
             if result.is_ok() {
@@ -407,6 +418,7 @@ impl Resource {
                 system.node.record_blocked(call.count.into());
             }
         }
+
         match result {
             Ok(()) => state.shadowed_by_prechecks += u64::from(is_shadowed),
             Err(_) => state.record_blocked(now_ms, call),
@@ -449,6 +461,7 @@ impl Resource {
             let mut state = self.cell.state.lock();
             check = state.check(now_ns, call, &mut entry.progress, Some(node));
         }
+
         if entry.is_in_system && !matches!(check, CheckResult::Wait(_)) {
             let mut system = lock_ignoring_poison(&self.shared.system);
             system.node.advance_to(now_ns / NS_PER_MS);
@@ -458,6 +471,7 @@ impl Resource {
                 _ => system.node.record_pass(call.count.into()),
             }
         }
+
         match check {
             CheckResult::Wait(ns) => Decision::Wait(Duration::from_nanos(ns)),
             CheckResult::Refuse(rejection) => Decision::Refused(rejection),
@@ -500,12 +514,14 @@ impl Resource {
             }
             return;
         }
+
         // Truncate both timestamps to milliseconds before subtracting, to match Java's clock.
         let rt_ms = (now_ns / NS_PER_MS).saturating_sub(entry.began_ns / NS_PER_MS);
         let mut state = self.cell.state.lock();
         state.record_completion(now_ns / NS_PER_MS, rt_ms, call, is_error);
         state.times.add(now_ns.saturating_sub(entry.began_ns));
         drop(state);
+
         if entry.is_in_system {
             self.end_in_system(call.count, now_ns / NS_PER_MS, rt_ms, is_error);
         }
@@ -537,6 +553,7 @@ impl Guard {
             };
             (name.clone(), Arc::new(copy))
         });
+
         Self(Arc::new(GuardState {
             cells: RwLock::new(cells.collect()),
             rules: Mutex::new(rules),

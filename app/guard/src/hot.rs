@@ -61,6 +61,7 @@ impl HotLimit {
                 index
             }
         };
+
         match arguments.get(index) {
             None | Some(Value::Null) => &[],
             Some(Value::List(values)) => values,
@@ -93,6 +94,7 @@ impl HotLimit {
         let allowed = specific_limit.map_or(self.rule.count, |(_, allowed)| *allowed);
         let duration = self.rule.duration_s * 1_000;
         let refuse = |wait: i64| Verdict::Refuse(wait.max(0) as u64 * NS_PER_MS);
+
         match self.rule.limits {
             HotParamControl::Threads => {
                 let in_flight = self.value_states.get(value).map_or(0, |state| state.left);
@@ -108,6 +110,7 @@ impl HotLimit {
                 if count > max {
                     return refuse(duration);
                 }
+
                 let full = || ValueState {
                     at_ms: now,
                     left: max - count,
@@ -116,6 +119,7 @@ impl HotLimit {
                 if !was_present {
                     return Verdict::Pass;
                 }
+
                 let elapsed_ms = now - state.at_ms;
                 // A timestamp in the future means that the clock was set back.
                 if elapsed_ms > duration || elapsed_ms < -duration {
@@ -139,6 +143,7 @@ impl HotLimit {
                     1_000.0 * count as f64 * self.rule.duration_s as f64 / allowed as f64,
                 );
                 let queue = i64::from(queue_ms);
+
                 let first = || ValueState {
                     at_ms: now,
                     left: 0,
@@ -147,6 +152,7 @@ impl HotLimit {
                 if !was_present {
                     return Verdict::Pass;
                 }
+
                 let wait = state.at_ms + cost - now;
                 if wait <= 0 || state.at_ms - now > queue {
                     state.at_ms = now;
@@ -165,6 +171,7 @@ impl HotLimit {
     pub(crate) fn exhausted_value(&self, now_ms: u64) -> Option<&Value<'static>> {
         const VALUES_CHECKED_MAX: usize = 1_000;
         let duration = self.rule.duration_s * 1_000;
+
         let is_full = |(value, state): &(&Value<'static>, &ValueState)| {
             let specific_limit = self.rule.items.iter().find(|(item, _)| item == *value);
             let allowed = specific_limit.map_or(self.rule.count, |(_, allowed)| *allowed);
@@ -174,6 +181,7 @@ impl HotLimit {
                 HotParamControl::Pacing { .. } => allowed == 0,
             }
         };
+
         let mut newest = self
             .value_states
             .iter_newest_first()

@@ -23,16 +23,19 @@ impl RuleIndex {
     pub(crate) fn new(rules: &Rules) -> Self {
         let mut index = Self::default();
         let mut patterns = HashMap::new();
+
         for rule in rules.authority.iter().flatten() {
             let resource_rules = index.rules_entry(&mut patterns, &rule.resource, rule.is_pattern);
             resource_rules
                 .authority
                 .get_or_insert_with(|| AuthorityRule::clone(rule));
         }
+
         for rule in rules.param.iter().flatten() {
             let resource_rules = index.rules_entry(&mut patterns, &rule.resource, rule.is_pattern);
             push_if_absent::<ParamRule>(&mut resource_rules.param, rule);
         }
+
         for rule in rules.flow.iter().flatten() {
             if let CountedCalls::Related(related) = &rule.counted {
                 index.watched.insert(related.clone());
@@ -40,10 +43,12 @@ impl RuleIndex {
             let resource_rules = index.rules_entry(&mut patterns, &rule.resource, rule.is_pattern);
             push_if_absent::<FlowRule>(&mut resource_rules.flow, rule);
         }
+
         for rule in rules.degrade.iter().flatten() {
             let resource_rules = index.rules_entry(&mut patterns, &rule.resource, rule.is_pattern);
             push_if_absent::<DegradeRule>(&mut resource_rules.degrade, rule);
         }
+
         let patterned = index.patterns.iter_mut().map(|(_, rules)| rules);
         for rules in index.named.values_mut().chain(patterned) {
             // Rules for specific callers are checked first, and cluster rules last.
@@ -55,6 +60,7 @@ impl RuleIndex {
             };
             rules.flow.sort_by_key(rank);
         }
+
         index
     }
 
@@ -68,6 +74,7 @@ impl RuleIndex {
         let Some(compiled) = compiled else {
             return self.named.entry(resource.to_owned()).or_default();
         };
+
         let position = *patterns.entry(resource.to_owned()).or_insert_with(|| {
             self.patterns.push((compiled, ResourceRules::default()));
             self.patterns.len() - 1
@@ -80,6 +87,7 @@ impl RuleIndex {
         let matching = self.patterns.iter();
         let matching = matching.filter(|(pattern, _)| pattern.is_match(resource));
         let named = self.named.get(resource).into_iter();
+
         let mut merged: Option<ResourceRules> = None;
         for rules in named.chain(matching.map(|(_, rules)| rules)) {
             let merged = merged.get_or_insert_default();
@@ -88,6 +96,7 @@ impl RuleIndex {
             merged.flow.extend_from_slice(&rules.flow);
             merged.degrade.extend_from_slice(&rules.degrade);
         }
+
         let is_watched = || self.watched.contains(resource);
         merged.or_else(|| is_watched().then(ResourceRules::default))
     }

@@ -65,12 +65,14 @@ impl<V> LruMap<V> {
             self.touch(index);
             return (&mut self.slots[index as usize].value, true);
         }
+
         let slot = Slot {
             key: key.to_owned(),
             value: value(),
             newer: NO_SLOT,
             older: NO_SLOT,
         };
+
         let index = if self.slots.len() < self.capacity {
             self.slots.push(slot);
             (self.slots.len() - 1) as u32
@@ -87,10 +89,12 @@ impl<V> LruMap<V> {
             self.slots[index as usize] = slot;
             index
         };
+
         let rehash = |index: &u32| self.hasher.hash_one(&self.slots[*index as usize].key);
         if let Entry::Vacant(entry) = self.indexes.entry(hash, |_| false, rehash) {
             entry.insert(index);
         }
+
         self.link_as_newest(index);
         (&mut self.slots[index as usize].value, false)
     }
@@ -147,11 +151,14 @@ mod tests {
         recent.get_or_insert_with(&key(2), || 'b');
         assert_eq!(recent.get_or_insert_with(&key(1), || 'x'), (&mut 'a', true));
         recent.get_or_insert_with(&key(3), || 'c');
+
         assert_eq!(recent.get(&key(1)), Some(&'a'));
         assert_eq!(recent.get(&key(2)), None);
         assert_eq!(recent.get_mut(&key(3)), Some(&mut 'c'));
+
         recent.get_or_insert_with(&key(4), || 'd');
         assert_eq!(recent.get(&key(1)), None);
+
         for number in 0..100_000 {
             recent.get_or_insert_with(&key(number), || 'e');
         }

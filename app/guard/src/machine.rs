@@ -13,6 +13,7 @@ use crate::guard::Guard;
 pub(crate) fn spawn_host_monitor(guard: &Guard) {
     let guard = guard.downgrade();
     let thread = thread::Builder::new().name("guard-machine".into());
+
     let spawn_result = thread.spawn(move || {
         let mut before = ProcessorTime::now();
         while let Some(guard) = upgrade_after_interval(&guard) {
@@ -26,6 +27,7 @@ pub(crate) fn spawn_host_monitor(guard: &Guard) {
             }
         }
     });
+
     if let Err(error) = spawn_result {
         tracing::error!(%error, "failed to start the host monitoring thread; system rules for load and CPU usage have no effect");
     }

@@ -67,6 +67,7 @@ impl Rules {
                 let reason = format!("more than {RULES_MAX} {} rules", kind.name());
                 return Err(RuleError::whole(reason));
             }
+
             let skipped = &mut errors;
             match kind {
                 RuleKind::Flow => {
@@ -100,6 +101,7 @@ fn parse_rule_list<T>(
 ) -> Vec<T> {
     let mut rules = Vec::with_capacity(list.len());
     let mut counts: HashMap<&str, usize> = HashMap::new();
+
     for (index, json) in list.iter().enumerate() {
         let rule = Fields::new(kind, index, json).and_then(|fields| {
             let rule = parse_rule(&fields)?;
@@ -112,6 +114,7 @@ fn parse_rule_list<T>(
             }
             Ok(rule)
         });
+
         match rule {
             Ok(rule) => rules.push(rule),
             Err(error) => skipped.push(error),
@@ -145,6 +148,7 @@ fn parse_flow_rule(rule: &Fields<'_>) -> Result<FlowRule, RuleError> {
     let count = rule.number_at_least("count", 0.0, 0.0)?;
     let grade = rule.integer("grade", 1, 0)?;
     let behaviour = rule.integer("controlBehavior", 0, 0)?;
+
     let counted = match (rule.integer("strategy", 0, 0)?, rule.text("refResource")?) {
         (0, _) => CountedCalls::Own,
         (1, Some(other)) => CountedCalls::Related(other.to_owned()),
@@ -152,6 +156,7 @@ fn parse_flow_rule(rule: &Fields<'_>) -> Result<FlowRule, RuleError> {
         (1 | 2, None) => return Err(rule.missing("refResource")),
         (other, _) => return Err(rule.error("strategy", format!("expected 0 to 2, found {other}"))),
     };
+
     let limits = match (grade, behaviour) {
         (0, _) => FlowControl::Threads,
         (1, 0) => FlowControl::Rate,
@@ -170,6 +175,7 @@ fn parse_flow_rule(rule: &Fields<'_>) -> Result<FlowRule, RuleError> {
         }
         (other, _) => return Err(rule.error("grade", format!("expected 0 or 1, found {other}"))),
     };
+
     let is_cluster = rule.flag("clusterMode", false)?;
     if is_pattern && (is_cluster || behaviour != 0) {
         return Err(rule.error(
@@ -177,6 +183,7 @@ fn parse_flow_rule(rule: &Fields<'_>) -> Result<FlowRule, RuleError> {
             "a pattern requires controlBehavior 0 and no clusterMode",
         ));
     }
+
     let cluster = match rule.get("clusterConfig").and_then(Json::as_object) {
         _ if !is_cluster => None,
         None => return Err(rule.missing("clusterConfig")),
@@ -186,6 +193,7 @@ fn parse_flow_rule(rule: &Fields<'_>) -> Result<FlowRule, RuleError> {
             falls_back_to_local: ClusterConfig::falls_back(rule),
         }),
     };
+
     Ok(FlowRule {
         resource,
         is_pattern,
@@ -205,6 +213,7 @@ fn parse_flow_rule(rule: &Fields<'_>) -> Result<FlowRule, RuleError> {
 fn parse_degrade_rule(rule: &Fields<'_>) -> Result<DegradeRule, RuleError> {
     let (resource, is_pattern) = parse_resource(rule)?;
     let count = rule.number_at_least("count", 0.0, 0.0)?;
+
     let trip = match rule.integer("grade", 0, 0)? {
         0 => TripCondition::SlowRatio {
             longest_ms: crate::shape::round_like_java(count) as u64,
@@ -227,6 +236,7 @@ fn parse_degrade_rule(rule: &Fields<'_>) -> Result<DegradeRule, RuleError> {
         2 => TripCondition::Errors(count),
         other => return Err(rule.error("grade", format!("expected 0 to 2, found {other}"))),
     };
+
     Ok(DegradeRule {
         resource,
         is_pattern,
@@ -243,6 +253,7 @@ fn parse_param_rule(rule: &Fields<'_>) -> Result<ParamRule, RuleError> {
     if rule.get("paramIdx").is_none() {
         return Err(rule.missing("paramIdx"));
     }
+
     let behaviour = rule.integer("controlBehavior", 0, 0)?;
     let queue_ms = rule.integer("maxQueueingTimeMs", 0, 0)?.unsigned_abs();
     let limits = match (rule.integer("grade", 1, 0)?, behaviour) {
@@ -251,18 +262,21 @@ fn parse_param_rule(rule: &Fields<'_>) -> Result<ParamRule, RuleError> {
         (1, _) => HotParamControl::Rate,
         (other, _) => return Err(rule.error("grade", format!("expected 0 or 1, found {other}"))),
     };
+
     if is_pattern && (rule.flag("clusterMode", false)? || behaviour != 0) {
         return Err(rule.error(
             "regex",
             "a pattern requires controlBehavior 0 and no clusterMode",
         ));
     }
+
     let mut items = Vec::new();
     for item in ParamItem::read_all(rule) {
         let item = item?;
         let value = Value::parse_as_class(&item.object, &item.class);
         items.extend(value.map(|value| (value, item.count as i64)));
     }
+
     Ok(ParamRule {
         resource,
         is_pattern,
@@ -285,6 +299,7 @@ fn parse_system_rule(rule: &Fields<'_>) -> Result<SystemRule, RuleError> {
             "CPU usage is a ratio and must be at most 1",
         ));
     }
+
     Ok(SystemRule {
         load: optional_limit("highestSystemLoad")?,
         cpu,
@@ -301,6 +316,7 @@ fn parse_authority_rule(rule: &Fields<'_>) -> Result<AuthorityRule, RuleError> {
     if strategy > 1 {
         return Err(rule.error("strategy", format!("expected 0 or 1, found {strategy}")));
     }
+
     let callers = rule.required_text("limitApp")?;
     Ok(AuthorityRule {
         resource,

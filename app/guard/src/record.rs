@@ -60,9 +60,11 @@ impl Recording {
             mut refused,
             missed,
         } = std::mem::take(self);
+
         let sum: u64 = ended.iter().map(|call| call.rt).sum();
         let mean = sum / ended.len().max(1) as u64;
         refused.iter_mut().for_each(|call| call.rt = mean);
+
         ended.append(&mut refused);
         for call in &mut ended {
             call.resource = Some(resource.to_owned());

@@ -63,6 +63,7 @@ impl fmt::Display for Recording {
             1 => format!("1 {noun}"),
             _ => format!("{count} {noun}s"),
         };
+
         let calls = self.processes.values().map(|(calls, _)| calls.len()).sum();
         let instances = pluralize(self.processes.len(), "instance");
         writeln!(
@@ -70,6 +71,7 @@ impl fmt::Display for Recording {
             "Recorded {} from {instances}.",
             pluralize(calls, "call")
         )?;
+
         for ((app, process), (_, missed)) in &self.processes {
             if *missed > 0 {
                 let reason = "because the buffer was full";
@@ -109,6 +111,7 @@ impl Timeline {
             let decisions = timeline.play()?;
             Ok((timeline.name, decisions))
         };
+
         (1..).zip(file.lines()).filter_map(move |(line, text)| {
             let text = match &text {
                 Ok(text) => text.trim_start_matches('\u{feff}'),

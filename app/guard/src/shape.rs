@@ -46,10 +46,12 @@ impl Pacing {
             self.last = now;
             return Verdict::Pass;
         }
+
         let wait = expected - now;
         if wait > queue {
             return Verdict::Refuse((wait - queue).saturating_mul(unit) as u64);
         }
+
         self.last = expected;
         Verdict::Wait((wait * unit) as u64)
     }
@@ -61,6 +63,7 @@ impl Pacing {
         if limit <= 0.0 {
             return Verdict::Refuse(0);
         }
+
         let per_second = round_like_java(limit);
         let needs_ns_precision = per_second == 0 || 1_000 % per_second != 0 || limit > 1_000.0;
         let (now, queue) = (now_ns as i64, i64::from(queue_ms));
@@ -68,6 +71,7 @@ impl Pacing {
             let cost = round_like_java(1e9 * count as f64 / limit);
             return self.schedule_call(now, cost, queue * NS_PER_MS, 1);
         }
+
         let cost = round_like_java(1_000.0 * count as f64 / limit);
         self.schedule_call(now / NS_PER_MS, cost, queue, NS_PER_MS)
     }

@@ -147,6 +147,7 @@ impl FlowLimit {
         let allowed = self.rule.count;
         let reject_until_next_bucket =
             || Verdict::Refuse((BUCKET_MS - now_ms % BUCKET_MS) * NS_PER_MS);
+
         match (self.rule.limits, &mut self.warm_up) {
             (FlowControl::Threads, _) if (node.threads + count) as f64 > allowed => {
                 Verdict::Refuse(0)
@@ -246,6 +247,7 @@ impl ResourceState {
         let by_entrance = |rule: &FlowRule| matches!(rule.counted, CountedCalls::Entrance(_));
         self.callers = nodes_if_needed(by_caller, self.callers.take());
         self.entrances = nodes_if_needed(rules.flow.iter().any(by_entrance), self.entrances.take());
+
         self.authority = rules.authority;
         let params = rules.param.into_iter();
         self.params = params
@@ -262,6 +264,7 @@ impl ResourceState {
         self.breakers = breakers
             .map(|rule| Breaker::new(rule).or_existing(&self.breakers))
             .collect();
+
         let is_plain = |limit: &FlowLimit| {
             let rule = &limit.rule;
             let counts_all =
@@ -322,6 +325,7 @@ impl ResourceState {
         let now_ms = now_ns / NS_PER_MS;
         self.node.advance_to(now_ms);
         let check = self.check_all(now_ns, call, progress, related);
+
         if matches!(check, CheckResult::Wait(_)) && !progress.has_waited {
             progress.has_waited = true;
             self.waited += 1;
@@ -337,23 +341,27 @@ impl ResourceState {
         related: Option<Option<CallStatistics>>,
     ) -> CheckResult {
         let now_ms = now_ns / NS_PER_MS;
+
         if progress.stage == CheckStage::Param && !self.params.is_empty() {
             match self.check_params(now_ms, call, progress) {
                 CheckResult::Pass => {}
                 other => return other,
             }
         }
+
         if progress.stage <= CheckStage::Flow && !self.flows.is_empty() {
             match self.check_flows(now_ns, call, progress, related) {
                 CheckResult::Pass => {}
                 other => return other,
             }
         }
+
         if progress.stage != CheckStage::Borrowed
             && let Err((rule, wait)) = self.check_breakers(now_ms)
         {
             return self.reject_by_rule(now_ms, call, Kind::Degrade, rule, wait);
         }
+
         self.record_pass(now_ms, call, progress.stage == CheckStage::Borrowed);
         CheckResult::Pass
     }
@@ -377,6 +385,7 @@ impl ResourceState {
             progress.rule += 1;
             progress.value = 0;
         }
+
         (progress.stage, progress.rule) = (CheckStage::Flow, 0);
         CheckResult::Pass
     }
@@ -392,6 +401,7 @@ impl ResourceState {
         while (progress.rule as usize) < self.flows.len() {
             let index = progress.rule;
             let limit = &self.flows[index as usize];
+
             let token_result = match &limit.tokens {
                 Some(tokens) if !limit.rule.is_shadow => tokens.take(call.count, now_ns),
                 _ => TokenResult::Nobody,
@@ -410,6 +420,7 @@ impl ResourceState {
                 }
                 TokenResult::Nobody => {}
             }
+
             let applies = self.flow_rule_applies_to(index as usize, call.caller);
             let limit = &mut self.flows[index as usize];
             let caller_node = |nodes| node_for(nodes, call.caller, now_ms);
@@ -427,10 +438,12 @@ impl ResourceState {
                 // This is a copy, so priority calls must not borrow from it.
                 CountedCalls::Related(_) => related.as_mut().and_then(Option::as_mut),
             };
+
             let verdict = node.map_or(Verdict::Pass, |node| limit.check(node, now_ns, call));
             if matches!(limit.rule.counted, CountedCalls::Related(_)) {
                 related = None;
             }
+
             match verdict {
                 Verdict::Pass => {}
                 Verdict::Refuse(_) if limit.rule.is_shadow => limit.shadowed += 1,
@@ -452,6 +465,7 @@ impl ResourceState {
                     return CheckResult::Wait(wait);
                 }
             }
+
             progress.rule += 1;
         }
         CheckResult::Pass
@@ -493,6 +507,7 @@ impl ResourceState {
                 breaker.shadowed += 1;
                 continue;
             }
+
             // No earlier breaker was half-open before this check. If one is now, this call was its
             // probe.
             for earlier in &mut self.breakers[..index] {
@@ -604,6 +619,7 @@ impl ResourceState {
     ) -> Option<String> {
         // Explaining must not consume cluster tokens.
         self.flows.iter_mut().for_each(|limit| limit.tokens = None);
+
         let exhausted_param = self.params.iter().enumerate().find_map(|(index, limit)| {
             let value = limit.exhausted_value(now_ns / NS_PER_MS)?;
             let value = serde_json::Value::from(value);
@@ -611,6 +627,7 @@ impl ResourceState {
                 "param rule {index}: calls with {value} have reached their limit"
             ))
         });
+
         // The trial calls have no arguments and always pass these rules, which are expensive to
         // clone.
         self.params.clear();
@@ -624,6 +641,7 @@ impl ResourceState {
         let listed = self.authority.iter().flat_map(|rule| &rule.callers);
         let listed = listed.map(|caller| (caller.as_str(), ""));
         let mut calls = std::iter::once(("", "")).chain(named).chain(listed);
+
         let rejection_text = calls.find_map(|(caller, entrance)| {
             let prefix = match (caller, entrance) {
                 ("", "") => String::new(),
@@ -633,12 +651,14 @@ impl ResourceState {
             if !self.admits(caller) && !self.has_authority_shadow() {
                 return Some(format!("{prefix}authority rule: the caller is not allowed"));
             }
+
             let call = Call {
                 is_inbound: false,
                 caller,
                 entrance,
                 ..Call::default()
             };
+
             let (mut copy, mut progress) = (self.clone(), CheckProgress::default());
             let mut check = copy.check(now_ns, &call, &mut progress, None);
             while let CheckResult::Ask(index) = check {
@@ -650,6 +670,7 @@ impl ResourceState {
                 _ => None,
             }
         });
+
         let allow_list = self.authority.as_ref().filter(|rule| rule.is_allow_list);
         let allow_list = allow_list.filter(|rule| !rule.is_shadow);
         rejection_text.or(exhausted_param).or_else(|| {
@@ -680,6 +701,7 @@ impl ResourceState {
             }),
             Kind::Authority | Kind::System(_) => None,
         };
+
         let rule = rule.unwrap_or_default();
         format!(
             "{} rule {index}: {rule}; retry after {:?}",

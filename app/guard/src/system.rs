@@ -78,6 +78,7 @@ impl SystemState {
                 is_shadow: false,
             })
         };
+
         (self.limits, self.shadows) = (smallest(false), smallest(true));
         [self.limits, self.shadows] != [SystemRule::default(); 2]
     }

@@ -153,6 +153,7 @@ impl Timeline {
     pub fn play_cut(&self, cut_ms: u64) -> Result<String, TimelineError> {
         let mut guard = Guard::default();
         apply_rules(&guard, &self.rules)?;
+
         if self.call_count() > CALLS_MAX {
             return Err(TimelineError::TooLong);
         }
@@ -160,6 +161,7 @@ impl Timeline {
         if ends_ms > LATEST_MS {
             return Err(TimelineError::TooLate(ends_ms));
         }
+
         // Events are ordered by time, then by the order in which they were scheduled.
         let mut events = BTreeMap::new();
         let mut sequence = 0_u64;
@@ -175,11 +177,13 @@ impl Timeline {
             }));
         }
         steps.sort_unstable();
+
         for (at, line) in steps {
             let at = epoch.saturating_add(at).saturating_mul(NS_PER_MS);
             events.insert((at, sequence), Event::Step(line));
             sequence += 1;
         }
+
         let mut is_cut = false;
         let mut callers: Vec<SimulatedCall> = Vec::new();
         let mut decisions: Vec<String> = Vec::new();
@@ -191,6 +195,7 @@ impl Timeline {
                     caller.resource = guard.resource(caller.resource.name());
                 }
             }
+
             let caller_index = match event {
                 Event::Step(line) => {
                     let step = &self.script[line];
@@ -221,6 +226,7 @@ impl Timeline {
                     continue;
                 }
             };
+
             let caller = &mut callers[caller_index];
             let step = &self.script[caller.step];
             let call = step.to_call(&caller.arguments);
@@ -229,6 +235,7 @@ impl Timeline {
                 events.insert((at, sequence), event);
                 sequence += 1;
             };
+
             decisions[caller_index] = match decision {
                 Decision::Wait(wait) => {
                     at(
@@ -250,6 +257,7 @@ impl Timeline {
                 }
             };
         }
+
         Ok(run_length_encode(&decisions))
     }
 }

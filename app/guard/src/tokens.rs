@@ -96,19 +96,24 @@ impl Tokens {
         if !state.is_served || now_ns < state.unknown_until_ns {
             return TokenResult::Nobody;
         }
+
         if state.available >= count && now_ns < state.until_ns {
             state.available -= count;
             return TokenResult::Pass;
         }
+
         if now_ns < state.refused_until_ns {
             return TokenResult::Refused(state.refused_until_ns - now_ns);
         }
+
         let since_ns = *state.since_ns.get_or_insert(now_ns);
         if now_ns.saturating_sub(since_ns) > TIMEOUT_NS {
             return TokenResult::Nobody;
         }
+
         state.wanted = state.wanted.saturating_add(count).min(COUNT_MAX);
         drop(state);
+
         let client = global_client();
         *lock_ignoring_poison(&client.wanted) = true;
         client.wake.notify_one();
@@ -141,6 +146,7 @@ impl Tokens {
 pub(crate) fn use_token_server(server: &str, namespace: &str) -> io::Result<()> {
     let wanted = Some((server.to_owned(), namespace.to_owned()));
     let previous = std::mem::replace(&mut *lock_ignoring_poison(&global_client().server), wanted);
+
     if previous.is_none() {
         let thread = thread::Builder::new().name("guard-tokens".into());
         thread.spawn(|| {
@@ -172,6 +178,7 @@ fn fetch_tokens_from(server: &str, namespace: &str) -> io::Result<()> {
     let mut stream = TcpStream::connect_timeout(&addr, RETRY_DELAY)?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(RETRY_DELAY))?;
+
     let mut id = 0;
     let mut send_request = |write: &dyn Fn(&mut Vec<u8>, i32)| -> io::Result<Reply> {
         id += 1;
@@ -191,6 +198,7 @@ fn fetch_tokens_from(server: &str, namespace: &str) -> io::Result<()> {
         }
     };
     send_request(&|out, id| write_ping(out, id, namespace))?;
+
     let client = global_client();
     loop {
         set_served(true);
@@ -201,6 +209,7 @@ fn fetch_tokens_from(server: &str, namespace: &str) -> io::Result<()> {
         let (mut wanted, waited) = waited.unwrap_or_else(PoisonError::into_inner);
         *wanted = false;
         drop(wanted);
+
         if waited.timed_out() {
             // Ping when idle. The server closes idle connections, and a dead server should be
             // detected before calls depend on it.
@@ -212,6 +221,7 @@ fn fetch_tokens_from(server: &str, namespace: &str) -> io::Result<()> {
                 return Ok(());
             }
         }
+
         let rules: Vec<(i64, Arc<Tokens>)> = lock_ignoring_poison(&client.rules)
             .iter()
             .map(|(id, tokens)| (*id, tokens.clone()))

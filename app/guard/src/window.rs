@@ -113,6 +113,7 @@ impl CallStatistics {
         if start < self.current.start && self.current.start - start <= JITTER_MS {
             return;
         }
+
         let follows = start == self.current.start + BUCKET_MS;
         let expired = std::mem::replace(
             &mut self.previous,
@@ -127,6 +128,7 @@ impl CallStatistics {
             let expired = self.current;
             self.add_to_totals(&expired);
         }
+
         self.current = Bucket::new(start);
         if self.borrowed.0 == start {
             self.current.figures.pass = self.borrowed.1;
@@ -216,11 +218,13 @@ impl CallStatistics {
             (start, borrowed) if start == next => borrowed,
             _ => 0,
         };
+
         let wait = next.checked_sub(now_ms).filter(|wait| *wait < BUCKET_MS)?;
         let remains = self.current.figures.pass;
         if borrowed as f64 >= limit || (remains + borrowed + count) as f64 > limit {
             return None;
         }
+
         self.borrowed = (next, borrowed + count);
         self.earlier_totals.pass += count;
         self.earlier_totals.borrowed += count;

@@ -12,6 +12,7 @@ fn assert_recorded_decisions(play: impl Fn(&Timeline) -> Vec<String>) {
     let lines = RECORDED.iter().flat_map(|file| file.lines());
     let mut mismatches = Vec::new();
     let mut count = 0;
+
     for line in lines {
         let timeline = Timeline::parse(line).unwrap();
         let expected = timeline.expect.clone().unwrap();
@@ -25,6 +26,7 @@ fn assert_recorded_decisions(play: impl Fn(&Timeline) -> Vec<String>) {
             }
         }
     }
+
     assert_eq!(count, 114);
     assert!(
         mismatches.is_empty(),

@@ -133,9 +133,11 @@ fn invalid_rules_are_reported_and_extreme_rules_still_work() {
         let error = Rules::parse(rules).unwrap_err().to_string();
         assert!(error.contains(expected_error), "{rules}: {error}");
     }
+
     // A pattern that causes catastrophic backtracking in other regex engines.
     let rules = r#"{"flow": [{"resource": "(a+)+b", "count": 1, "regex": true}]}"#;
     guard_with_rules(rules).resource(&"a".repeat(2_000));
+
     let many_rules: Vec<String> = (0..100_000)
         .map(|number| format!(r#"{{"resource": "r{number}", "count": 1}}"#))
         .collect();
@@ -144,6 +146,7 @@ fn invalid_rules_are_reported_and_extreme_rules_still_work() {
     let check_at = |ms: u64| resource.ask(&Call::default(), &mut Entry::default(), ms * NS_PER_MS);
     assert_eq!(check_at(1_700_000_000_000), Decision::Pass);
     assert!(matches!(check_at(1_700_000_000_001), Decision::Refused(_)));
+
     // A clock jump of an hour in either direction must not block calls.
     assert_eq!(check_at(1_700_003_600_000), Decision::Pass);
     assert_eq!(check_at(1_700_000_000_000), Decision::Pass);

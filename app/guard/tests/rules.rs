@@ -47,10 +47,12 @@ fn shadow_rules_count_calls_without_blocking() {
             arguments: &arguments,
             ..call_from("a")
         };
+
         assert!(
             !call_passes(&guard_with_rules(&rules("")).resource("r"), &call, NOW_NS),
             "{kind}"
         );
+
         let shadow_guard = guard_with_rules(&rules(r#", "shadow": true"#));
         let resource = shadow_guard.resource("r");
         assert!(
@@ -69,11 +71,13 @@ fn explain_names_the_blocking_rule_and_caller() {
         assert!(call_passes(&resource, call, NOW_NS), "{rules}");
         resource.explain(NOW_NS).unwrap_or_default()
     };
+
     let arguments = [Value::from("x")];
     let call_with_argument = Call {
         arguments: &arguments,
         ..Call::default()
     };
+
     for (rules, call, expected) in [
         (
             r#"{"flow": [{"resource": "r", "count": 5}]}"#,
@@ -128,16 +132,20 @@ fn watched_file_reloads_rules_and_starts_cpu_monitoring() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("rules.json");
     std::fs::write(&file, r#"{"flow": [{"resource": "r", "count": 0}]}"#).unwrap();
+
     let guard = Guard::default();
     guard.watch_file(&file).unwrap();
     let resource = guard.resource("r");
     let is_passing = || call_passes(&resource, &Call::default(), now_ns());
     assert!(!is_passing());
+
     std::fs::write(&file, r#"{"flow": []}"#).unwrap();
     eventually("the changed file to apply", is_passing);
+
     std::fs::write(&file, "{").unwrap();
     std::thread::sleep(Duration::from_millis(1_500));
     assert!(call_passes(&resource, &Call::default(), now_ns()));
+
     // This test's own CPU usage is enough to exceed the limit.
     std::fs::write(&file, r#"{"system": [{"highestCpuUsage": 0}]}"#).unwrap();
     if cfg!(target_os = "linux") {

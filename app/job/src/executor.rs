@@ -105,12 +105,14 @@ impl Builder {
             .split(',')
             .map(|url| Origin::parse(url.trim()));
         let nodes = nodes.collect::<Result<_, _>>()?;
+
         let mut handlers = HashMap::new();
         for handler in self.handlers {
             if let Some(Handler { name, .. }) = handlers.insert(handler.name.clone(), handler) {
                 return Err(StartError::DuplicateHandler(name));
             }
         }
+
         let listen_error = |error| StartError::Listen(self.listen.clone(), error);
         let listener = TcpListener::bind(&self.listen)
             .await
@@ -119,11 +121,13 @@ impl Builder {
         if !address.ip().is_loopback() && self.token.is_empty() {
             return Err(StartError::NoToken(address));
         }
+
         let url = match self.advertise {
             Some(url) => Origin::parse(&url).map(|_| url)?,
             None if address.ip().is_unspecified() => return Err(StartError::NoAddress(address)),
             None => format!("http://{address}/"),
         };
+
         let (reports, undelivered) = mpsc::channel(REPORTS_MAX);
         let (stop_delivery, stopped) = oneshot::channel();
         let queues = Queues::new(handlers, reports);
@@ -138,6 +142,7 @@ impl Builder {
             delivery: JoinSet::new(),
             stop_delivery,
         };
+
         let scheduler = &executor.scheduler;
         executor.server.spawn(diwan_http::server::serve_with_pool(
             &CLIENT_CONNECTIONS,
@@ -152,6 +157,7 @@ impl Builder {
         executor
             .delivery
             .spawn(scheduler.clone().deliver_reports(undelivered, stopped));
+
         Ok(executor)
     }
 }
@@ -196,6 +202,7 @@ impl Executor {
         self.scheduler
             .call("registryRemove", &self.registration)
             .await;
+
         let wait_until_idle = async || {
             while !self.queues.close() {
                 sleep(POLL_INTERVAL).await;
@@ -205,6 +212,7 @@ impl Executor {
             self.queues.cancel(None, Cancelled::ShuttingDown);
             let _ = timeout(CANCEL_GRACE * 2, wait_until_idle()).await;
         }
+
         let _ = self.stop_delivery.send(());
         if timeout(DELIVERY_TIMEOUT, self.delivery.join_next())
             .await

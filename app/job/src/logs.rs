@@ -45,6 +45,7 @@ impl Logs {
         else {
             return;
         };
+
         let old_len = log.len();
         log.extend([
             &line[..line.floor_char_boundary(RUN_BYTES_MAX - old_len)],
@@ -93,6 +94,7 @@ mod tests {
                 logs.finish(run);
             }
         }
+
         assert!(logs.lock().bytes <= BYTES_MAX);
         assert!(!logs.contains(1) && logs.contains(99));
         let expected = ("The log has reached its limit of 1 MiB.\n".to_owned(), 3);

@@ -109,11 +109,13 @@ impl Queues {
         {
             return Err(Rejection::Script);
         }
+
         let name = trigger.executor_handler.as_deref().unwrap_or_default();
         let handler = self
             .handlers
             .get(name)
             .ok_or_else(|| Rejection::NoHandler(name.to_owned()))?;
+
         let (job, mut state) = (trigger.job_id, self.lock());
         if self.logs.contains(trigger.log_id) {
             return Err(Rejection::Repeated(trigger.log_id));
@@ -121,6 +123,7 @@ impl Queues {
         if state.is_closed {
             return Err(Rejection::ShuttingDown);
         }
+
         let runs = state.jobs.entry(job).or_default();
         match trigger.executor_block_strategy.as_deref() {
             _ if runs.is_empty() => drop(tokio::spawn(self.clone().run_queued(job))),
@@ -131,6 +134,7 @@ impl Queues {
                 .for_each(|(run, _)| run.cancel(Cancelled::Replaced)),
             _ => {}
         }
+
         self.logs.create(trigger.log_id);
         runs.push_back((Run::new(trigger, self.logs.clone()), handler.clone()));
         Ok(())
@@ -148,6 +152,7 @@ impl Queues {
             self.logs.finish(run.id());
             // The channel is full if no scheduler has responded for a long time. The job then waits.
             let _ = self.reports.send(report).await;
+
             let mut state = self.lock();
             next = state.jobs.get_mut(&job).and_then(|runs| {
                 runs.pop_front();
@@ -163,9 +168,11 @@ impl Queues {
 async fn execute_run(run: &Run, handler: &Handler) -> Outcome {
     run.check().map_err(|reason| reason.to_string())?;
     run.log(format_args!("Run {} started.", run.id()));
+
     let (function, handler_run) = (handler.function.clone(), run.clone());
     // The handler has its own task, so that a panic fails only this run.
     let mut task = tokio::spawn(async move { function(handler_run).await });
+
     let seconds = u64::try_from(run.trigger.executor_timeout).unwrap_or_default();
     let abandoned = async {
         tokio::select! {
@@ -175,6 +182,7 @@ async fn execute_run(run: &Run, handler: &Handler) -> Outcome {
         sleep(CANCEL_GRACE).await;
         run.cancelled().await
     };
+
     let finished = tokio::select! {
         finished = &mut task => finished,
         // A thread cannot be stopped, and the job's next run must not overlap with it.
@@ -197,10 +205,12 @@ fn build_report(run: &Run, outcome: Outcome) -> Report {
         (Err(message), _) => (500, message),
     };
     handle_msg.truncate(handle_msg.floor_char_boundary(MESSAGE_BYTES_MAX));
+
     match handle_code {
         200 => run.log("The run has succeeded."),
         _ => run.log(format_args!("The run has failed: {handle_msg}")),
     }
+
     Report {
         log_id: run.id(),
         log_date_tim: run.due_ms(),
@@ -246,10 +256,12 @@ mod tests {
         let (queues, mut reports) = start_queues();
         queues.accept(trigger(1, "60", "SERIAL_EXECUTION")).unwrap();
         queues.accept(trigger(2, "60", "SERIAL_EXECUTION")).unwrap();
+
         assert_eq!(
             queues.accept(trigger(3, "1", "DISCARD_LATER")),
             Err(Rejection::Busy)
         );
+
         assert_eq!(next_report(&mut reports).await, (1, 200, "done".into()));
         queues.accept(trigger(4, "1", "COVER_EARLY")).unwrap();
         assert_eq!(
@@ -257,6 +269,7 @@ mod tests {
             (2, 500, Cancelled::Replaced.to_string())
         );
         assert_eq!(next_report(&mut reports).await, (4, 200, "done".into()));
+
         assert_eq!(
             queues.accept(trigger(1, "1", "")),
             Err(Rejection::Repeated(1))
@@ -274,6 +287,7 @@ mod tests {
         for run_trigger in [slow, trigger(2, "x", ""), trigger(3, "1", "")] {
             queues.accept(run_trigger).unwrap();
         }
+
         assert_eq!(
             next_report(&mut reports).await,
             (1, 502, Cancelled::TimedOut.to_string())

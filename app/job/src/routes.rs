@@ -67,11 +67,13 @@ async fn handle_request(
     // A web page can post to a loopback port that has no token. A scheduler sends no `Origin`.
     let is_allowed = (token.is_empty() || token_header.ct_eq(token.as_bytes()).into())
         && !headers.contains_key(header::ORIGIN);
+
     let result = if is_allowed {
         dispatch_method(&queues, method, &body)
     } else {
         Err(Error::Token)
     };
+
     let response = match result {
         // XXL-JOB 3.3 renamed `content` to `data`.
         Ok(content) => json!({ "code": 200, "content": content, "data": content }),

@@ -46,6 +46,7 @@ impl Scheduler {
     pub(crate) async fn call(&self, method: &str, body: &impl Serialize) -> bool {
         let body = Bytes::from(serde_json::to_vec(body).unwrap_or_default());
         let mut failures = Vec::new();
+
         for (origin, path) in &self.nodes {
             let request = Request::post(format!("{}/api/{method}", path.trim_end_matches('/')))
                 .header(TOKEN_HEADER, &self.token)
@@ -64,6 +65,7 @@ impl Scheduler {
             };
             failures.push(format!("{}: {reason}", origin.address()));
         }
+
         tracing::warn!(
             method,
             failures = failures.join("; "),
@@ -100,6 +102,7 @@ impl Scheduler {
                     continue;
                 }
             }
+
             self.call_until_accepted("callback", &batch).await;
             batch.clear();
         }

@@ -38,10 +38,12 @@ pub(crate) fn expand_with_span(
             "expected the resource name as a string literal: `#[diwan::guarded(\"pay\")]`",
         )
     })?;
+
     let ReturnType::Type(_, output) = &item.sig.output else {
         let message = "a guarded function must return a `Result` whose error implements `From<diwan::guard::Refused>`";
         return Err(Error::new_spanned(&item.sig.ident, message));
     };
+
     let (attributes, visibility, signature, body) =
         (&item.attrs, &item.vis, &item.sig, &item.block);
     let work = match item.sig.asyncness {
@@ -57,6 +59,7 @@ pub(crate) fn expand_with_span(
         },
         None => quote!(|| -> #output { #body }),
     };
+
     let resource = quote!(__RESOURCE.get_or_init(__resource));
     let run = match (item.sig.asyncness, &span) {
         (Some(_), None) => quote!(::diwan::guard::run(#resource, #work).await),
@@ -68,9 +71,11 @@ pub(crate) fn expand_with_span(
             quote!(::diwan::guard::run_traced_blocking(#resource, &__OPERATION, #work))
         }
     };
+
     let operation = span.map(|name| {
         quote!(static __OPERATION: ::diwan::trace::Operation = ::diwan::trace::Operation::new(#name);)
     });
+
     Ok(quote! {
         #(#attributes)*
         #visibility #signature {

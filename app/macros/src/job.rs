@@ -15,6 +15,7 @@ pub(crate) fn expand_job(arguments: TokenStream, mut item: ItemFn) -> Result<Tok
         name.map_err(|error| Error::new(error.span(), message))?
             .value()
     };
+
     if !matches!(item.sig.inputs.first(), Some(FnArg::Typed(_)))
         || !item.sig.generics.params.is_empty()
     {
@@ -22,6 +23,7 @@ pub(crate) fn expand_job(arguments: TokenStream, mut item: ItemFn) -> Result<Tok
             "a handler is a function without generics whose first parameter is a `diwan::job::Run`";
         return Err(Error::new_spanned(&item.sig, message));
     }
+
     let types = item
         .sig
         .inputs
@@ -33,6 +35,7 @@ pub(crate) fn expand_job(arguments: TokenStream, mut item: ItemFn) -> Result<Tok
         });
     let types = Vec::from_iter(types);
     let values = Vec::from_iter((0..types.len()).map(|index| format_ident!("value_{index}")));
+
     let constructor = if item.sig.asyncness.is_some() {
         quote!(new)
     } else {
@@ -43,6 +46,7 @@ pub(crate) fn expand_job(arguments: TokenStream, mut item: ItemFn) -> Result<Tok
         item.attrs
             .extract_if(.., |attribute| attribute.path().is_ident("doc")),
     );
+
     Ok(quote! {
         #(#documentation)*
         #visibility fn #function(#(#values: #types),*) -> ::diwan::job::Handler {

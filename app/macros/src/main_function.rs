@@ -11,11 +11,13 @@ pub(crate) fn expand_main(arguments: TokenStream, item: ItemFn) -> Result<TokenS
             "`#[diwan::main]` takes no arguments: settings are read from settings.toml",
         ));
     }
+
     let signature = &item.sig;
     if signature.asyncness.is_none() || signature.inputs.len() != 1 {
         let message = "expected `async fn main(app: App<Settings>) -> Result<App>`";
         return Err(Error::new_spanned(signature, message));
     }
+
     let name = &signature.ident;
     Ok(quote! {
         fn main() -> ::std::process::ExitCode {

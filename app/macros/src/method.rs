@@ -43,6 +43,7 @@ impl Method {
                 "a service method cannot have a default body",
             ));
         }
+
         let mut inputs = signature.inputs.iter();
         match inputs.next() {
             Some(FnArg::Receiver(receiver))
@@ -54,6 +55,7 @@ impl Method {
                 ));
             }
         }
+
         let mut arguments = inputs.map(parse_argument).collect::<Result<Vec<_>>>()?;
         let output = match &signature.output {
             ReturnType::Default => parse_quote!(()),
@@ -63,6 +65,7 @@ impl Method {
             Some((value, exception)) => (value, Some(exception)),
             None => (output.clone(), None),
         };
+
         let blocking = signature.asyncness.is_none();
         let streams_requests = arguments
             .iter()
@@ -74,6 +77,7 @@ impl Method {
                 "a streaming method must be async and have exactly one parameter",
             ));
         }
+
         for (_, ty) in &mut arguments {
             *ty = first_type_argument(ty, "Streaming").unwrap_or_else(|| ty.clone());
         }
@@ -95,6 +99,7 @@ impl Method {
             route: None,
             documentation: Vec::new(),
         };
+
         let mut other_attributes = Vec::new();
         for attribute in function.attrs.drain(..) {
             if attribute.path().is_ident("rpc") {
@@ -120,6 +125,7 @@ impl Method {
             other_attributes.push(attribute);
         }
         function.attrs = other_attributes;
+
         let is_unit = matches!(&method.value, Type::Tuple(tuple) if tuple.elems.is_empty());
         if method.oneway && !(is_unit && method.exception.is_none()) {
             return Err(Error::new_spanned(
@@ -138,6 +144,7 @@ impl Method {
             crate::route::validate_route(&route.value(), &names)
                 .map_err(|message| Error::new_spanned(route, message))?;
         }
+
         Ok(method)
     }
 
@@ -210,11 +217,13 @@ impl Method {
         if self.is_stream() {
             return self.stream_worker(table, codecs);
         }
+
         let ident = &self.ident;
         let tuple = self.argument_tuple();
         let table = self.codecs_call(table);
         let names: Vec<_> = self.arguments.iter().map(|(name, _)| name).collect();
         let exception = self.exception_type();
+
         let wait = if self.blocking {
             quote!()
         } else {
@@ -226,6 +235,7 @@ impl Method {
         } else {
             quote!(::core::result::Result::<_, #exception>::Ok(#call))
         };
+
         let (make, body) = if self.blocking {
             (quote!(blocking_method), result)
         } else {
@@ -234,6 +244,7 @@ impl Method {
                 quote!({ let service = ::std::sync::Arc::clone(&service); async move { #result } }),
             )
         };
+
         quote!({
             let service = ::std::sync::Arc::clone(&self.0);
             ::diwan::rpc::server::#make(#table, move |(#(#names,)*): #tuple| #body)
@@ -248,11 +259,13 @@ impl Method {
             self.argument_tuple(),
             self.codecs_call(table),
         );
+
         let java_type = if has_codec(codecs, "hessian") {
             quote!(<#value as ::diwan::hessian::JavaType>::java_boxed())
         } else {
             quote!(::core::default::Default::default())
         };
+
         let mut result = if self.streams_requests {
             quote!(service.#ident(requests.map(|(item,)| item)).await)
         } else {
@@ -264,6 +277,7 @@ impl Method {
         if !self.streams_responses {
             result = quote!(::diwan::rpc::Streaming::iter([#result]));
         }
+
         quote!({
             let service = ::std::sync::Arc::clone(&self.0);
             ::diwan::rpc::server::stream_method(#table, #java_type, move |requests: ::diwan::rpc::Streaming<#tuple>| {
@@ -290,11 +304,13 @@ impl Method {
                 quote!(::diwan::rpc::Streaming::iter([(#name,)])),
             )
         };
+
         let (result, single) = if self.streams_responses {
             (quote!(::diwan::rpc::Streaming<#value>), quote!())
         } else {
             (quote!(#value), quote!(?.single().await))
         };
+
         quote! {
             pub async fn #ident(&self, #name: #parameter) -> ::core::result::Result<#result, ::diwan::rpc::RpcError> {
                 self.consumer.stream(&self.methods.#ident, #requests, &self.options).await #single
@@ -326,12 +342,14 @@ impl Method {
         let names: Vec<_> = self.arguments.iter().map(|(name, _)| name).collect();
         let types = self.arguments.iter().map(|(_, ty)| ty);
         let documentation = &self.documentation;
+
         let about = format!("Calls `{}`.", self.java_name);
         let about = if documentation.is_empty() {
             quote!(#[doc = #about])
         } else {
             quote!(#(#documentation)*)
         };
+
         if self.is_stream() {
             let method = self.stream_client_method();
             return quote! {
@@ -343,6 +361,7 @@ impl Method {
                 #method
             };
         }
+
         if self.oneway {
             return quote! {
                 #about
@@ -356,6 +375,7 @@ impl Method {
                 }
             };
         }
+
         quote! {
             #about
             /// # Errors
@@ -378,18 +398,21 @@ fn parse_argument(input: &FnArg) -> Result<(Ident, Type)> {
             "`self` must be the first parameter",
         ));
     };
+
     let Pat::Ident(pattern) = &*typed.pat else {
         return Err(Error::new_spanned(
             &typed.pat,
             "a parameter must be a plain name, not a pattern",
         ));
     };
+
     if matches!(&*typed.ty, Type::Reference(_)) {
         return Err(Error::new_spanned(
             &typed.ty,
             "a parameter must be an owned type, because it is decoded from the request",
         ));
     }
+
     // Strip leading underscores, because using such a name would trigger a lint.
     let name = pattern.ident.to_string();
     Ok((
@@ -403,6 +426,7 @@ fn type_arguments(ty: &Type, name: &str) -> Option<Vec<Type>> {
     let Type::Path(path) = ty else {
         return None;
     };
+
     let last = path
         .path
         .segments
@@ -411,6 +435,7 @@ fn type_arguments(ty: &Type, name: &str) -> Option<Vec<Type>> {
     let PathArguments::AngleBracketed(generics) = &last.arguments else {
         return Some(Vec::new());
     };
+
     let types = generics.args.iter().filter_map(|argument| match argument {
         GenericArgument::Type(ty) => Some(ty.clone()),
         _ => None,

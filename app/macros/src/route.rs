@@ -9,6 +9,7 @@ pub(crate) fn validate_route(route: &str, parameters: &[String]) -> Result<(), S
         .filter(|(verb, _)| VERBS.contains(verb));
     let (verb, uri) =
         uri.ok_or("expected an HTTP method and a path, such as \"GET /orders/{id}\"")?;
+
     let mut unused: Vec<&String> = parameters.iter().collect();
     for part in uri
         .split(['/', '?', '&', '='])
@@ -22,6 +23,7 @@ pub(crate) fn validate_route(route: &str, parameters: &[String]) -> Result<(), S
             name.ok_or_else(|| format!("`{part}` is not the name of a parameter in braces"))?;
         unused.retain(|candidate| *candidate != name);
     }
+
     match unused[usize::from(verb != "GET").min(unused.len())..] {
         [] => Ok(()),
         [name, ..] => Err(format!(

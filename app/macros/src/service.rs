@@ -19,6 +19,7 @@ impl Arguments {
         let mut interface = None;
         let mut version = "1.0".to_owned();
         let mut codecs = Vec::new();
+
         let parser = syn::meta::parser(|meta| {
             if meta.path.is_ident("interface") {
                 interface = Some(meta.value()?.parse::<LitStr>()?.value());
@@ -41,6 +42,7 @@ impl Arguments {
             Ok(())
         });
         parser.parse2(tokens)?;
+
         if codecs.is_empty() {
             codecs.push(Ident::new("hessian", Span::call_site()));
         }
@@ -73,12 +75,14 @@ pub(crate) fn expand_service(arguments: TokenStream, mut item: ItemTrait) -> Res
         version,
         codecs,
     } = Arguments::parse(arguments)?;
+
     if !item.generics.params.is_empty() {
         return Err(Error::new_spanned(
             &item.generics,
             "a service cannot be generic",
         ));
     }
+
     let methods = item
         .items
         .iter_mut()
@@ -90,6 +94,7 @@ pub(crate) fn expand_service(arguments: TokenStream, mut item: ItemTrait) -> Res
             )),
         })
         .collect::<Result<Vec<_>>>()?;
+
     item.supertraits.push(parse_quote!(::core::marker::Send));
     item.supertraits.push(parse_quote!(::core::marker::Sync));
     item.supertraits.push(parse_quote!('static));
@@ -100,6 +105,7 @@ pub(crate) fn expand_service(arguments: TokenStream, mut item: ItemTrait) -> Res
         format_ident!("{name}Client"),
         format_ident!("{name}Methods"),
     );
+
     let descriptors = methods.iter().map(|method| method.descriptor(&table));
     let workers = methods.iter().map(|method| method.worker(&table, &codecs));
     let fields = methods.iter().map(Method::client_field);
@@ -107,9 +113,11 @@ pub(crate) fn expand_service(arguments: TokenStream, mut item: ItemTrait) -> Res
     let tables = methods.iter().map(|method| method.codec_function(&codecs));
     let has_fastjson2 = has_codec(&codecs, "fastjson2");
     let calls = methods.iter().map(Method::client_method);
+
     let server_about =
         format!("Serves `{interface}:{version}` with an implementation of [`{name}`].");
     let client_about = format!("Calls `{interface}:{version}`.");
+
     Ok(quote! {
         #item
 

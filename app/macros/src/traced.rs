@@ -10,6 +10,7 @@ pub(crate) fn expand_traced(arguments: TokenStream, mut item: ItemFn) -> Result<
     if let Some(resource) = guarded::take_attribute(&mut item, "guarded") {
         return guarded::expand_with_span(resource, Some(name), item);
     }
+
     let (attributes, visibility, signature, body) =
         (&item.attrs, &item.vis, &item.sig, &item.block);
     let (output, has_failed) = match &item.sig.output {
@@ -20,6 +21,7 @@ pub(crate) fn expand_traced(arguments: TokenStream, mut item: ItemFn) -> Result<
         ),
         ReturnType::Type(_, output) => (quote!(#output), quote!(|_| false)),
     };
+
     let run = match item.sig.asyncness {
         Some(_) => quote! {
             __OPERATION
@@ -39,6 +41,7 @@ pub(crate) fn expand_traced(arguments: TokenStream, mut item: ItemFn) -> Result<
         },
         None => quote!(__OPERATION.run_blocking(|| -> #output { #body }, #has_failed)),
     };
+
     Ok(quote! {
         #(#attributes)*
         #visibility #signature {

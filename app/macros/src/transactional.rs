@@ -27,6 +27,7 @@ struct Arguments {
 impl Arguments {
     fn parse(tokens: TokenStream) -> Result<Self> {
         let mut arguments = Self::default();
+
         let parser = syn::meta::parser(|meta| {
             if meta.path.is_ident("name") {
                 arguments.name = Some(meta.value()?.parse::<LitStr>()?.value());
@@ -48,6 +49,7 @@ impl Arguments {
             }
             Ok(())
         });
+
         parser.parse2(tokens)?;
         Ok(arguments)
     }
@@ -71,12 +73,14 @@ fn parse_propagation(literal: &LitStr) -> Result<Ident> {
 
 pub(crate) fn expand_transactional(arguments: TokenStream, item: ItemFn) -> Result<TokenStream> {
     let arguments = Arguments::parse(arguments)?;
+
     if item.sig.asyncness.is_none() {
         return Err(Error::new_spanned(
             item.sig.fn_token,
             "a transactional function must be an `async fn`, because it waits for the coordinator",
         ));
     }
+
     let output = match &item.sig.output {
         ReturnType::Type(_, output) if is_result(output) => output,
         other => {
@@ -88,6 +92,7 @@ pub(crate) fn expand_transactional(arguments: TokenStream, item: ItemFn) -> Resu
             });
         }
     };
+
     let name = arguments.name.unwrap_or_else(|| item.sig.ident.to_string());
     let timeout = arguments
         .timeout_ms
@@ -99,6 +104,7 @@ pub(crate) fn expand_transactional(arguments: TokenStream, item: ItemFn) -> Resu
         Some(client) => quote!(::core::clone::Clone::clone(&#client)),
         None => quote!(::diwan::tx::TxClient::installed()?),
     };
+
     let (attributes, visibility, signature, body) =
         (&item.attrs, &item.vis, &item.sig, &item.block);
     Ok(quote! {
@@ -155,6 +161,7 @@ mod tests {
                 Ok(())
             }
         );
+
         let cases: [(TokenStream, ItemFn, &str); 8] = [
             (
                 quote!(
@@ -216,6 +223,7 @@ mod tests {
                 "expected one of `required`, `requires_new`, `supports`, `not_supported`, `never`, `mandatory`",
             ),
         ];
+
         for (arguments, item, expected) in cases {
             let text = arguments.to_string();
             assert_eq!(expansion_error(arguments, item), expected, "{text}");

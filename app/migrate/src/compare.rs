@@ -48,6 +48,7 @@ impl<K: Ord + Clone> AgreedDigests<K> {
         target: Option<TargetObject<'_>>,
     ) -> Option<State> {
         let agreed = self.0.get(key).and_then(Option::as_deref);
+
         Some(match (source, target) {
             (Some(_), None) if agreed.is_some() => State::DeletedOnTarget,
             (Some(_), None) => State::Missing,

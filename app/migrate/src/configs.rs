@@ -71,6 +71,7 @@ impl ConfigCopier<'_> {
             Ok((target, was_deleted))
         });
         let on_target = on_target.await?;
+
         let mut steps = Vec::new();
         for ((name, source), (target, was_deleted)) in releases.into_iter().zip(on_target) {
             let state = if was_deleted {
@@ -79,6 +80,7 @@ impl ConfigCopier<'_> {
                 self.compare(&name, source.as_ref(), target.as_ref())
             };
             let Some(state) = state else { continue };
+
             let is_permitted = state.needs_copy(self.overwrite) || state == State::Removed;
             let kind = if name.is_beta { "beta" } else { "config" };
             steps.push(Step {
@@ -90,6 +92,7 @@ impl ConfigCopier<'_> {
                 }),
             });
         }
+
         Ok(steps)
     }
 
@@ -105,9 +108,11 @@ impl ConfigCopier<'_> {
         let on_target = target_digest
             .as_deref()
             .map(|digest| TargetObject { digest, is_copy });
+
         let state = self
             .agreed
             .compare(name, source_digest.as_deref(), on_target);
+
         match (state, source) {
             // The API returns such content decrypted, so a copy would store the secret as plain text.
             (Some(_), Some(source)) if !source.encrypted_data_key.is_empty() => {
@@ -145,6 +150,7 @@ impl ConfigCopier<'_> {
             mut release,
             expected_md5,
         } = write;
+
         match &mut release {
             Some(release) => {
                 AUTHOR.clone_into(&mut release.create_user);
@@ -164,6 +170,7 @@ impl ConfigCopier<'_> {
                 self.target.delete(&name.config, name.is_beta).await?;
             }
         }
+
         self.agreed
             .record(&name, release.as_ref().map(release_digest).as_deref());
         Ok(())

@@ -124,6 +124,7 @@ impl Report {
         } else {
             replace_control_chars(&finding.describe())
         };
+
         if finding.done {
             self.changes += 1;
             self.lasting.retain(|existing| {
@@ -132,6 +133,7 @@ impl Report {
         } else if !self.lasting.insert(finding) {
             return;
         }
+
         print_text(&(line + "\n"));
     }
 
@@ -158,6 +160,7 @@ impl Report {
     /// Prints the final comparison. Returns whether the target has everything that the source has.
     pub(crate) fn conclude(&mut self, differences: Vec<Finding>) -> bool {
         let (mut count, mut has_omissions) = (0, false);
+
         for finding in differences {
             let is_omitted = matches!(finding.state, State::Omitted(_));
             has_omissions |= is_omitted;
@@ -171,6 +174,7 @@ impl Report {
                 self.print(finding);
             }
         }
+
         let changes = format_count(self.changes, "change");
         self.note(&match count {
             0 if has_omissions => {
@@ -182,6 +186,7 @@ impl Report {
                 format_count(count, "difference")
             ),
         });
+
         count == 0
     }
 

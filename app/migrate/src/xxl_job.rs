@@ -71,6 +71,7 @@ pub(crate) async fn migrate_xxl_job(
         source.strip_prefix("jdbc:").unwrap_or(source),
         arguments.zone.as_deref(),
     );
+
     let import = match url
         .strip_prefix("mysql://")
         .or(url.strip_prefix("mariadb://"))
@@ -82,6 +83,7 @@ pub(crate) async fn migrate_xxl_job(
                 location,
                 options,
             } = MySqlUrl::parse(url);
+
             let file = arguments
                 .from_password_file
                 .as_deref()
@@ -95,6 +97,7 @@ pub(crate) async fn migrate_xxl_job(
                 user,
                 password,
             };
+
             let read = tokio::time::timeout(TIMEOUT, read_database(login)).await;
             let database = read.map_err(|_| Error::DatabaseTimeout(location.clone()))?;
             convert_to_import(
@@ -105,6 +108,7 @@ pub(crate) async fn migrate_xxl_job(
         }
         None => read_xxl_dump(source, zone)?,
     };
+
     let &XxlJobArguments {
         dry_run,
         paused,
@@ -177,11 +181,13 @@ impl MySqlUrl {
                 host.contains('/') || !url[*index..].contains('@')
             });
         let (url, options) = query.map_or((url, ""), |index| (&url[..index], &url[index + 1..]));
+
         let option = |name: &str| options.split('&').find_map(|pair| pair.strip_prefix(name));
         let (login, location) = url.rsplit_once('@').unwrap_or(("", url));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let location = location.trim_end_matches('/');
+
         Self {
             user: decode(option("user=").unwrap_or(user)),
             password: decode(option("password=").unwrap_or(password)),
@@ -208,15 +214,18 @@ pub async fn import_jobs(
     let request = Request::new(Method::POST, "/job/v1", &["import"]).query(query);
     let request = request.body(serde_json::to_string(import).unwrap_or_default());
     let response = request.fetch(admin, TIMEOUT).await?.body;
+
     if json {
         println!("{response:#}");
         return Ok(());
     }
+
     let invalid = |error: serde_json::Error| Error::InvalidResponse {
         url: admin.to_string(),
         why: error.to_string(),
     };
     let result: JobImportResult = serde_json::from_value(response).map_err(invalid)?;
+
     let mut text = columns!(for job in &result.jobs;
         "ID" => job.id, "NAME" => job.name,
         "CHANGE" => if job.replaced { "replaced" } else { "created" },
@@ -237,6 +246,7 @@ pub async fn import_jobs(
     } else {
         format!("Imported {counts}.\n")
     };
+
     print_text(&text);
     Ok(())
 }

@@ -30,6 +30,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     for number in 0..10 {
         producer.send(message(&format!("order {number}"))).await?;
     }
+
     producer.begin(message("committed")).await?.commit().await?;
     let half_message = producer.begin(message("rolled back")).await?;
     half_message.rollback().await?;
@@ -45,6 +46,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }
     });
     let consumer = consumer.await?;
+
     let mut wanted: BTreeSet<String> = (0..10).map(|number| format!("order {number}")).collect();
     wanted.extend(["committed".to_owned(), "committed later".to_owned()]);
     while !wanted.is_empty() {
@@ -57,6 +59,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         println!("{text}");
         wanted.remove(&text);
     }
+
     consumer.stop().await;
     println!("all arrived");
     Ok(())

@@ -53,6 +53,7 @@ impl Client {
             state: Mutex::default(),
             requests,
         });
+
         tokio::spawn(run_heartbeats(Arc::downgrade(&client)));
         (client, server_requests)
     }
@@ -73,12 +74,14 @@ impl Client {
         if let Some(connection) = self.existing_connection(address) {
             return Ok((connection, false));
         }
+
         let (access, timeout) = (self.options.access.clone(), self.options.request_timeout);
         let connection = Connection::open(address, access, timeout, self.requests.clone()).await?;
         if let Some(existing) = self.existing_connection(address) {
             // Another task connected first.
             return Ok((existing, false));
         }
+
         self.lock_state()
             .connections
             .insert(address.to_owned(), connection.clone());
@@ -128,6 +131,7 @@ impl Client {
             let mut command = Command::request(code::GET_ROUTEINFO_BY_TOPIC, 0);
             command.fields.add("topic", topic);
             command.fields.add("acceptStandardJsonOnly", true);
+
             let response = async {
                 let (connection, _) = self.connect(address).await?;
                 connection
@@ -141,6 +145,7 @@ impl Client {
                     continue;
                 }
             };
+
             if response.code == response::TOPIC_NOT_EXIST {
                 return Ok(None);
             }
@@ -150,6 +155,7 @@ impl Client {
                 .map(Some)
                 .ok_or_else(|| MqError::Answer("malformed topic route".to_owned()));
         }
+
         Err(failure.unwrap_or_else(|| MqError::Options("no name server is configured".to_owned())))
     }
 
@@ -160,6 +166,7 @@ impl Client {
         if let Some(route) = cached {
             return Ok(route);
         }
+
         let mut route = self.query_route(topic).await?;
         if route.is_none() && may_create {
             route = self.query_route(AUTO_TOPIC).await?;
@@ -167,6 +174,7 @@ impl Client {
                 (*read, *write) = ((*read).min(AUTO_QUEUES), (*write).min(AUTO_QUEUES));
             }
         }
+
         let route = route.ok_or_else(|| MqError::NoTopic(topic.to_owned()))?;
         let route = Arc::new(route);
         self.lock_state()
@@ -186,6 +194,7 @@ impl Client {
             Membership::Producer(group) => ("producerGroup", group),
             Membership::Consumer { group, .. } => ("consumerGroup", group),
         };
+
         let connections: Vec<Arc<Connection>> = self
             .lock_state()
             .connections
@@ -211,6 +220,7 @@ async fn run_heartbeats(client: Weak<Client>) {
         let Some(client) = client.upgrade() else {
             return;
         };
+
         let connections: Vec<Arc<Connection>> = {
             let mut state = client.lock_state();
             state.routes.clear();
@@ -221,6 +231,7 @@ async fn run_heartbeats(client: Weak<Client>) {
             let connections = brokers.filter_map(|address| state.connections.get(address));
             connections.cloned().collect()
         };
+
         for connection in connections {
             if let Err(error) = client.send_heartbeat(&connection).await {
                 tracing::debug!(%error, "failed to send a heartbeat to a broker");

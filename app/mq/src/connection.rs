@@ -52,12 +52,14 @@ impl Connection {
         requests: mpsc::UnboundedSender<ServerRequest>,
     ) -> Result<Arc<Self>, MqError> {
         let no_response = |reason: &dyn ToString| MqError::no_response(address, reason.to_string());
+
         let connected = timeout(wait_max, TcpStream::connect(address)).await;
         let stream = connected.map_err(|_| no_response(&"timed out while connecting"))?;
         let stream = stream.map_err(|error| no_response(&error))?;
         stream
             .set_nodelay(true)
             .map_err(|error| no_response(&error))?;
+
         let (read, write) = stream.into_split();
         let (frames, to_send) = mpsc::unbounded_channel();
         let connection = Arc::new(Self {
@@ -68,6 +70,7 @@ impl Connection {
             next_opaque: AtomicI32::new(1),
             tasks: Mutex::default(),
         });
+
         let reader = tokio::spawn(read_frames(Arc::downgrade(&connection), read, requests));
         let writer = tokio::spawn(write_frames(write, to_send));
         lock_ignoring_poison(&connection.tasks).extend([reader, writer]);
@@ -104,9 +107,11 @@ impl Connection {
         let opaque = command.opaque;
         let (response_sender, response_receiver) = oneshot::channel();
         lock_ignoring_poison(&self.pending).insert(opaque, response_sender);
+
         self.write(command, body)?;
         let response = timeout(wait_max, response_receiver).await;
         lock_ignoring_poison(&self.pending).remove(&opaque);
+
         let reason = match response {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(_)) => "the connection was closed".to_owned(),
@@ -163,6 +168,7 @@ async fn read_frames(
         if !matches!(stream.read_buf(&mut input).await, Ok(1..)) {
             break;
         }
+
         loop {
             let (command, body, bytes) = match decode(&input) {
                 Ok(Decoded::Whole {
@@ -176,6 +182,7 @@ async fn read_frames(
                     return fail_pending_requests(&connection);
                 }
             };
+
             input.advance(bytes);
             let Some(connection) = connection.upgrade() else {
                 return;
@@ -195,6 +202,7 @@ async fn read_frames(
             }
         }
     }
+
     fail_pending_requests(&connection);
 }
 

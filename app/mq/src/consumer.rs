@@ -99,6 +99,7 @@ impl Consumer {
         F: Future<Output = Result<(), Refused>> + Send + 'static,
     {
         options.validate(group)?;
+
         let subscriptions = subscriptions.into_iter();
         let subscriptions = subscriptions.map(|(topic, tags)| (topic.into(), tags.into()));
         let mut subscriptions: BTreeMap<String, String> = subscriptions.collect();
@@ -107,6 +108,7 @@ impl Consumer {
                 "at least one topic subscription is required".to_owned(),
             ));
         }
+
         // Also subscribe to the group's retry topic, which redelivers failed messages.
         subscriptions.insert(format!("%RETRY%{group}"), "*".to_owned());
         let membership = Membership::Consumer {
@@ -114,6 +116,7 @@ impl Consumer {
             subscriptions: subscriptions.clone(),
             start_at: options.start_at,
         };
+
         let (client, requests) = Client::new(options, membership);
         let shared = Arc::new(ConsumerState {
             client,
@@ -122,6 +125,7 @@ impl Consumer {
             handler: Box::new(move |message| -> HandlerFuture { Box::pin(handler(message)) }),
             changed: Notify::new(),
         });
+
         tokio::spawn(handle_broker_requests(Arc::downgrade(&shared), requests));
         let (stop, stopped) = watch::channel(false);
         Ok(Self {
@@ -173,6 +177,7 @@ async fn run_rebalancing(shared: Arc<ConsumerState>, mut stopped: watch::Receive
             assigned = shared.assigned_queues() => assigned,
             _ = stopped.changed() => break,
         };
+
         let delay = match assigned {
             Ok((assigned, has_all_topics)) => {
                 let revoked: Vec<Queue> = readers
@@ -188,6 +193,7 @@ async fn run_rebalancing(shared: Arc<ConsumerState>, mut stopped: watch::Receive
                         let _ = reader.await;
                     }
                 }
+
                 for queue in assigned {
                     let shared = shared.clone();
                     readers.entry(queue.clone()).or_insert_with(|| {
@@ -206,18 +212,21 @@ async fn run_rebalancing(shared: Arc<ConsumerState>, mut stopped: watch::Receive
                 RETRY_DELAY
             }
         };
+
         tokio::select! {
             () = sleep(delay) => {}
             () = shared.changed.notified() => {}
             _ = stopped.changed() => {}
         }
     }
+
     for (stop, _) in readers.values() {
         let _ = stop.send(true);
     }
     for (_, reader) in readers.into_values() {
         let _ = reader.await;
     }
+
     shared.client.unregister().await;
 }
 
@@ -234,6 +243,7 @@ impl ConsumerState {
                 }
                 route => route?,
             };
+
             let readable = route.queues.iter().filter(|(_, _, _, perm)| perm & 4 != 0);
             let queues = readable.flat_map(|(broker, count, ..)| {
                 (0..*count).map(|number| Queue {
@@ -247,12 +257,14 @@ impl ConsumerState {
             let Some(first) = queues.first() else {
                 continue;
             };
+
             let address = self.broker_address(topic, &first.broker).await?;
             let mut members = self.group_members(&address).await?;
             members.sort();
             let range = assigned_queues(&members, &self.client.id, queues.len());
             assigned.extend(queues.drain(range));
         }
+
         Ok((assigned, has_all_topics))
     }
 
@@ -298,6 +310,7 @@ impl ConsumerState {
                 offset.map_err(|_| MqError::Answer("the offset is not a number".to_owned()))?;
             Ok(offset.max(0) as u64)
         };
+
         let command = self.queue_command(code::QUERY_CONSUMER_OFFSET, queue);
         match self.client.request(address, command, b"").await {
             Ok((response, _)) => parse_offset(&response),
@@ -348,9 +361,11 @@ impl ConsumerState {
         ] {
             command.fields.add(name, value);
         }
+
         let broker = self.client.broker_connection(&address).await?;
         let wait_max = LONG_POLL_TIMEOUT + self.client.options.request_timeout;
         let (response, body) = broker.request(command, b"", wait_max).await?;
+
         let next = response.fields.get("nextBeginOffset");
         let next = next.and_then(|next| next.parse().ok());
         match response.code {
@@ -380,6 +395,7 @@ impl ConsumerState {
         let Err(Refused(why)) = (self.handler)(message).await else {
             return Ok(());
         };
+
         tracing::warn!(
             why,
             topic,
@@ -387,6 +403,7 @@ impl ConsumerState {
             group = self.group,
             "the message handler failed; the message will be redelivered"
         );
+
         let mut command = Command::request(code::CONSUMER_SEND_MSG_BACK, 0);
         for (name, value) in [
             ("group", self.group.clone()),
@@ -410,6 +427,7 @@ async fn consume_queue(
 ) {
     let wanted_tags = shared.subscriptions.get(&queue.topic);
     let wanted_tags = wanted_tags.map(|tags| parse_tags(tags)).unwrap_or_default();
+
     let (mut next, mut committed) = (None, None);
     while !*stopped.borrow() {
         let pull = async {
@@ -422,6 +440,7 @@ async fn consume_queue(
             };
             Ok::<_, MqError>((offset, shared.pull(&queue, offset).await?))
         };
+
         let pulled = tokio::select! {
             pulled = pull => pulled,
             _ = stopped.changed() => break,
@@ -436,8 +455,10 @@ async fn consume_queue(
                 continue;
             }
         };
+
         committed = Some(offset);
         next = Some(next_offset);
+
         for message in messages {
             let message_offset = message.offset.max(0) as u64;
             if *stopped.borrow() {
@@ -458,6 +479,7 @@ async fn consume_queue(
             }
         }
     }
+
     if let Some(offset) = next.filter(|next| committed != Some(*next))
         && let Err(error) = shared.commit(&queue, offset).await
     {

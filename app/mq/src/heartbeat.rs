@@ -35,6 +35,7 @@ impl Membership {
                         "expressionType": "TAG", "classFilterMode": false,
                     })
                 });
+
                 consumers.push(json!({
                     "groupName": group, "consumeType": "CONSUME_PASSIVELY", "messageModel": "CLUSTERING",
                     "consumeFromWhere": match start_at {
@@ -45,6 +46,7 @@ impl Membership {
                 }));
             }
         }
+
         json!({"clientID": client, "producerDataSet": producers, "consumerDataSet": consumers})
             .to_string()
     }

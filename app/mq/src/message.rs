@@ -106,10 +106,12 @@ impl ReceivedMessage {
         let invalid = |error: &dyn ToString| MqError::Answer(error.to_string());
         let mut messages = Vec::new();
         let mut position = 0;
+
         while position < body.len() {
             let (message, bytes) = diwan_rocketmq::Message::read(&body[position..])
                 .map_err(|error| invalid(&error))?;
             let properties = Properties::read(message.properties);
+
             let payload = match Compression::from_flags(message.sys_flag) {
                 None => body.slice_ref(message.body),
                 Some(compression) => {
@@ -118,6 +120,7 @@ impl ReceivedMessage {
                     unpacked.map_or_else(|_| body.slice_ref(message.body), Bytes::from)
                 }
             };
+
             let id = properties.get(key::UNIQUE_ID).unwrap_or_default();
             messages.push(Self {
                 topic: properties
@@ -134,6 +137,7 @@ impl ReceivedMessage {
             });
             position += bytes;
         }
+
         Ok(messages)
     }
 }
@@ -171,6 +175,7 @@ mod tests {
         let ids: HashSet<String> = (0..1_000).map(|_| new_id()).collect();
         assert_eq!(ids.len(), 1_000);
         assert!(ids.iter().all(|id| id.len() == 32));
+
         const DAY: u64 = 86_400_000;
         for (ms, expected) in [
             (0, 0),

@@ -106,6 +106,7 @@ impl Producer {
         F: Future<Output = Decision> + Send + 'static,
     {
         options.validate(group)?;
+
         let (client, requests) = Client::new(options, Membership::Producer(group.to_owned()));
         let check: Arc<TransactionCheck> =
             Arc::new(move |message| -> CheckFuture { Box::pin(check(message)) });
@@ -171,6 +172,7 @@ impl Producer {
     ) -> Result<(SendReceipt, String, i64), MqError> {
         let id = new_id();
         message.properties.set(key::UNIQUE_ID, &*id);
+
         let deadline = Instant::now() + self.client.options.send_timeout;
         let (mut backoff, mut failed_brokers) = (BACKOFF_INITIAL, BTreeSet::new());
         loop {
@@ -182,6 +184,7 @@ impl Producer {
                 }
                 Err(error) => Err(error),
             };
+
             match result {
                 Err(error) if is_transient(&error) && Instant::now() + backoff < deadline => {
                     tracing::debug!(%error, topic = message.topic, "failed to send a message; retrying");
@@ -190,6 +193,7 @@ impl Producer {
                 }
                 outcome => return outcome,
             }
+
             sleep(backoff).await;
             backoff = BACKOFF_MAX.min(2 * backoff);
         }
@@ -209,6 +213,7 @@ impl Producer {
             });
             queues.collect::<Vec<_>>()
         };
+
         let target_for = |broker: &str, queue| {
             let candidate = route
                 .brokers
@@ -222,6 +227,7 @@ impl Producer {
             })
         };
         let no_topic = || MqError::NoTopic(message.topic.clone());
+
         if let Some(group) = message.properties.get(key::SHARDING_KEY) {
             let all_queues = writable(false);
             let largest = all_queues
@@ -231,10 +237,12 @@ impl Producer {
             let queue_index = crc32fast::hash(group.as_bytes()) % write;
             return target_for(broker, queue_index).ok_or_else(no_topic);
         }
+
         let mut queues = writable(true);
         if queues.is_empty() {
             queues = writable(false);
         }
+
         let all_queues = queues
             .iter()
             .flat_map(|(broker, _, write, _)| (0..*write).map(move |queue| (broker, queue)));
@@ -272,6 +280,7 @@ impl Producer {
         ] {
             command.fields.add(name, value);
         }
+
         let broker = self.client.broker_connection(&target.address).await?;
         let timeout = self.client.options.request_timeout;
         let (response, _) = broker.request(command, &message.body, timeout).await?;
@@ -281,10 +290,12 @@ impl Producer {
                 why: response.remark.unwrap_or_default(),
             });
         }
+
         let field = |name: &str| response.fields.get(name).unwrap_or_default();
         let invalid_field = |name: &str| MqError::Answer(format!("{name} is {:?}", field(name)));
         let offset_id: OffsetId = field("msgId").parse().map_err(|_| invalid_field("msgId"))?;
         let number = |name: &str| field(name).parse::<u64>().map_err(|_| invalid_field(name));
+
         let receipt = SendReceipt {
             id: id.to_owned(),
             queue: number("queueId")? as u32,
@@ -344,6 +355,7 @@ impl HalfMessage {
         ] {
             command.fields.add(name, value);
         }
+
         let pending = self.producer.client.request(&self.address, command, b"");
         pending.await.map(drop)
     }
@@ -363,6 +375,7 @@ async fn handle_transaction_checks(
                 .respond(command, response::REQUEST_CODE_NOT_SUPPORTED, None);
             continue;
         }
+
         let message = match ReceivedMessage::read_all(&request.body) {
             Ok(messages) => messages.into_iter().next(),
             Err(error) => {
@@ -373,6 +386,7 @@ async fn handle_transaction_checks(
         let Some(message) = message else {
             continue;
         };
+
         let (group, check) = (group.clone(), check.clone());
         tokio::spawn(async move {
             let decision = check(message).await;
@@ -393,6 +407,7 @@ fn send_check_decision(
         Decision::Rollback => sys_flag::ROLLBACK,
         Decision::Unknown => 0,
     };
+
     let mut command = Command::request(code::END_TRANSACTION, 0);
     command.fields.add("producerGroup", group);
     command.fields.add("commitOrRollback", flag);
@@ -406,5 +421,6 @@ fn send_check_decision(
         let value = request.command.fields.get(name).unwrap_or_default();
         command.fields.add(name, value);
     }
+
     request.connection.send_oneway(command, b"")
 }

@@ -66,6 +66,7 @@ impl NacosClient {
         if options.servers.is_empty() {
             return Err(NacosError::Setup("no server is given".into()));
         }
+
         let workers = Workers::shared().map_err(|error| NacosError::Setup(error.to_string()))?;
         let shared = Arc::new(ClientState::new(options));
         let (running, stopped) = oneshot::channel();
@@ -76,6 +77,7 @@ impl NacosClient {
                 () = driver.run() => {}
             }
         });
+
         Ok(Self {
             shared,
             workers,
@@ -165,6 +167,7 @@ impl NacosClient {
             cas_md5,
             addition_map: BTreeMap::new(),
         };
+
         self.run_with_timeout(async move |shared| {
             wait_for_connection(shared)
                 .await
@@ -216,6 +219,7 @@ impl NacosClient {
             .insert(address.clone(), (id, instance));
         self.shared
             .schedule(&mut state, Work::Register(key.clone()));
+
         Registration {
             client: self.clone(),
             key,

@@ -49,6 +49,7 @@ impl Connection {
             .connect()
             .await;
         let channel = channel.map_err(|_| unavailable_error(format!("cannot connect to {uri}")))?;
+
         let connection = Self {
             grpc: Grpc::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX),
             server: server.clone(),
@@ -72,6 +73,7 @@ impl Connection {
             {
                 metadata.headers.insert("accessToken".to_owned(), token);
             }
+
             let mut grpc = self.grpc.clone();
             grpc.ready().await.map_err(unavailable_error)?;
             let (path, codec) = (
@@ -85,12 +87,14 @@ impl Connection {
                     .get_ref(),
             )
         };
+
         let response = timeout(self.options.timeout, exchange).await;
         let response =
             response.map_err(|_| unavailable_error(format!("no response to {class}")))??;
         if response["resultCode"] == 200 {
             return Ok(response);
         }
+
         let code = response["errorCode"].as_i64().unwrap_or_default();
         if code == FORBIDDEN {
             // The token may have been revoked.
@@ -113,6 +117,7 @@ impl Connection {
         let setup =
             json!({"clientVersion": version, "tenant": self.options.namespace, "labels": labels});
         let (outgoing, queued) = mpsc::channel(16);
+
         let stream = async {
             outgoing
                 .send(json_payload("ConnectionSetupRequest", &setup))
@@ -130,6 +135,7 @@ impl Connection {
                 .await
                 .map_err(unavailable_error)?
                 .into_inner();
+
             while let Some(push) = incoming
                 .message()
                 .await
@@ -143,6 +149,7 @@ impl Connection {
                 else {
                     continue;
                 };
+
                 let acknowledgement = json!({"resultCode": 200, "requestId": body["requestId"]});
                 outgoing
                     .send(json_payload(&format!("{name}Response"), &acknowledgement))
@@ -155,6 +162,7 @@ impl Connection {
             }
             Ok(())
         };
+
         stream
             .await
             .err()
@@ -170,6 +178,7 @@ impl Connection {
         {
             return Ok(Some(token));
         }
+
         let Some((user, password)) = &self.options.current_login() else {
             return Ok(None);
         };
@@ -185,6 +194,7 @@ impl Connection {
             .send(&origin, request, form.into(), limits)
             .await
             .map_err(unavailable_error)?;
+
         let body: Json = serde_json::from_slice(response.body()).unwrap_or_default();
         let token = body["accessToken"]
             .as_str()
@@ -192,6 +202,7 @@ impl Connection {
                 code: response.status().as_u16().into(),
                 message: format!("the login of {user} has failed"),
             })?;
+
         let lifetime = Duration::from_secs(body["tokenTtl"].as_u64().unwrap_or(600).min(86_400));
         *lock() = Some((token.to_owned(), Instant::now() + lifetime / 2));
         Ok(Some(token.to_owned()))

@@ -123,6 +123,7 @@ impl ClientState {
                 },
                 Err(error) => error,
             };
+
             if self.connection.send_replace(None).is_some() {
                 backoff = BACKOFF.0;
             }
@@ -142,6 +143,7 @@ impl ClientState {
     /// Works through the agenda until the connection fails.
     async fn process_agenda(&self, connection: &Connection) -> NacosError {
         let check = async || connection.request("HealthCheckRequest", &json!({})).await;
+
         // The server registers the stream concurrently with the first requests.
         let deadline = Instant::now() + self.options.timeout;
         while let Err(error) = check().await {
@@ -157,6 +159,7 @@ impl ClientState {
             }
             sleep(UNREGISTERED_RETRY_AFTER).await;
         }
+
         self.on_connected(connection);
         // The instances that this connection has registered.
         let mut registered = BTreeMap::new();
@@ -167,11 +170,13 @@ impl ClientState {
                     Err(error) => return error,
                 }
             };
+
             let result = match &work {
                 Work::Register(key) => self.register(connection, key, &mut registered).await,
                 Work::Subscribe(key) => self.subscribe(connection, key).await,
                 Work::Config(key) => self.refresh_config(connection, key).await,
             };
+
             match result {
                 Ok(()) => {}
                 Err(
@@ -200,6 +205,7 @@ impl ClientState {
             (service.version, service.hold_until) =
                 (0, has_instances.then(|| Instant::now() + EMPTY_LIST_HOLD));
         }
+
         let items: Vec<Work> = (state.instances.keys().cloned().map(Work::Register))
             .chain(state.services.keys().cloned().map(Work::Subscribe))
             .chain(state.configs.keys().cloned().map(Work::Config))
@@ -207,6 +213,7 @@ impl ClientState {
         for work in items {
             self.schedule(&mut state, work);
         }
+
         state.last_error = no_response();
         self.connection.send_replace(Some(connection.clone()));
     }
@@ -230,6 +237,7 @@ impl ClientState {
                     wake_at = wake_at.min(due);
                 }
             }
+
             if now >= check_at {
                 return None;
             }
@@ -261,9 +269,11 @@ impl ClientState {
             .flatten()
             .map(|(_, (_, instance))| instance.clone())
             .collect::<Vec<_>>();
+
         let (namespace, service_name, group_name) =
             (self.naming_namespace(), key.name.clone(), key.group.clone());
         let previous = registered.get(key).map_or(&[][..], Vec::as_slice);
+
         // A connection has one registration for each service, which holds one instance or a batch.
         let single = match (&wanted[..], previous) {
             ([], []) => None,
@@ -290,6 +300,7 @@ impl ClientState {
             };
             connection.request("BatchInstanceRequest", &request).await?;
         }
+
         registered.insert(key.clone(), wanted);
         if !self
             .lock()
@@ -329,6 +340,7 @@ impl ClientState {
                 return tracing::warn!(%error, "ignored an invalid instance list from Nacos");
             }
         };
+
         let key = Key::new(
             list.group_name,
             list.name.rsplit("@@").next().unwrap_or_default(),
@@ -341,6 +353,7 @@ impl ClientState {
         else {
             return;
         };
+
         service.version = list.last_ref_time;
         if let Some(until) = service
             .hold_until
@@ -348,6 +361,7 @@ impl ClientState {
         {
             return self.schedule_at(&mut state, Work::Subscribe(key), until);
         }
+
         service.hold_until = None;
         set_if_changed(&service.instances, list.hosts.into());
     }
@@ -363,9 +377,11 @@ impl ClientState {
                 .map(|content| format!("{:x}", md5::compute(&**content)))
                 .unwrap_or_default(),
         };
+
         if let Some(sender) = self.lock().configs.get(key) {
             set_if_changed(sender, content);
         }
+
         let request = ConfigListen {
             listen: true,
             config_listen_contexts: vec![context],
@@ -373,6 +389,7 @@ impl ClientState {
         let response = connection
             .request("ConfigBatchListenRequest", &request)
             .await?;
+
         let has_changed = response["changedConfigs"]
             .as_array()
             .is_some_and(|changed| !changed.is_empty());

@@ -29,6 +29,7 @@ pub(crate) fn parse_config<T: DeserializeOwned>(name: &str, content: &str) -> Re
             build_tree(&pairs, 0)
         }
     };
+
     T::deserialize(ValueDeserializer(tree)).map_err(|error| error.to_string())
 }
 
@@ -40,6 +41,7 @@ fn build_tree(pairs: &[(Vec<&str>, &str)], depth: usize) -> Value {
         [(key, _), rest @ ..] if key.len() == depth => rest,
         all => all,
     };
+
     let groups = pairs.chunk_by(|(left, _), (right, _)| left[depth] == right[depth]);
     let entries = groups.map(|group| Entry {
         key: group[0].0[depth].to_owned(),
@@ -196,6 +198,7 @@ mod tests {
             ports: vec![1, 2],
             note: None,
         };
+
         for (name, content) in [
             (
                 "a.json",

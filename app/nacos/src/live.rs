@@ -77,8 +77,10 @@ impl NacosClient {
             Ok((first.flatten(), contents))
         });
         let (first, mut contents) = first.await?;
+
         let (sender, values) = watch::channel(parse_content(&key, first)?);
         let rejected = Arc::new(AtomicU64::new(0));
+
         // The task keeps the client running.
         let (client, counter) = (self.clone(), rejected.clone());
         self.spawn(move || async move {
@@ -98,6 +100,7 @@ impl NacosClient {
                 }
             }
         });
+
         Ok(Live { values, rejected })
     }
 }

@@ -79,6 +79,7 @@ impl FromStr for NacosOptions {
                 "the address must not contain a login".into(),
             ));
         }
+
         let invalid = |reason: &str| NacosError::Setup(format!("{url:?}: {reason}"));
         let (hosts, query) = rest.split_once('?').unwrap_or((rest, ""));
         let namespace = match query.strip_prefix("namespace=") {
@@ -86,6 +87,7 @@ impl FromStr for NacosOptions {
             None if query.is_empty() => "",
             _ => return Err(invalid("the only parameter is `namespace`")),
         };
+
         let server = |server: &str| {
             let (host, port) = match server
                 .trim()
@@ -102,6 +104,7 @@ impl FromStr for NacosOptions {
             .split(',')
             .map(server)
             .collect::<Option<_>>();
+
         Ok(Self {
             servers: servers.ok_or_else(|| invalid("expected nacos://HOST:PORT"))?,
             namespace: namespace.to_owned(),

@@ -39,6 +39,7 @@ impl MethodResources {
         peer: &str,
     ) -> Self {
         let calls = CallMeter::rpc(Meter::global(), side, service, method, peer);
+
         let interface = service.split(':').next().unwrap_or(service);
         let signatures: Vec<&str> = signatures.collect();
         let method = format!("{interface}#{method}({})", signatures.join(","));
@@ -151,6 +152,7 @@ impl<R: AsRef<MethodResources>> GuardedCall<R> {
         self.checked_ns = now_ns;
         let MethodResources(resources, _, calls) = self.resources.as_ref();
         let call = self.details.call(&resources[1]);
+
         while let Some(resource) = resources.get(self.passed) {
             match resource.ask(&call, &mut self.entries[self.passed], now_ns) {
                 Decision::Pass => self.passed += 1,
@@ -216,11 +218,13 @@ impl<R: AsRef<MethodResources>> GuardedCall<R> {
             Outcome::Done
         };
         let record = self.record(now_ns, outcome);
+
         let MethodResources(resources, _, calls) = self.resources.as_ref();
         // A call that passed only some resources was blocked, and has already been counted as such.
         if self.passed == resources.len() {
             calls.record(&record);
         }
+
         let call = self.details.call(&resources[1]);
         for (resource, entry) in resources.iter().zip(&self.entries).take(self.passed) {
             resource.end(&call, entry, now_ns, self.has_failed);

@@ -81,6 +81,7 @@ pub(crate) fn insert_headers<'t>(
         let name = HeaderName::from_bytes(key.as_bytes()).ok();
         let name = name.filter(|name| !is_reserved(name));
         let value = HeaderValue::from_bytes(value.as_ref().as_bytes()).ok();
+
         let set = name
             .zip(value)
             .map(|(name, value)| headers.try_insert(name, value));
@@ -133,5 +134,6 @@ pub(crate) fn context_from_entries(
             write_entry(&mut block, APP, value);
         }
     }
+
     Context::from_attachments(&block, now, timeout)
 }

@@ -32,11 +32,13 @@ impl ClientSpan {
             }
             return None;
         }
+
         let parent = diwan_trace::entered().or_else(current_request_span);
         let context = match parent {
             Some(parent) => parent.child(),
             None => SpanContext::root(now_ns),
         };
+
         write_trace_entries(&context, entries);
         Some(Self(context.shared()))
     }
@@ -150,6 +152,7 @@ pub(crate) fn end_server_span<R: AsRef<MethodResources>>(
     if !Tracer::global().is_on() {
         return drop(guarded);
     }
+
     let names = guarded.names();
     let record = guarded.end();
     let result = match outcome {
@@ -192,6 +195,7 @@ fn report_server_span(
     let Some(context) = context else {
         return;
     };
+
     let ended = Ended {
         context: context.trace().clone(),
         kind: Kind::Server,

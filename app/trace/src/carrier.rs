@@ -77,6 +77,7 @@ impl SpanContext {
                 Baggage::shared(context.system_baggage(), context.business_baggage(), caller);
             return Some(context);
         };
+
         let span = entry(SPAN).filter(|id| !id.is_empty());
         Some(Self::from_identity(SpanIdentity {
             trace: trace.into(),
@@ -116,6 +117,7 @@ impl SpanContext {
         } else {
             "false"
         };
+
         let entries = [
             (TRACE, self.trace()),
             (SPAN, self.span()),
@@ -149,6 +151,7 @@ impl SpanContext {
             ..SpanIdentity::default()
         };
         let (mut system, mut business) = (String::new(), String::new());
+
         for (key, value) in text.split('&').filter_map(|pair| pair.split_once('=')) {
             match key {
                 "tcid" => identity.trace = value.into(),
@@ -164,6 +167,7 @@ impl SpanContext {
                 }
             }
         }
+
         identity.baggage = Baggage::shared(&system, &business, "");
         (!identity.trace.text().is_empty() && !identity.span.is_empty())
             .then(|| Self::from_identity(identity))
@@ -179,6 +183,7 @@ impl SpanContext {
             self.span(),
             self.identity.is_sampled
         );
+
         for item in self.system_baggage().split_terminator('&') {
             let _ = write!(text, "_sys_{item}&");
         }
@@ -194,6 +199,7 @@ impl SpanContext {
             context.identity.is_from_http_request = true;
             return Some(context);
         }
+
         let either = |primary, fallback| header(primary).or_else(|| header(fallback));
         if let Some(trace) = either("sofa-traceid", "tri-trace-traceid") {
             let business = either("tri-trace-biz-baggage", "sofapenattrs").unwrap_or_default();
@@ -211,6 +217,7 @@ impl SpanContext {
                 ..SpanIdentity::default()
             }));
         }
+
         let incoming_context = |trace: &str, span: &str, is_sampled| {
             Self::from_identity(SpanIdentity {
                 trace: trace.into(),
@@ -221,6 +228,7 @@ impl SpanContext {
             })
         };
         let is_hex_pair = |trace: &str, span: &str| is_id(trace, 32) && is_id(span, 16);
+
         // A malformed header must not hide a valid one in another format.
         let w3c = |text: &str| {
             let mut parts = text.trim().split('-');
@@ -239,11 +247,13 @@ impl SpanContext {
         if let Some(context) = w3c_context.or_else(|| b3(header("b3")?)) {
             return Some(context);
         }
+
         let (trace, span) = (header("x-b3-traceid")?, header("x-b3-spanid")?);
         // SOFATracer's HTTP plugins write SOFATracer IDs into the B3 headers.
         if !is_hex_pair(trace, span) && !is_sofa_id_pair(trace, span) {
             return None;
         }
+
         let is_sampled = !matches!(header("x-b3-sampled"), Some("0" | "false"));
         let mut context = incoming_context(trace, span, is_sampled);
         if either("baggage-mark", "baggage-sys-mark") == Some("T") {
@@ -321,6 +331,7 @@ impl SpanContext {
             ("tri-trace-sys-baggage", self.system_baggage().to_owned()),
             ("tri-trace-current-app", application.to_owned()),
         ];
+
         let headers = triple_headers.into_iter().chain([trace, span, parent]);
         headers.filter(|(_, value)| !value.is_empty()).collect()
     }
@@ -426,11 +437,14 @@ mod tests {
         assert_eq!(context.to_text(), text);
         assert!(context.is_load_test());
         assert_eq!(context.baggage(), "mark=T&customer=vip%3D1&");
+
         let java_context = SpanContext::from_text("tcid=c0000202&spid=0.1&mark=T&");
         assert!(java_context.unwrap().is_load_test());
+
         let header = context.to_bolt("shop");
         let read = SpanContext::from_bolt(lookup_in(&header)).unwrap();
         assert_eq!(read.to_text(), text);
+
         let bytes = |header: &[(String, String)]| {
             let header = header.iter();
             let header = header.map(|(key, value)| (key.as_bytes(), value.as_bytes()));
@@ -441,12 +455,15 @@ mod tests {
             (single_pass.to_text(), single_pass.caller()),
             (text.to_owned(), "shop")
         );
+
         let untraced = bytes(&[("app".to_owned(), "till".to_owned())]);
         assert_eq!((untraced.span(), untraced.caller()), ("0", "till"));
+
         let whole = [(FULL_CONTEXT, text), ("app", "till")];
         let whole = whole.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let whole = SpanContext::from_bolt(lookup_in(&whole)).unwrap();
         assert_eq!((whole.to_text(), whole.caller()), (text.to_owned(), "till"));
+
         assert_eq!(
             (read.child().span(), read.child().span()),
             ("0.1.1", "0.1.2")
@@ -471,6 +488,7 @@ mod tests {
             ("dubbo.rpc.sofa.tracer", text.to_owned())
         );
         assert_eq!(context.to_text_map(), ("sftc_head", text.to_owned()));
+
         let as_entries = |(key, value): (&str, String)| [(key.to_owned(), value)];
         let dubbo = SpanContext::from_dubbo(lookup_in(&as_entries(context.to_dubbo())));
         let message = SpanContext::from_text_map(lookup_in(&as_entries(context.to_text_map())));
@@ -478,14 +496,17 @@ mod tests {
         let triple = SpanContext::from_http(lookup_in(&triple));
         let mut any = lowercase_names(context.to_any_http());
         let http = SpanContext::from_http(lookup_in(&any));
+
         for read in [dubbo, message, triple, http] {
             assert_eq!(read.unwrap().to_text(), text);
         }
+
         // SOFATracer's HTTP plugins read only these headers.
         any.retain(|(name, _)| name.starts_with("x-b3") || name.starts_with("baggage"));
         let plugin = SpanContext::from_http(lookup_in(&any)).unwrap();
         assert!(plugin.is_load_test() && !plugin.identity.is_sampled);
         assert_eq!(plugin.trace_bytes(), context.trace_bytes());
+
         let triple = lowercase_names(context.to_triple("shop"));
         let received = SpanContext::from_http(lookup_in(&triple)).unwrap();
         assert_eq!(received.caller(), "shop");
@@ -503,6 +524,7 @@ mod tests {
         ];
         let whole =
             "tcid%3Dc00002021797746106691100225426%26spid%3D0.1.2%26pspid%3D0.1%26sample%3Dtrue%26";
+
         for headers in [&b3[..], &[("sftc_head", whole)]] {
             let header = |key: &str| Some(headers.iter().find(|(name, _)| *name == key)?.1);
             let context = SpanContext::from_http(header).unwrap();
@@ -511,6 +533,7 @@ mod tests {
                 ("c00002021797746106691100225426", "0.1.2")
             );
         }
+
         for (trace, span) in [("c0", "1.2"), ("c0", "0."), ("c0", "0.x"), ("0", "0")] {
             let header = |key: &str| match key {
                 "x-b3-traceid" => Some(trace),
@@ -532,6 +555,7 @@ mod tests {
             };
             SpanContext::from_http(header)
         };
+
         let (trace, span) = ("4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7");
         let parent = format!("00-{trace}-{span}-01");
         for headers in [
@@ -550,12 +574,14 @@ mod tests {
             assert_eq!(context.to_http()[2].1, parent);
             assert_eq!(context.child().parent_bytes(), Some(context.span_bytes()));
         }
+
         assert_eq!(
             read(&[("sofa-traceid", "c0"), ("sofa-rpcid", "0.1")])
                 .unwrap()
                 .span(),
             "0.1"
         );
+
         let sofa = read(&[("tri-trace-traceid", "c0"), ("tri-trace-rpcid", "0.1")]).unwrap();
         let b3 = sofa
             .to_b3()
@@ -563,6 +589,7 @@ mod tests {
         let reparsed = SpanContext::from_http(lookup_in(&b3)).unwrap();
         assert_eq!(reparsed.trace_bytes(), sofa.trace_bytes());
         assert_eq!(reparsed.span_bytes(), sofa.span_bytes());
+
         for malformed in [
             "",
             "00",

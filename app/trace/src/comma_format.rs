@@ -181,6 +181,7 @@ impl CommaDigest {
                 parts.len()
             ));
         }
+
         if parts[2].is_empty() || parts[3].is_empty() {
             Err("missing trace ID or span ID".to_owned())
         } else {
@@ -199,6 +200,7 @@ impl CommaDigest {
         if let Some((name, names)) = rpc {
             return self.to_rpc_digest(name, names);
         }
+
         let plugin = PLUGINS.iter().find(|(name, _)| file.starts_with(name));
         let names = plugin.map_or(&[][..], |(_, names)| *names);
         let last = self.0.len() - BAGGAGE.len();
@@ -212,6 +214,7 @@ impl CommaDigest {
         let tags = common
             .chain(plugin_columns)
             .filter(|(_, value)| !value.is_empty() && *value != "null");
+
         let mut digest = Digest::default();
         for (name, value) in tags {
             digest.set_parsed_field(name, value.clone());
@@ -235,6 +238,7 @@ impl CommaDigest {
                 name => digest.set_parsed_field(name, value),
             }
         }
+
         let kind = file.trim_start_matches("rpc-");
         digest.set_parsed_field("span.kind", kind.to_owned());
         digest
@@ -273,12 +277,14 @@ impl CommaStatistic {
             }
             parts => (parts, String::new()),
         };
+
         let [time, key @ .., calls, total_ms, success, load_test] = parts else {
             return Err(format!(
                 "found {} columns, expected at least 5",
                 parts.len()
             ));
         };
+
         let number = |text: &str| {
             text.parse::<u64>()
                 .map_err(|error| format!("{text:?}: {error}"))
@@ -374,6 +380,7 @@ mod tests {
             assert_eq!(spans.resource.take().unwrap().service(), "shop");
             spans.scope_spans.remove(0).spans.remove(0)
         });
+
         let spans = spans.map(|span| (span.name.clone(), span.duration_ns(), span.is_error()));
         let ms = 1_000_000;
         let wanted = [("GET", 1_449, false), ("GET", 5, true), ("POST", 11, false)];

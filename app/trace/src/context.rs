@@ -154,6 +154,7 @@ impl Baggage {
         {
             return None;
         }
+
         let is_same = |item: &&Arc<Self>| {
             (&*item.system, &*item.business, &*item.caller) == (system, business, caller)
         };
@@ -161,6 +162,7 @@ impl Baggage {
         if let Ok(Some(cached)) = cached {
             return Some(cached);
         }
+
         let new = Arc::new(Self {
             system: system.into(),
             business: business.into(),
@@ -235,6 +237,7 @@ impl SpanContext {
         } else {
             NUMBER_WHILE_OFF
         };
+
         let spare = SPARE.try_with(|spare| spare.borrow_mut().pop());
         // Spare contexts never have attributes, so there are none to clear.
         if let Ok(Some(mut spare)) = spare
@@ -244,6 +247,7 @@ impl SpanContext {
             (unused.number, unused.children) = (number, children);
             return spare;
         }
+
         let mut new = Self {
             number,
             children,
@@ -412,6 +416,7 @@ mod tests {
         let second = SpanContext::root(1).child().shared();
         assert_eq!((held.span(), second.span()), ("0", "0.1"));
         assert_ne!(second.number, number);
+
         let address = Arc::as_ptr(&second);
         SpanContext::recycle(second);
         let third = SpanContext::root(1).shared();
@@ -429,6 +434,7 @@ mod tests {
         let child = received.child();
         assert_eq!((received.caller(), child.caller()), ("shop", ""));
         assert_eq!(child.baggage(), "customer=1&");
+
         let (again, other) = (baggage_from("shop"), baggage_from("bank"));
         let is_same = |left: &Option<Arc<_>>, other: &Option<Arc<_>>| {
             left.as_ref().map(Arc::as_ptr) == other.as_ref().map(Arc::as_ptr)

@@ -79,9 +79,11 @@ pub(crate) fn within_by_move<R>(
             *self.0 = leave_span(self.1);
         }
     }
+
     let Some(entered) = context.take() else {
         return work();
     };
+
     let pointer = Arc::as_ptr(&entered);
     enter_span(entered);
     let _leave = Leave(context, pointer);

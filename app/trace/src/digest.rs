@@ -38,6 +38,7 @@ impl Digest {
         let fields = json
             .as_object()
             .ok_or("a digest line must be a JSON object")?;
+
         let mut digest = Self::default();
         for (key, value) in fields {
             let text = match value {
@@ -46,6 +47,7 @@ impl Digest {
             };
             digest.set_parsed_field(key, text);
         }
+
         if digest.trace.is_empty() || digest.span.is_empty() {
             Err("missing tracerId or spanId".to_owned())
         } else {
@@ -80,6 +82,7 @@ impl Digest {
         let (mut numbers, mut texts): (Vec<_>, Vec<_>) = tags.partition(is_number);
         sort_in_java_order(&mut texts);
         sort_in_java_order(&mut numbers);
+
         let ids = LineIds {
             timestamp: &self.timestamp,
             trace: &self.trace,
@@ -142,11 +145,13 @@ impl Digest {
         };
         let marked = self.tag(mark).and_then(|mark| self.times_from_mark(mark));
         let (begin, end) = marked.or_else(|| self.times_from_duration())?;
+
         let result = self.tag("result.code").unwrap_or("00");
         let parent = self
             .span
             .rsplit_once('.')
             .map(|(parent, _)| span_bytes(parent).to_vec());
+
         let skipped = [mark, "span.kind", "local.app", "method"];
         let tags = self
             .tags
@@ -157,6 +162,7 @@ impl Digest {
             .collect();
         attributes.push(KeyValue::text("sofa.trace.id", self.trace.as_str()));
         attributes.push(KeyValue::text("sofa.span.id", self.span.as_str()));
+
         let span = Span {
             trace_id: trace_bytes(&self.trace).to_vec().into(),
             span_id: span_bytes(&self.span).to_vec().into(),
@@ -177,6 +183,7 @@ impl Digest {
             }),
             ..Span::default()
         };
+
         let name = self.tag("local.app").unwrap_or("unknown_service");
         Some(ResourceSpans::new(
             Resource::new(vec![KeyValue::text("service.name", name)]),
@@ -206,6 +213,7 @@ pub(crate) fn write_line(
         ("tracerId", ids.trace),
         ("spanId", ids.span),
     ];
+
     // Escaping is rarely needed, and scanning the whole line once is much faster than scanning its
     // 50 strings separately.
     let (start, mut quotes) = (line.len(), 0);
@@ -219,6 +227,7 @@ pub(crate) fn write_line(
         }
         quotes += 4 * tags.len();
     }
+
     if count_special_bytes(&line[start..]) > quotes {
         line.truncate(start);
         for (key, value) in ids.iter().chain(texts).chain(numbers) {
@@ -226,6 +235,7 @@ pub(crate) fn write_line(
             line.push(',');
         }
     }
+
     if is_error {
         line.push_str("\"error\":true,");
     }

@@ -56,6 +56,7 @@ impl Exporter {
         let (application, node) = (options.application, options.node);
         let (outgoing, messages) = channel::<(RequestKind, Vec<u8>)>();
         let (response_sender, responses) = channel();
+
         let (address, reader) = (node.clone(), thread::current());
         let send = move || {
             for (message, body) in messages {
@@ -75,6 +76,7 @@ impl Exporter {
         thread::Builder::new()
             .name("trace-node".into())
             .spawn(send)?;
+
         Ok(Self {
             node,
             keeper: Keeper::new(&application, options.keep_one_in, options.wait),
@@ -99,12 +101,14 @@ impl Exporter {
             let Some(shared) = shared.upgrade() else {
                 return;
             };
+
             let now = now_ns();
             self.collect_spans(&shared, now);
             if let (Some(message), Ok(response)) = (self.in_flight, self.responses.try_recv()) {
                 self.in_flight = None;
                 self.on_response(message, response, &shared, now);
             }
+
             if self.in_flight.is_none() && (Instant::now() >= next || shared.is_flushing()) {
                 next = Instant::now() + EXPORT_INTERVAL;
                 // Report the traces that this process keeps, and fetch those that other processes
@@ -132,10 +136,12 @@ impl Exporter {
                 }
             }
         }
+
         self.keeper.overflowed(overflow);
         for ended in spans {
             self.keeper.ended(ended, now);
         }
+
         if shared.is_closed.load(Relaxed) {
             self.keeper.drop_undecided();
         }
@@ -181,6 +187,7 @@ impl Exporter {
                 Err(error)
             }
         };
+
         match result {
             Ok(()) => {
                 self.has_warned = false;
@@ -194,6 +201,7 @@ impl Exporter {
             }
             Err(_) => {}
         }
+
         self.keeper.forget(now);
         shared.end_cycle(self.keeper.counts(), self.keeper.has_sent_all());
     }
@@ -208,6 +216,7 @@ fn attach_exemplar(ended: &Ended) {
         // At most one of these metrics exists for the span.
         Kind::Internal => &[(Side::Mesh, ""), (Side::Transaction, "run")],
     };
+
     let trace = to_hex(&ended.context.trace_bytes());
     let (caller, duration) = (ended.context.caller(), ended.record.took());
     for (side, method) in metric_keys {
@@ -252,6 +261,7 @@ pub(crate) fn post_to_node(node: &str, path: &str, kind: &str, body: Vec<u8>) ->
     if let Some(authorization) = authorization {
         request = request.header(header::AUTHORIZATION, authorization);
     }
+
     let upload = Duration::from_secs((body.len() / UPLOAD_BYTES_PER_SECOND_MIN) as u64);
     let limits = Limits::new(EXPORT_TIMEOUT + upload, RESPONSE_BYTES_MAX)
         .with_connect_timeout(EXPORT_TIMEOUT);
@@ -302,6 +312,7 @@ mod tests {
                 stalls: Arc::default(),
                 spans: Arc::default(),
             };
+
             let (is_stalled, stalls) = (collector.is_stalled.clone(), collector.stalls.clone());
             let spans = collector.spans.clone();
             thread::spawn(move || {
@@ -312,16 +323,19 @@ mod tests {
                     while !head.ends_with("\r\n\r\n") {
                         assert!(stream.read_line(&mut head).unwrap() > 0);
                     }
+
                     let has_spans = head.starts_with("POST /v1/traces ");
                     if has_spans && is_stalled.load(Relaxed) {
                         stalls.fetch_add(1, Relaxed);
                         unread.push(stream);
                         continue;
                     }
+
                     let length = head.split("Content-Length: ").nth(1).unwrap();
                     let length = length.lines().next().unwrap().parse().unwrap();
                     let mut body = vec![0; length];
                     stream.read_exact(&mut body).unwrap();
+
                     let status = if has_spans { "200 OK" } else { "404 Not Found" };
                     let response = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n");
                     stream.get_mut().write_all(response.as_bytes()).unwrap();
@@ -329,11 +343,13 @@ mod tests {
                     if !has_spans {
                         continue;
                     }
+
                     let read = diwan_otlp::read_protobuf(body.into()).unwrap();
                     let count = read.resource_spans[0].scope_spans[0].spans.len();
                     spans.fetch_add(count as u64, Relaxed);
                 }
             });
+
             collector
         }
     }
@@ -353,6 +369,7 @@ mod tests {
             ..Options::new(&collector.addr, "shop")
         };
         tracer.connect(options).unwrap();
+
         let (service, method): (Arc<str>, Arc<str>) = ("x".into(), "x#pay()".into());
         for number in 1..=SPANS {
             let record = Record {
@@ -375,10 +392,12 @@ mod tests {
                 tracer.flush(EXPORT_INTERVAL * 2);
             }
         }
+
         let dropped = wait_for_counts(&tracer, |counts| {
             counts.unsent > 0 && collector.stalls.load(Relaxed) > 0
         });
         assert_eq!(dropped.sent, 0, "{dropped:?}");
+
         collector.is_stalled.store(false, Relaxed);
         let total = |counts: &Counts| counts.sent + counts.overflow + counts.unsent;
         let counts = wait_for_counts(&tracer, |counts| total(counts) == SPANS);

@@ -82,12 +82,14 @@ impl Follower {
             .progress
             .entry((metadata.dev(), metadata.ino()))
             .or_default();
+
         let mut first_bytes = vec![0; metadata.len().min(HEAD_BYTES) as usize];
         file.read_exact_at(&mut first_bytes, 0)?;
         if *offset > metadata.len() || !first_bytes.starts_with(head) {
             *offset = 0;
         }
         *head = first_bytes;
+
         let mut bytes = vec![0; (metadata.len() - *offset).min(CHUNK_BYTES) as usize];
         file.read_exact_at(&mut bytes, *offset)?;
         let complete_bytes = match bytes.iter().rposition(|byte| *byte == b'\n') {
@@ -95,6 +97,7 @@ impl Follower {
             None if bytes.len() as u64 == CHUNK_BYTES => bytes.len(),
             None => return Ok(false),
         };
+
         let text = String::from_utf8_lossy(&bytes[..complete_bytes]);
         let lines = || text.lines().filter(|line| !line.trim().is_empty());
         let name = path
@@ -108,9 +111,11 @@ impl Follower {
                 Some(CommaDigest::read(line).ok()?.to_digest(name))
             }
         };
+
         let read = lines().filter_map(|line| digest(line)?.to_span());
         let resource_spans: Vec<_> = read.collect();
         let (sent, line_count) = (resource_spans.len() as u64, lines().count() as u64);
+
         if sent > 0 {
             let request = ExportTraceServiceRequest { resource_spans };
             post_to_node(
@@ -120,6 +125,7 @@ impl Follower {
                 request.encode_to_vec(),
             )?;
         }
+
         followed.sent += sent;
         followed.skipped += line_count - sent;
         *offset += complete_bytes as u64;
@@ -140,6 +146,7 @@ fn list_digest_logs(directory: &Path) -> io::Result<Vec<PathBuf>> {
             files.push(path);
         }
     }
+
     files.sort();
     Ok(files)
 }

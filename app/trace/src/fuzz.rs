@@ -8,12 +8,14 @@ pub fn fuzz_logs(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;
     };
+
     for line in text.lines() {
         if let Ok(digest) = Digest::read(line) {
             let _ = digest.to_span();
             let reparsed = Digest::read(&digest.write());
             assert!(reparsed.is_ok_and(|reparsed| reparsed.trace == digest.trace));
         }
+
         if let Ok(digest) = CommaDigest::read(line) {
             assert_eq!(digest.write().strip_suffix("\r\n"), Some(line));
             for file in [
@@ -24,11 +26,13 @@ pub fn fuzz_logs(data: &[u8]) {
                 let _ = digest.to_digest(file).to_span();
             }
         }
+
         if let Ok(statistic) = CommaStatistic::read(line) {
             let written = statistic.write();
             let reparsed = CommaStatistic::read(written.strip_suffix("\r\n").unwrap_or_default());
             assert_eq!(reparsed, Ok(statistic));
         }
+
         let header = |_: &str| Some(line);
         for context in [
             SpanContext::from_text(line),

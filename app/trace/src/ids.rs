@@ -72,6 +72,7 @@ impl Id {
                 break;
             }
         }
+
         self.clone_from(parent);
         self.append(&digits[start - 1..]);
     }
@@ -190,6 +191,7 @@ impl LocalTraceId {
             /// the template.
             static LAST: RefCell<(u64, Id, usize)> = RefCell::default();
         }
+
         let (ms, mut number) = (self.0 >> 16, self.0 as u16);
         let template_for = |last: &mut (u64, Id, usize)| {
             if last.0 != ms {
@@ -201,9 +203,11 @@ impl LocalTraceId {
             }
             (last.1.clone(), last.2)
         };
+
         let cached = LAST.try_with(|last| template_for(&mut last.borrow_mut()));
         // The thread-local is unavailable while the thread is exiting.
         let (mut id, digits) = cached.unwrap_or_else(|_| template_for(&mut Default::default()));
+
         for digit in id.short[digits..digits + 4].iter_mut().rev() {
             *digit = b'0' + (number % 10) as u8;
             number /= 10;
@@ -222,6 +226,7 @@ fn local_address() -> Ipv4Addr {
             socket.connect((Ipv4Addr::new(192, 0, 2, 1), 9))?;
             socket.local_addr()
         });
+
         match local_addr.map(|addr| addr.ip()) {
             Ok(IpAddr::V4(ip)) => ip,
             _ => Ipv4Addr::LOCALHOST,
@@ -289,6 +294,7 @@ mod tests {
                 .flat_map(|handle| handle.join().unwrap());
             generated.collect()
         });
+
         assert_eq!(ids.len(), 4_000);
         assert!(ids.iter().all(|id| ("1000"..="9000").contains(&&id[9..13])));
     }
@@ -304,6 +310,7 @@ mod tests {
             assert_eq!(*id, *text);
             assert_eq!(*Id::from(&*text), *text);
         }
+
         let foreign = "é".repeat(19);
         id.set_child(&Id::from(&*foreign), 3);
         assert_eq!(*id, format!("{foreign}.3"));

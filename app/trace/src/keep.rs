@@ -176,10 +176,12 @@ impl Keeper {
             self.handled.errors += u64::from(has_failed);
             self.handled.times.add(duration_ns);
         }
+
         let is_slow = self.is_slow(&ended, duration_ns);
         if has_failed || is_slow || self.is_in_sample(&trace) {
             self.keep_trace(trace, now_ns);
         }
+
         if self.kept.contains_key(&trace) {
             self.ready.push_back((trace, ended))
         } else {
@@ -196,11 +198,13 @@ impl Keeper {
                 *calls >= HISTORY_CALLS_MIN
             });
         }
+
         let key = ([ended.service.clone(), ended.method.clone()], ended.kind);
         let (times, calls) = self.times.entry(key).or_default();
         let p99_us = || times.within_us(0.99);
         let is_slow =
             *calls >= HISTORY_CALLS_MIN && p99_us().is_some_and(|p99| duration_ns / 1_000 > p99);
+
         times.add(duration_ns);
         *calls += 1;
         if *calls >= HISTORY_CALLS_MAX {
@@ -228,6 +232,7 @@ impl Keeper {
                 is_own: false,
             }
         });
+
         // If a long-running trace fails again, report it again so that all processes keep it
         // longer.
         let is_old = now_ns.saturating_sub(kept.since_ns) > self.wait_ns;
@@ -259,6 +264,7 @@ impl Keeper {
             .len()
             .min(REPORTED_TRACES_MAX - self.reporting.len());
         self.reporting.extend(self.unreported.drain(..count));
+
         let now = || (self.handled.clone(), self.counts);
         let (handled, counts) = self.reported.get_or_insert_with(now);
         let request = KeptRequest {
@@ -280,6 +286,7 @@ impl Keeper {
                 },
             },
         };
+
         serde_json::to_vec(&request).unwrap_or_default()
     }
 
@@ -290,6 +297,7 @@ impl Keeper {
     /// Fails if the response is malformed.
     pub fn answered(&mut self, response: &[u8], now_ns: u64) -> serde_json::Result<()> {
         let response: KeptResponse = serde_json::from_slice(response)?;
+
         self.reporting.clear();
         if let Some((reported, acknowledged)) = self.reported.take() {
             self.handled = CallCounts {
@@ -300,15 +308,18 @@ impl Keeper {
             self.acknowledged = acknowledged;
             self.report_id.1 += 1;
         }
+
         if response.epoch != self.epoch {
             // The node has restarted and lost the reported traces, so report them again.
             let own_traces = self.kept.iter().filter(|(_, kept)| kept.is_own);
             self.unreported = own_traces.map(|(trace, _)| *trace).collect();
         }
+
         (self.last, self.epoch) = (response.last, response.epoch);
         if !response.is_partial {
             self.last_response_ns = now_ns;
         }
+
         self.needs_catch_up |= !response.kept.is_empty();
         for trace in response.kept.iter().filter_map(|id| from_hex(id)) {
             self.kept.entry(trace).or_default().since_ns = now_ns;
@@ -362,6 +373,7 @@ impl Keeper {
     /// Drops and counts the spans that have expired or exceed the buffer limit.
     pub fn forget(&mut self, now_ns: u64) {
         self.promote_kept_spans();
+
         // For spans that ended later, the decisions of other processes are not known yet.
         let cutoff_ns = now_ns
             .min(self.last_response_ns)
@@ -376,10 +388,12 @@ impl Keeper {
             }
             self.waiting.pop_front();
         }
+
         // Kept spans that the node has not accepted are dropped only if the buffer is full.
         while self.waiting() > WAITING_MAX && self.ready.pop_front().is_some() {
             self.counts.unsent += 1;
         }
+
         // Remember kept traces for longer, so that spans which end after the failed one are also
         // exported.
         let keep_ns = self.wait_ns.saturating_mul(6);
@@ -470,6 +484,7 @@ mod tests {
                 now_ns,
             );
         }
+
         keeper.ended(ended_span(false, 62 * SECOND), 62 * SECOND);
         keeper.drop_undecided();
         assert_eq!((keeper.ready.len(), keeper.counts().unremarkable), (3, 1));
@@ -482,11 +497,13 @@ mod tests {
             kind: Kind::Server,
             ..ended_span(true, 1)
         };
+
         keeper.ended(served(), 1);
         keeper.question();
         keeper.ended(served(), 1);
         keeper.overflowed(7);
         keeper.answered(br#"{"kept":[],"last":0}"#, 2).unwrap();
+
         let next: serde_json::Value = serde_json::from_slice(&keeper.question()).unwrap();
         assert_eq!(next["report"]["errors"], 1);
         assert_eq!(next["report"]["dropped"]["overflow"], 7);
@@ -524,6 +541,7 @@ mod tests {
         let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
         let root = SpanContext::root(SECOND);
         let (mut recorded, mut waiting_max) = (0, 0);
+
         for second in 1..=3_600 {
             let now = second * SECOND;
             for step in 0..10 {
@@ -532,6 +550,7 @@ mod tests {
                 keeper.ended(step, now);
                 recorded += 1;
             }
+
             keeper.question();
             let response = br#"{"kept":[],"last":0}"#;
             keeper.answered(response, now).unwrap();
@@ -541,6 +560,7 @@ mod tests {
             keeper.forget(now);
             waiting_max = waiting_max.max(keeper.waiting());
         }
+
         let counts = keeper.counts();
         assert!(
             waiting_max <= 120 && keeper.kept.len() <= 1,

@@ -83,6 +83,7 @@ impl<S: Subscriber + for<'s> LookupSpan<'s>> Layer<S> for TracingLayer {
         let Some(span) = context.span(id).filter(|_| Tracer::global().is_on()) else {
             return;
         };
+
         let name = span.name().into();
         let child = span.parent().and_then(|parent| {
             let extensions = parent.extensions();
@@ -92,6 +93,7 @@ impl<S: Subscriber + for<'s> LookupSpan<'s>> Layer<S> for TracingLayer {
             Some(child) => RunningSpan::with_context(name, |_| child),
             None => RunningSpan::new(name),
         };
+
         running.has_failed = false;
         if let Some(context) = context_of(&running) {
             attributes.record(&mut AttributeVisitor(context));
@@ -156,6 +158,7 @@ mod tests {
         let _guard = lock_global_tracer();
         let current_span_id = || current().map(|context| context.span().to_owned());
         let subscriber = tracing_subscriber::registry().with(TracingLayer);
+
         tracing::subscriber::with_default(subscriber, || {
             tracing::info_span!("order", amount = 7).in_scope(|| {
                 assert_eq!(current_span_id().as_deref(), Some("0"));
@@ -167,6 +170,7 @@ mod tests {
             });
         });
         assert_eq!(current_span_id(), None);
+
         let (ended, _) = Tracer::global().0.take_ended_spans();
         let result_and_attributes = |name: &str| {
             let span = ended.iter().find(|span| &*span.method == name).unwrap();

@@ -66,6 +66,7 @@ impl DigestFormatter {
             let time = self.zone.to_datetime(time).strftime("%Y-%m-%d %H:%M:%S.");
             self.second = (second, time.to_string());
         }
+
         let unmeasured = CallDetails::default();
         let measured = ended.context.details();
         let details = measured.unwrap_or(&unmeasured);
@@ -83,6 +84,7 @@ impl DigestFormatter {
         let local = details
             .local
             .filter(|_| !is_server && ended.remote.is_some());
+
         let in_second = ms(record.ended_ns) % 1_000;
         let digits = [in_second / 100, in_second / 10 % 10, in_second % 10];
         let whole_ms = |duration: Duration| duration.as_millis() as u64;
@@ -103,6 +105,7 @@ impl DigestFormatter {
                 &[&whole_ms(duration)],
             ],
         );
+
         match format {
             LogFormat::Json => write_json_line(out, ended, details, &self.application, parts),
             LogFormat::Comma => write_comma_line(out, ended, details, &self.application, parts),
@@ -147,6 +150,7 @@ impl Piece for Phases<'_> {
                 ("/", details.deserialization),
             ]
         };
+
         for (name, duration) in phases {
             out.push_str(name);
             duration
@@ -195,8 +199,10 @@ fn write_json_line(
         trace: context.trace(),
         span: context.span(),
     };
+
     let method = ("method", ended.method_name());
     let application = ("local.app", application);
+
     // If no provider was available, the remaining fields are omitted.
     let is_called = ended.result != ResultCode::NoProvider;
     let invoked = match &*details.invoke_type {
@@ -205,6 +211,7 @@ fn write_json_line(
         other => other,
     };
     let invoked = ("invoke.type", invoked);
+
     let thread = ("current.thread.name", &*details.thread);
     let protocol = ("protocol", "bolt");
     let service = ("service", &*ended.service);
@@ -212,10 +219,12 @@ fn write_json_line(
     let remote = ("remote.ip", remote);
     let request_bytes = ("req.size", request_bytes);
     let response_bytes = ("resp.size", response_bytes);
+
     // On the client side, an exception thrown by the method is not logged as an error.
     let is_exception = ended.result == ResultCode::Exception && ended.kind == Kind::Client;
     let is_error = record.outcome != Outcome::Done && !is_exception;
     let end = (is_error, context.baggage());
+
     // Both lists are already in Java map order for the case in which no tag is missing.
     if ended.kind == Kind::Server {
         let texts = [
@@ -248,6 +257,7 @@ fn write_json_line(
             end,
         );
     }
+
     let texts = [
         ("router.record", details.route),
         ("local.client.ip", local),
@@ -272,6 +282,7 @@ fn write_json_line(
         ("client.elapse.time", duration),
         ("req.serialize.time", writing),
     ];
+
     let numbers = if is_called {
         non_empty_tags(&numbers)
     } else {
@@ -301,6 +312,7 @@ fn write_comma_line(
     ]: FormattedParts<'_>,
 ) {
     let context = &ended.context;
+
     let common_columns = [
         (time, ""),
         (application, ""),
@@ -315,6 +327,7 @@ fn write_comma_line(
     common_columns
         .iter()
         .for_each(|value| write_column(out, *value));
+
     let (system, business) = (context.system_baggage(), context.business_baggage());
     let (thread, result) = (&*details.thread, ended.result.as_str());
     if ended.kind == Kind::Server {
@@ -371,6 +384,7 @@ fn write_comma_line(
         ];
         rest.iter().for_each(|value| write_column(out, *value));
     }
+
     // Remove the trailing comma.
     out.pop();
     out.push_str("\r\n");
@@ -389,6 +403,7 @@ pub(crate) fn write_column(out: &mut String, (value, unit): (&str, &str)) {
             None => {}
         }
     }
+
     if !value.is_empty() {
         out.push_str(unit);
     }

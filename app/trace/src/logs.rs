@@ -107,6 +107,7 @@ impl LogWriter {
         let now = self.local_time(now_ns);
         let mut lines: HashMap<(Kind, bool), String, foldhash::fast::RandomState> =
             HashMap::default();
+
         // SOFATracer does not log internal spans.
         for ended in spans.iter().filter(|span| span.kind != Kind::Internal) {
             let is_load_test = ended.context.is_load_test();
@@ -118,9 +119,11 @@ impl LogWriter {
             }
             self.add_to_statistics(ended, is_load_test);
         }
+
         for ((kind, is_load_test), text) in lines {
             self.append(is_load_test, &digest_log_name(kind), &text, &now)?;
         }
+
         let now_ms = now_ns / 1_000_000;
         if now_ms >= self.counted_ms + STATISTICS_MS {
             self.counted_ms = now_ms;
@@ -142,6 +145,7 @@ impl LogWriter {
             service: ended.service.clone(),
             method: ended.method.clone(),
         };
+
         let callers = self.statistics.entry(key).or_default();
         let caller = ended.context.caller();
         let index = callers.iter().position(|(name, _)| **name == *caller);
@@ -149,6 +153,7 @@ impl LogWriter {
             callers.push((caller.into(), CallTotals::default()));
             callers.len() - 1
         });
+
         let sum = &mut callers[index].1;
         sum.calls += 1;
         sum.ms += ended.record.took().as_millis() as u64;
@@ -167,6 +172,7 @@ impl LogWriter {
                 file.or_default().push(line);
             }
         }
+
         for ((side, is_load_test), mut lines) in files {
             lines.sort();
             let name = format!("rpc-{side}-stat.log");
@@ -191,11 +197,13 @@ impl LogWriter {
         }
         tags.push(("service", &key.service));
         sort_in_java_order(&mut tags);
+
         let mut line = format!("{{\"time\":\"{time}\",\"stat.key\":{{");
         for (index, (name, value)) in tags.into_iter().enumerate() {
             line.push_str(if index == 0 { "" } else { "," });
             write_field(&mut line, name, value);
         }
+
         let CallTotals { calls, ms } = sum;
         let success = if key.is_success { "Y" } else { "N" };
         line += &format!(
@@ -219,10 +227,12 @@ impl LogWriter {
             Kind::Server => (caller, &*self.application),
             _ => (&*self.application, ""),
         };
+
         let mut line = String::new();
         for value in [time, from, to, &key.service, method_name(&key.method)] {
             write_column(&mut line, (value, ""));
         }
+
         let CallTotals { calls, ms } = sum;
         let success = if key.is_success { "Y" } else { "N" };
         let load_test = if key.is_load_test { "T" } else { "F" };
@@ -242,6 +252,7 @@ impl LogWriter {
         } else {
             self.directory.clone()
         };
+
         let (path, today) = (directory.join(name), now.strftime("%Y-%m-%d").to_string());
         if self.files.get(&path).is_none_or(|(_, day)| *day != today) {
             std::fs::create_dir_all(&directory)?;
@@ -260,9 +271,11 @@ impl LogWriter {
                 std::fs::rename(&path, dated_path(&path, &day))?;
                 self.remove_old(&path, now);
             }
+
             let file = OpenOptions::new().create(true).append(true).open(&path)?;
             self.files.insert(path.clone(), (file, today));
         }
+
         match self.files.get_mut(&path) {
             Some((file, _)) => file.write_all(text.as_bytes()),
             None => Ok(()),
@@ -377,12 +390,14 @@ mod tests {
         let mut logs = LogWriter::new(directory.path().to_owned(), "shop".into());
         logs.lines.zone = TimeZone::UTC;
         let path = directory.path().join("rpc-server-digest.log");
+
         for now_ns in [0, 1, RETENTION_DAYS as u64].map(|days| days * DAY_NS + 1) {
             logs.write(&[server_span()], now_ns, LogFormat::default())
                 .unwrap();
             let now = std::time::UNIX_EPOCH + Duration::from_nanos(now_ns);
             File::open(&path).unwrap().set_modified(now).unwrap();
         }
+
         let lines = |path| Some(std::fs::read_to_string(path).ok()?.lines().count());
         let days = ["1970-01-01", "1970-01-02"].map(|day| lines(dated_path(&path, day)));
         assert_eq!((days, lines(path)), ([None, Some(1)], Some(1)));
@@ -417,6 +432,7 @@ mod tests {
             assert_eq!(line, &format!("{wanted}\r\n"));
             assert_eq!(&Digest::read(line).unwrap().write(), line);
         }
+
         // The keys and their order must match a recorded line.
         let recorded = include_str!("../tests/tracelog/rpc-digest.log");
         let keys = |line: &str| {
@@ -443,6 +459,7 @@ mod tests {
             server_span(),
             no_provider,
         ];
+
         let files = [
             "rpc-client-digest.log",
             "shadow/rpc-client-digest.log",
@@ -450,6 +467,7 @@ mod tests {
             "rpc-client-stat.log",
         ];
         let files = write_and_read_logs(&calls, LogFormat::Json, &files);
+
         let line = r#"{"timestamp":"2026-12-20 05:28:57.235","tracerId":"c0","spanId":"0","protocol":"bolt","special.time.mark":"1797744535184&1797744537235","method":"pay","span.kind":"client","local.app":"shop","service":"x.Teller:1.0","invoke.type":"sync","result.code":"00","remote.ip":"127.0.0.1:34411","client.elapse.time":"2051","baggage":""}"#;
         assert_eq!(files[0].lines().next(), Some(line));
         let no_provider_suffix = "\"result.code\":\"04\",\"current.thread.name\":\"main\",\"error\":true,\"baggage\":\"\"}";
@@ -477,6 +495,7 @@ mod tests {
             with_details(client_span(text, ResultCode::Success)),
             with_details(server_span()),
         ];
+
         let names = [
             "rpc-client-digest.log",
             "rpc-server-digest.log",
@@ -484,6 +503,7 @@ mod tests {
             "rpc-server-stat.log",
         ];
         let files = write_and_read_logs(&calls, LogFormat::Comma, &names);
+
         let wanted = [
             "2026-12-20 05:28:57.235,shop,c0,0.1,x.Teller:1.0,pay,bolt,sync,127.0.0.1:34411,,,,,,00,819B,176B,2051ms,0ms,0ms,2051ms,main,DIRECT,,,,127.0.0.1,35350,,,,a=b&,version=1%2C2&,R1=37&R2=0&R3=144&R4=-1&R5=128/2051703&,1797744535184&1797744537235,\r\n",
             "2026-12-20 05:28:57.235,shop,c2,0,x.Teller:1.0,pay,bolt,sync,127.0.0.1,gate,,,32ms,0ms,main,00,,,25ms,,\r\n",
@@ -491,6 +511,7 @@ mod tests {
             "2026-12-20 05:28:57.236,gate,shop,x.Teller:1.0,pay,1,2051,Y,F,\r\n",
         ];
         assert_eq!(files, wanted);
+
         for (file, name) in files.iter().zip(names).take(2) {
             let read = CommaDigest::read(file.trim_end()).unwrap();
             assert_eq!(&read.write(), file);
@@ -498,6 +519,7 @@ mod tests {
             assert_eq!(digest.tag("method"), Some("pay"));
             assert!(digest.to_span().is_some(), "{digest:?}");
         }
+
         for file in &files[2..] {
             let read = CommaStatistic::read(file.trim_end()).unwrap();
             assert_eq!((&read.write(), read.calls), (file, 1));

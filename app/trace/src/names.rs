@@ -63,6 +63,7 @@ fn intern_name(
     let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
     let AllNames { numbers, names } = &mut *all;
     let numbers = numbers.get_or_insert_default();
+
     let number = match numbers.get(name) {
         Some(number) => *number,
         None if names.len() < NAMES_MAX => {
@@ -73,6 +74,7 @@ fn intern_name(
         }
         None => return None,
     };
+
     if cache.len() < NAMES_MAX {
         cache.insert(location, number);
     }

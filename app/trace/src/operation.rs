@@ -262,9 +262,11 @@ mod tests {
             ended_ns: 9_000,
             outcome: Outcome::Refused,
         };
+
         let operation = Operation::new("recorded");
         let output = operation.run_recorded_blocking(record.began_ns, || (7, record));
         assert_eq!(output, 7);
+
         let (ended, _) = Tracer::global().0.take_ended_spans();
         let span = ended
             .iter()

@@ -110,6 +110,7 @@ pub(crate) fn put_span(
         Some(SocketAddr::V4(_)) => 1,
         Some(SocketAddr::V6(_)) => 3,
     };
+
     let flag = |is_set, flag| if is_set { flag } else { 0 };
     let first = end.kind as u64
         | (end.record.outcome as u64) << 2
@@ -123,6 +124,7 @@ pub(crate) fn put_span(
         | u64::from(name) << 16
         | (trace.len() as u64) << 32
         | (span.len() as u64) << 48;
+
     let Record {
         began_ns, ended_ns, ..
     } = end.record;
@@ -130,11 +132,13 @@ pub(crate) fn put_span(
     words.put(context.number);
     words.put(began_ns);
     words.put(ended_ns);
+
     match identity.trace.local {
         None => words.put_text(trace),
         Some(own) => words.put(own.0),
     }
     words.put_text(span);
+
     match end.remote {
         None => {}
         Some(SocketAddr::V4(addr)) => {
@@ -148,6 +152,7 @@ pub(crate) fn put_span(
             words.put(rest);
         }
     }
+
     words.commit();
 }
 
@@ -176,6 +181,7 @@ pub(crate) fn put_small(
     else {
         return false;
     };
+
     if let Some(owner) = new_owner {
         words.put(owner << 3 | OWNER);
     }
@@ -201,9 +207,11 @@ pub(crate) fn put_attribute(
     if bytes > TEXT_MAX || !words.has_room(ATTRIBUTE_WORDS + bytes / 8, wake_exporter) {
         return false;
     }
+
     if let Some(owner) = new_owner {
         words.put(owner << 3 | OWNER);
     }
+
     let mut number_of = |text: &Cow<'static, str>| match text {
         Cow::Borrowed(text) => numbers.number_of(text),
         Cow::Owned(_) => None,
@@ -221,6 +229,7 @@ pub(crate) fn put_attribute(
             None => (TEXT, text.len() as u32, None),
         },
     };
+
     let first = kind | u64::from(small) << 32;
     match name {
         Some(name) => words.put(first | u64::from(name) << 4),
@@ -235,6 +244,7 @@ pub(crate) fn put_attribute(
     if kind == TEXT {
         words.put_text(text.as_bytes());
     }
+
     words.commit();
     true
 }
@@ -270,6 +280,7 @@ impl<'w> PackedReader<'w> {
     pub(crate) fn read_span(&mut self) -> Option<PackedSpan> {
         let first = self.next()?;
         let has_flag = |flag| first & flag != 0;
+
         let number = self.next_word();
         let (began_ns, ended_ns) = (self.next_word(), self.next_word());
         let trace = match (first >> 32 & 0xffff) as usize {
@@ -277,6 +288,7 @@ impl<'w> PackedReader<'w> {
             bytes => self.read_text(bytes).as_str().into(),
         };
         let span = Id::from(&*self.read_text((first >> 48) as usize));
+
         let remote = match first >> REMOTE_SHIFT & 3 {
             0 => None,
             1 => {
@@ -291,6 +303,7 @@ impl<'w> PackedReader<'w> {
                 Some(addr.into())
             }
         };
+
         Some(PackedSpan {
             identity: SpanIdentity {
                 trace,
@@ -321,11 +334,13 @@ impl<'w> PackedReader<'w> {
         if first & 7 == OWNER {
             return Some(AttributeEntry::Owner(first >> 3));
         }
+
         let (name, small) = (first as u32 >> 4, (first >> 32) as u32);
         let key = match first & IS_NAMED {
             0 => names.static_name(name as u16).into(),
             _ => self.read_text(name as usize).into(),
         };
+
         let value = match first & 7 {
             BOOL => AttributeValue::Bool(small != 0),
             SMALL => AttributeValue::Int(small.cast_signed().into()),
@@ -371,6 +386,7 @@ mod tests {
         let received = SpanContext::from_text(&format!("tcid={foreign}&spid=00f067aa0ba902b7&"));
         let deep = (0..300).fold(SpanContext::root(1), |parent, _| parent.child());
         let addrs = ["10.0.0.7:12200", "[fe80::1%3]:65535"].map(|addr| addr.parse().ok());
+
         let cases = [
             (local.child(), Kind::Internal, None),
             (local, Kind::Client, addrs[0]),
@@ -379,6 +395,7 @@ mod tests {
             (received.unwrap(), Kind::Server, addrs[0]),
             (deep, Kind::Internal, addrs[1]),
         ];
+
         let ((mut writer, mut reader), mut words) = (word_ring(), Vec::new());
         let ends = (1..)
             .zip(cases)
@@ -391,6 +408,7 @@ mod tests {
                 (context, end)
             });
         let ends: Vec<_> = ends.collect();
+
         reader.read(&mut words);
         let mut read = PackedReader::new(&words);
         for (context, end) in ends {
@@ -405,6 +423,7 @@ mod tests {
             let read = (span.kind, span.record, span.result, span.remote);
             assert_eq!(read, (end.kind, end.record, end.result, end.remote));
         }
+
         assert!(read.read_span().is_none());
         let long = format!("tcid={}&spid=0&", "a".repeat(TEXT_MAX));
         assert_eq!(span_words(&SpanContext::from_text(&long).unwrap()), None);
@@ -421,6 +440,7 @@ mod tests {
             &"long ".repeat(99),
         ];
         let texts = texts.map(|text| (text.to_owned().into(), text.to_owned().into()));
+
         let mut attributes: Vec<Attribute> = texts.into();
         let numbers = [0, -1, i32::MIN.into(), i32::MAX.into(), i64::MIN, i64::MAX];
         attributes.extend(numbers.map(|number: i64| ("a constant".into(), number.into())));
@@ -429,6 +449,7 @@ mod tests {
             ("half".into(), 0.5.into()),
             ("another".into(), "constant".into()),
         ]);
+
         let ((mut writer, mut reader), mut words) = (word_ring(), Vec::new());
         let (mut numbers, mut names) = (NameCache::default(), NameTable::default());
         let owner = u64::MAX >> 3;
@@ -441,8 +462,10 @@ mod tests {
                 attribute
             ));
         }
+
         let long = ("a".into(), "b".repeat(TEXT_MAX).into());
         assert!(!put_attribute(&mut writer, &mut numbers, None, &long));
+
         reader.read(&mut words);
         let mut read = PackedReader::new(&words);
         assert!(

@@ -57,6 +57,7 @@ where
                 None => Box::pin(handled),
             };
         }
+
         let mut running =
             RunningSpan::with_context(span_name(request.method()), |began_ns| match incoming {
                 Some(incoming) => incoming.child(),
@@ -64,8 +65,10 @@ where
             });
         running.set("url.path", request.uri().path().to_owned());
         let handled = within_by_move(&mut running.context, || self.0.call(request));
+
         Box::pin(async move {
             let result = running.run_in_span(handled).await;
+
             let has_failed = match &result {
                 Ok(response) => {
                     let status = response.status();
@@ -102,11 +105,13 @@ mod tests {
             let trace_id = crate::current().map(|context| context.trace().to_owned());
             Ok::<_, ()>(Response::new(trace_id))
         };
+
         let service = TraceLayer.layer(service_fn(handler));
         let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
         let request = Request::builder()
             .header("traceparent", format!("00-{trace}-00f067aa0ba902b7-01"))
             .body(());
+
         let mut handled = std::pin::pin!(service.oneshot(request.unwrap()));
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let Poll::Ready(response) = handled.as_mut().poll(&mut cx) else {

@@ -113,6 +113,7 @@ impl ThreadWriter {
             attributes: attributes_read,
             owner: 0,
         };
+
         let mut new = NEW_READERS.lock().unwrap_or_else(PoisonError::into_inner);
         new.push(reader);
         Self {
@@ -131,12 +132,14 @@ impl ThreadWriter {
         if !span_words(context).is_some_and(|count| self.spans.has_room(count, wake_exporter)) {
             return false;
         }
+
         let name = match end.names {
             SpanName::Static(name) => self.numbers.number_of(name),
             _ => None,
         };
         let baggage = &context.identity.baggage;
         let has_parts = name.is_none() || baggage.is_some() || end.details.is_some();
+
         if has_parts {
             if self.parts.is_full() {
                 return false;
@@ -149,6 +152,7 @@ impl ThreadWriter {
             // Push the parts first, so that they are available when the reader sees the span.
             let _ = self.parts.push(parts);
         }
+
         put_span(
             &mut self.spans,
             context,
@@ -236,6 +240,7 @@ impl Collector {
     pub(crate) fn collect(&mut self, late: Vec<Ended>) -> Vec<Ended> {
         self.rounds += 1;
         self.adopt_new_readers();
+
         let mut spans = late;
         let mut readers = std::mem::take(&mut self.readers);
         for reader in &mut readers {
@@ -247,6 +252,7 @@ impl Collector {
             }
         }
         self.readers = readers;
+
         // Read attributes after spans, because a span's attributes are written before its end. They
         // may come from a thread that appeared after the first check.
         self.adopt_new_readers();
@@ -265,6 +271,7 @@ impl Collector {
                 }
             }
         }
+
         for ended in &spans {
             if let Some((_, recorded)) = self.open_attributes.remove(&ended.context.number) {
                 recorded
@@ -272,6 +279,7 @@ impl Collector {
                     .for_each(|attribute| ended.context.store_attribute(attribute));
             }
         }
+
         self.evict_oldest_attributes();
         let has_ended =
             |reader: &ThreadReader| reader.spans.is_finished() && reader.attributes.is_finished();
@@ -309,6 +317,7 @@ fn unpack_span(span: PackedSpan, parts: Option<UnpackedParts>, names: &mut NameT
         }
         None => (SpanName::Shared(names.shared_name(span.name)), None),
     };
+
     let end = SpanEnd {
         names: span_name,
         kind: span.kind,
@@ -341,6 +350,7 @@ impl SpanEnd {
                 [name.clone(), name]
             }
         };
+
         Ended {
             context,
             kind: self.kind,
@@ -374,9 +384,11 @@ pub(crate) mod tests {
         let _guard = lock_global_tracer();
         let tracer = Tracer::global();
         let batches = 2 * ring_buffer::WORDS_MAX as i64 / BATCH;
+
         for batch in 0..batches {
             let new = |_| SpanContext::root(1).shared();
             let contexts: Vec<_> = (0..BATCH).map(new).collect();
+
             let set_on_all = |key: &'static str| {
                 for (index, context) in contexts.iter().enumerate() {
                     context.set(key, batch * BATCH + index as i64);
@@ -384,6 +396,7 @@ pub(crate) mod tests {
             };
             std::thread::scope(|scope| scope.spawn(|| set_on_all("there")).join().unwrap());
             set_on_all("here");
+
             for (index, context) in contexts.into_iter().enumerate() {
                 let time_ns = (batch * BATCH) as u64 + index as u64;
                 let record = Record {
@@ -402,10 +415,12 @@ pub(crate) mod tests {
                 tracer.end(context, &mut end);
             }
         }
+
         let (mut spans, overflow) = tracer.0.take_ended_spans();
         spans.retain(|span| &*span.method == "numbered");
         spans.sort_by_key(|span| span.record.began_ns);
         assert_eq!((spans.len() as i64, overflow), (batches * BATCH, 0));
+
         for (index, span) in spans.iter().enumerate() {
             let mut attributes = span.context.attributes().clone();
             attributes.sort_by(|(span, _), (other, _)| span.cmp(other));

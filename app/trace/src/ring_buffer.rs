@@ -41,6 +41,7 @@ pub(crate) fn word_ring() -> (WordWriter, WordReader) {
         written: CacheAligned::default(),
         read: CacheAligned::default(),
     });
+
     let writer = WordWriter {
         ring: ring.clone(),
         position: 0,
@@ -127,6 +128,7 @@ mod tests {
     fn all_committed_words_arrive_in_order() {
         const ALL: u64 = 20 * WORDS_MAX as u64;
         let (mut writer, mut reader) = word_ring();
+
         let write = move || {
             let mut next = 0;
             while next < ALL {
@@ -141,6 +143,7 @@ mod tests {
             }
             next
         };
+
         let writing = std::thread::spawn(write);
         let (mut words, mut next) = (Vec::new(), 0);
         while !reader.is_finished() {
@@ -150,6 +153,7 @@ mod tests {
                 next += 1;
             }
         }
+
         assert_eq!(writing.join().unwrap(), next);
     }
 
@@ -157,6 +161,7 @@ mod tests {
     fn a_reader_is_woken_before_the_ring_is_full() {
         let ((mut writer, mut reader), woken) = (word_ring(), Cell::new(0));
         let wake = || woken.set(woken.get() + 1);
+
         let write = |writer: &mut WordWriter| {
             let mut written = 0;
             while writer.has_room(1, wake) {
@@ -166,6 +171,7 @@ mod tests {
             writer.commit();
             written
         };
+
         assert_eq!(write(&mut writer), WORDS_MAX);
         assert!(woken.take() >= 2);
         reader.read(&mut Vec::new());

@@ -34,6 +34,7 @@ pub(crate) fn export_request<'e>(
 fn to_otlp_span(ended: &Ended) -> Span {
     let context = &ended.context;
     let method = ended.method_name();
+
     let mut attributes = vec![
         // Keep SOFATracer's IDs, for correlation with other logs.
         KeyValue::text("sofa.trace.id", context.trace()),
@@ -52,6 +53,7 @@ fn to_otlp_span(ended: &Ended) -> Span {
             .remote
             .map(|addr| KeyValue::text("network.peer.address", addr.to_string())),
     );
+
     let span_attributes = context.attributes();
     attributes.extend(span_attributes.iter().map(to_key_value));
     let error_message = span_attributes.iter().find_map(|(key, value)| match value {
@@ -59,6 +61,7 @@ fn to_otlp_span(ended: &Ended) -> Span {
         _ => None,
     });
     drop(span_attributes);
+
     if context.is_load_test() {
         attributes.push(KeyValue::new("sofa.load_test", Value::Bool(true)));
     }
@@ -67,6 +70,7 @@ fn to_otlp_span(ended: &Ended) -> Span {
         Outcome::Failed => Some(error_message.unwrap_or_else(|| "failed".to_owned())),
         Outcome::Refused => Some("blocked by a rate limit or a circuit breaker".to_owned()),
     };
+
     Span {
         trace_id: Bytes::copy_from_slice(&context.trace_bytes()),
         span_id: Bytes::copy_from_slice(&context.span_bytes()),

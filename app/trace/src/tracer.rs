@@ -190,9 +190,11 @@ impl Tracer {
                 "this tracer is already connected to a node",
             ));
         }
+
         self.0.has_logs.store(options.logs.is_some(), Relaxed);
         let shared = Arc::downgrade(&self.0);
         let has_rings = self.0.rings.is_some();
+
         let (started_sender, started) = mpsc::channel();
         let exporter = std::thread::Builder::new()
             .name("trace".into())
@@ -206,11 +208,13 @@ impl Tracer {
                     exporter.run(&shared);
                 }
             })?;
+
         let _ = self.0.exporter.set(exporter.thread().clone());
         started
             .recv()
             .unwrap_or(Err(io::ErrorKind::Other))
             .map_err(io::Error::from)?;
+
         self.0.is_on.store(true, Relaxed);
         Ok(())
     }
@@ -269,6 +273,7 @@ impl Tracer {
             span.context.set_details(details);
             return self.0.push_overflow_span(span);
         }
+
         let mut end = SpanEnd {
             names: SpanName::Call([span.service, span.method]),
             kind: span.kind,
@@ -295,10 +300,12 @@ impl Tracer {
         if !self.is_on() {
             return true;
         }
+
         // Wait for two cycles, because the current one may already have collected its spans.
         let (started_at, cycles) = (Instant::now(), self.0.cycles.load(Relaxed) + 2);
         self.0.cycles_wanted.fetch_max(cycles, Relaxed);
         self.0.exporter.get().inspect(|thread| thread.unpark());
+
         while self.0.cycles.load(Acquire) < cycles {
             if started_at.elapsed() > timeout {
                 return false;

@@ -42,6 +42,7 @@ async fn run_fenced(database: &MySqlPool, key: &FenceKey, operation: Operation) 
                 FenceError::Contended => FenceError::Contended,
                 FenceError::Store(error) => failed(error),
             })?;
+
     if entered == Entered::Do {
         let (cents, held) = match operation {
             Operation::Try | Operation::Act => (0, 1),
@@ -55,6 +56,7 @@ async fn run_fenced(database: &MySqlPool, key: &FenceKey, operation: Operation) 
             .await
             .map_err(failed)?;
     }
+
     local.commit().await.map_err(failed)?;
     Ok(entered)
 }
@@ -91,6 +93,7 @@ async fn recreate_tables(database: &MySqlPool) -> Result<(), sqlx::Error> {
     database
         .execute("DROP TABLE IF EXISTS fenced_account")
         .await?;
+
     database.execute(CREATE_TABLE).await?;
     database
         .execute("CREATE TABLE fenced_account (cents BIGINT NOT NULL, held BIGINT NOT NULL) ENGINE = InnoDB")
@@ -125,6 +128,7 @@ async fn early_and_twice(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
             Ok(expected),
         )?;
     }
+
     let refused = |rejection| Err(FenceError::Refused(rejection));
     expect_equal(
         "a try after the rollback",
@@ -141,6 +145,7 @@ async fn early_and_twice(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
         run_fenced(database, &branch_key(2), Operation::Commit).await,
         refused(Rejection::NotTried),
     )?;
+
     expect_equal("amounts", read_amounts(database).await?, (1000, 0))?;
     expect_equal(
         "a try",
@@ -152,6 +157,7 @@ async fn early_and_twice(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
         run_fenced(database, &branch_key(3), Operation::Try).await,
         refused(Rejection::TriedBefore),
     )?;
+
     expect_equal("amounts", read_amounts(database).await?, (1000, 1))?;
     expect_equal(
         "a rollback after a try",
@@ -163,7 +169,9 @@ async fn early_and_twice(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
         run_fenced(database, &branch_key(3), Operation::Rollback).await,
         Ok(Entered::Nothing),
     )?;
+
     expect_equal("amounts", read_amounts(database).await?, (1000, 0))?;
+
     // Insert the row as Seata's Java participant does.
     sqlx::query("insert into tcc_fence_log (xid, branch_id, action_name, status, gmt_create, gmt_modified) values (?, ?, ?, ?, now(), now())")
         .bind(branch_key(4).xid())
@@ -188,17 +196,20 @@ async fn commits_at_once(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
             run_fenced(database, &key, Operation::Try).await,
             Ok(Entered::Do),
         )?;
+
         let commits = (0..8).map(|_| {
             let (database, key) = (database.clone(), key.clone());
             tokio::spawn(async move { run_with_retries(&database, &key, Operation::Commit).await })
         });
         let commits: Vec<_> = commits.collect();
+
         let mut done = 0;
         for commit in commits {
             done += usize::from(commit.await? == Ok(Entered::Do));
         }
         expect_equal("commits that took effect", done, 1)?;
     }
+
     expect_equal(
         "amounts",
         read_amounts(database).await?,
@@ -228,6 +239,7 @@ async fn race_operations(
 async fn try_against_rollback(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
     let outcomes = race_operations(database, [Operation::Try, Operation::Rollback]).await?;
     let late = Err(FenceError::Refused(Rejection::RolledBackBefore));
+
     for [tried, undone] in &outcomes {
         let is_undone = tried == &Ok(Entered::Do) && undone == &Ok(Entered::Do);
         let is_kept_out = tried == &late && undone == &Ok(Entered::Nothing);
@@ -238,6 +250,7 @@ async fn try_against_rollback(database: &MySqlPool) -> Result<(), Box<dyn Error>
         )
         .map_err(|reason| format!("{reason}: {tried:?}, {undone:?}"))?;
     }
+
     let first = outcomes.iter().filter(|[tried, _]| tried.is_ok()).count() as i64;
     expect_equal("amounts", read_amounts(database).await?, (1000, 0))?;
     expect_equal("rows rolled back", count_rows(database, 3).await?, first)?;
@@ -259,6 +272,7 @@ async fn commit_against_rollback(database: &MySqlPool) -> Result<(), Box<dyn Err
             Ok(Entered::Do),
         )?;
     }
+
     let outcomes = race_operations(database, [Operation::Commit, Operation::Rollback]).await?;
     let committed = outcomes.iter().filter(|[commit, _]| commit.is_ok()).count() as i64;
     for [commit, rollback] in &outcomes {
@@ -268,6 +282,7 @@ async fn commit_against_rollback(database: &MySqlPool) -> Result<(), Box<dyn Err
             true,
         )?;
     }
+
     expect_equal(
         "amounts",
         read_amounts(database).await?,
@@ -282,6 +297,7 @@ async fn sagas(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
         FenceKey::step("saga-7", "Debit")?,
         FenceKey::step("saga-8", "Debit")?,
     ];
+
     for expected in [Entered::Do, Entered::Nothing] {
         expect_equal(
             "a step",
@@ -289,6 +305,7 @@ async fn sagas(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
             Ok(expected),
         )?;
     }
+
     for expected in [Entered::Do, Entered::Nothing] {
         expect_equal(
             "a compensation",
@@ -296,11 +313,13 @@ async fn sagas(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
             Ok(expected),
         )?;
     }
+
     expect_equal(
         "an empty compensation",
         run_fenced(database, &early, Operation::Compensate).await,
         Ok(Entered::Nothing),
     )?;
+
     for late in [done, early] {
         let refused = Err(FenceError::Refused(Rejection::RolledBackBefore));
         expect_equal(
@@ -309,6 +328,7 @@ async fn sagas(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
             refused,
         )?;
     }
+
     expect_equal("amounts", read_amounts(database).await?, (1000, 0))?;
     Ok(())
 }
@@ -321,6 +341,7 @@ async fn old_rows(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
             Ok(Entered::Do),
         )?;
     }
+
     expect_equal(
         "a step",
         run_fenced(database, &branch_key(1), Operation::Commit).await,
@@ -336,8 +357,10 @@ async fn old_rows(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
         run_fenced(database, &branch_key(3), Operation::Commit).await,
         Ok(Entered::Do),
     )?;
+
     let age = "UPDATE tcc_fence_log SET gmt_modified = gmt_modified - INTERVAL 2 DAY WHERE branch_id <> 3";
     database.execute(age).await?;
+
     let day = Duration::from_secs(86_400);
     expect_equal("old rows", clean_up(database, day).await?, 2)?;
     expect_equal(
@@ -376,6 +399,7 @@ async fn run_scenarios(url: &str) -> Result<bool, Box<dyn Error>> {
             Box::pin(async move { connection.execute(set).await.map(|_| ()) })
         });
         let database = options.connect(url).await?;
+
         macro_rules! scenario {
             ($($name:ident),*) => {$(
                 recreate_tables(&database).await?;
@@ -388,6 +412,7 @@ async fn run_scenarios(url: &str) -> Result<bool, Box<dyn Error>> {
                 }
             )*};
         }
+
         scenario!(
             early_and_twice,
             commits_at_once,
@@ -397,5 +422,6 @@ async fn run_scenarios(url: &str) -> Result<bool, Box<dyn Error>> {
             old_rows
         );
     }
+
     Ok(failed)
 }

@@ -34,6 +34,7 @@ pub(crate) fn encode_application_data(
     trace: Option<SpanContext>,
 ) -> Result<String, String> {
     let value = serde_json::to_value(arguments).map_err(|error| error.to_string())?;
+
     let mut context = match value {
         Value::Object(fields) => fields,
         Value::Null => Map::new(),
@@ -43,12 +44,14 @@ pub(crate) fn encode_application_data(
             ));
         }
     };
+
     if let Some(key) = FRAMEWORK_KEYS
         .iter()
         .find(|key| context.contains_key(**key))
     {
         return Err(format!("an argument cannot be named {key:?}"));
     }
+
     context.insert(ACTION_START_TIME.to_owned(), unix_ms.into());
     let mut data = Map::new();
     data.insert(ACTION_CONTEXT.to_owned(), Value::Object(context));
@@ -69,6 +72,7 @@ pub(crate) fn decode_arguments<A: DeserializeOwned>(text: &str) -> Result<A, Str
         "" => Value::Null,
         text => serde_json::from_str(text).map_err(|error| error.to_string())?,
     };
+
     let mut context = match data {
         Value::Null => Map::new(),
         Value::Object(mut data) => match data.remove(ACTION_CONTEXT) {
@@ -78,9 +82,11 @@ pub(crate) fn decode_arguments<A: DeserializeOwned>(text: &str) -> Result<A, Str
         },
         _ => return Err("the data is not a JSON object".to_owned()),
     };
+
     for key in FRAMEWORK_KEYS {
         context.remove(key);
     }
+
     let from_fields = serde_json::from_value(Value::Object(context.clone()));
     from_fields.or_else(|error| {
         if context.is_empty() {
@@ -146,6 +152,7 @@ mod tests {
         ] {
             assert!(decode_arguments::<Payment>(text).is_err(), "{text}");
         }
+
         assert!(encode_application_data(&7, 7, None).is_err());
         let bad = serde_json::json!({ "actionName": 1 });
         assert!(

@@ -54,6 +54,7 @@ impl TxClient {
                 tally.clone(),
             )
         };
+
         Ok(Self {
             shared: Arc::new(ClientState {
                 tm: start(Role::Tm)?,
@@ -103,6 +104,7 @@ impl TxClient {
             timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
             name: name.to_owned(),
         };
+
         match send_request(&self.shared.tm, message, false).await? {
             Message::GlobalBeginResult { outcome, xid, .. } => {
                 ensure_accepted(outcome)?;
@@ -150,6 +152,7 @@ impl TxClient {
             let result = self.request_status(end_message(xid, commit)).await;
             let tally = &self.shared.tally;
             tally.add_result(&result, Count::Ended, Count::EndFailed);
+
             match result {
                 Err(error) if attempt < self.shared.end_attempts && is_retryable(&error) => {
                     tracing::warn!(xid, commit, attempt, %error, "failed to commit or roll back the transaction; retrying");
@@ -205,6 +208,7 @@ impl TxClient {
         {
             check_length("xid", &xid.xid)?;
         }
+
         match send_request(&self.shared.tm, message, true).await? {
             Message::GlobalCommitResult(outcome, status)
             | Message::GlobalRollbackResult(outcome, status)
@@ -272,6 +276,7 @@ impl TxClient {
                 limit: DATA_BYTES_MAX,
             });
         }
+
         let message = Message::BranchRegister(BranchRegister {
             xid: xid.to_owned(),
             branch_type,
@@ -279,6 +284,7 @@ impl TxClient {
             lock_key: String::new(),
             application_data,
         });
+
         match send_request(&self.shared.rm, message, false).await? {
             Message::BranchRegisterResult { outcome, branch_id } => {
                 ensure_accepted(outcome)?;

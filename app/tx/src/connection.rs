@@ -30,6 +30,7 @@ pub(crate) async fn run_connection(
         Ok(stream) => stream,
         Err(error) => return error.to_string(),
     };
+
     connected();
     let (read, write) = stream.split();
     tokio::select! {
@@ -56,6 +57,7 @@ async fn write_frames(
         {
             encode_frame(&mut out, &next);
         }
+
         stream.write_all(&out).await?;
         out.clear();
         out.shrink_to(READ_BYTES);
@@ -79,6 +81,7 @@ async fn read_frames(mut stream: ReadHalf<'_>, mut received: impl FnMut(FrameCon
             Ok(_) => {}
             Err(error) => return error.to_string(),
         }
+
         let mut offset = 0;
         loop {
             match frame::decode(&input[offset..], FRAME_BYTES_MAX) {
@@ -93,6 +96,7 @@ async fn read_frames(mut stream: ReadHalf<'_>, mut received: impl FnMut(FrameCon
                 Err(error) => return error.to_string(),
             }
         }
+
         input.drain(..offset);
         if input.is_empty() {
             // An idle connection holds no buffer.

@@ -81,6 +81,7 @@ impl DriverHandle {
             repeatable,
             tell: result_sender,
         };
+
         self.inputs.send(input).ok()?;
         result_receiver.await.ok()
     }
@@ -147,12 +148,14 @@ impl Driver {
             for output in self.state.take_outputs() {
                 self.perform_output(output);
             }
+
             if self.abandoned && self.waiting.is_empty() {
                 for link in self.links.into_values() {
                     link.task.abort();
                 }
                 return;
             }
+
             let next = self.state.next_deadline();
             let wait = next.map_or(Duration::from_secs(3600), |deadline| {
                 deadline.saturating_sub(self.started_at.elapsed())
@@ -168,6 +171,7 @@ impl Driver {
 
     fn handle_input(&mut self, input: Input) {
         let now = self.started_at.elapsed();
+
         match input {
             Input::Request {
                 message,
@@ -235,6 +239,7 @@ impl Driver {
             self.inputs.clone(),
             self.inputs.clone(),
         ];
+
         let task = tokio::task::spawn_local(async move {
             let connected = move || {
                 let _ = connected_inputs.send(Input::Connected(connection));
@@ -245,6 +250,7 @@ impl Driver {
             let reason = connection::run_connection(addr, connected, to_send, received).await;
             let _ = ended_inputs.send(Input::Ended(connection, reason));
         });
+
         let link = Link {
             number: connection.number,
             frames,
@@ -304,6 +310,7 @@ impl Driver {
                 Count::Unexpected
             }
         };
+
         self.tally.increment(count);
     }
 }

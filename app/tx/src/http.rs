@@ -36,6 +36,7 @@ mod tests {
             .unwrap();
         let headers = [("host", &b"x"[..]), (name, value.as_bytes())];
         assert_eq!(xid_of(headers).as_deref(), Some("10.0.0.1:8091:7"));
+
         for (name, value, xid) in [
             ("TX_XID", &b" 1 "[..], Some("1")),
             ("TX_XID", b"", None),

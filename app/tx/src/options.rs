@@ -66,6 +66,7 @@ impl TxOptions {
         if self.coordinators.is_empty() {
             return Err(TxSetupError::NoCoordinator);
         }
+
         let is_invalid = |address: &&String| {
             let port = address
                 .rsplit_once(':')

@@ -130,6 +130,7 @@ impl<A: TccAction> Tcc<A> {
         let resource = self.action.name();
         let inside = current_transaction()
             .ok_or_else(|| PrepareError::NotInTransaction(resource.to_owned()))?;
+
         let trace = Tracer::global()
             .is_on()
             .then(diwan_trace::current)
@@ -143,6 +144,7 @@ impl<A: TccAction> Tcc<A> {
             resource: resource.to_owned(),
             problem,
         })?;
+
         let registered = self
             .client
             .register(&inside.xid, BranchType::Tcc, resource, data);
@@ -151,6 +153,7 @@ impl<A: TccAction> Tcc<A> {
             xid: inside.xid.as_ref().to_owned(),
             resource: resource.to_owned(),
         };
+
         let tried = self.action.prepare(&branch, arguments);
         let tried = in_branch(inside.xid, BranchType::Tcc, tried);
         tried.await.map_err(PrepareError::Prepare)
@@ -240,6 +243,7 @@ async fn execute_phase_two(
         );
         return retryable_failure(&end, commit, reason);
     };
+
     let branch = Branch {
         xid: end.xid.clone(),
         id: end.branch_id,
@@ -256,6 +260,7 @@ async fn execute_phase_two(
         else {
             return (task_resource.end)(commit, branch, &data).await;
         };
+
         let name = format!(
             "{} {}",
             if commit { "commit" } else { "rollback" },
@@ -269,11 +274,13 @@ async fn execute_phase_two(
         )
         .await
     };
+
     let task = match &resource.runtime {
         Some(runtime) => runtime.spawn(work),
         None => tokio::spawn(work),
     };
     let result = task.await.unwrap_or_else(|error| Err(error.to_string()));
+
     let status = match result {
         Ok(()) if commit => BranchStatus::PhaseTwoCommitted,
         Ok(()) => BranchStatus::PhaseTwoRollbacked,
@@ -289,6 +296,7 @@ async fn execute_phase_two(
             retryable_status(commit)
         }
     };
+
     tracing::debug!(xid, branch_id, resource = end.resource_id, %status, "branch commit or rollback finished");
     BranchEndResponse {
         outcome: Outcome::SUCCESS,
@@ -352,10 +360,12 @@ mod tests {
             .unwrap();
         let duplicate = resources.add("told", phase_two_of(Arc::new(ScriptedAction)));
         assert!(matches!(duplicate, Err(TxSetupError::Duplicate(name)) if name == "told"));
+
         let branches = resources.branch_executor();
         let succeeds =
             application_data::encode_application_data(&Script { how: "well".into() }, 7, None)
                 .unwrap();
+
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let options = diwan_trace::Options::new(silent.local_addr().unwrap().to_string(), "bank");
         Tracer::global().connect(options).unwrap();
@@ -368,9 +378,11 @@ mod tests {
             Some(span_context),
         )
         .unwrap();
+
         let panics = succeeds.replace("well", "panics");
         let fails = succeeds.replace("well", "badly");
         let missing = r#"{"actionContext":{"action-start-time":7}}"#;
+
         for (resource, data, is_done, is_rejected) in [
             ("told", &*succeeds, true, false),
             ("told", &traced, true, false),
@@ -389,6 +401,7 @@ mod tests {
                     resource_id: resource.into(),
                     application_data: data.into(),
                 };
+
                 let ended = branches(commit, end).await;
                 let success_status = if commit {
                     BranchStatus::PhaseTwoCommitted

@@ -137,13 +137,16 @@ impl Transactional {
         let started_at = Instant::now();
         let xid = client.begin(&self.name, self.timeout).await;
         let xid = xid.map_err(TransactionError::Begin)?;
+
         if Tracer::global().is_on() {
             diwan_trace::set("seata.xid", xid.clone());
         }
+
         let mut unfinished = RollbackOnDrop {
             client,
             xid: Some(xid.clone()),
         };
+
         let work = in_branch(xid.as_str().into(), BranchType::At, work);
         match catch_panic(work).await {
             Ok(Ok(value)) if started_at.elapsed() <= self.timeout => {
@@ -218,6 +221,7 @@ fn commit_result(
         Ok(status) => status,
         Err(error) => return Err(TransactionError::Commit { xid, error }),
     };
+
     match status {
         GlobalStatus::Committed
         | GlobalStatus::Committing
@@ -262,6 +266,7 @@ mod tests {
                 assert_eq!(error.was_not_committed(), is_rollback, "{name}");
             }
         }
+
         let lost = crate::TxError::ConnectionLost("x".into());
         let error = commit_result("x", Err(lost)).unwrap_err();
         assert!(!error.was_not_committed());

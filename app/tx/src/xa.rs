@@ -262,6 +262,7 @@ impl XaTransaction {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         prepared.insert(name.clone(), session);
+
         let database = Arc::downgrade(&database);
         tokio::spawn(async move {
             tokio::time::sleep(HOLD_TIME).await;

@@ -54,6 +54,7 @@ impl Executor {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let address = listener.local_addr()?;
         let runs = Arc::<Mutex<RunLog>>::default();
+
         let server_runs = runs.clone();
         thread::Builder::new().spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -61,6 +62,7 @@ impl Executor {
                 thread::spawn(move || serve_connection(&stream, &runs));
             }
         })?;
+
         let registration = format!(
             "{{\"registryGroup\":\"EXECUTOR\",\"registryKey\":\"{app}\",\"registryValue\":\"http://{address}/\"}}"
         );
@@ -72,6 +74,7 @@ impl Executor {
                 thread::sleep(REGISTRATION_INTERVAL);
             }
         })?;
+
         let reporter_runs = runs.clone();
         thread::Builder::new().spawn(move || {
             let mut client = SchedulerClient::new(admins);
@@ -91,6 +94,7 @@ impl Executor {
                 }
             }
         })?;
+
         Ok(Self(runs))
     }
 
@@ -119,10 +123,12 @@ fn serve_connection(stream: &TcpStream, runs: &Mutex<RunLog>) -> Option<()> {
                 due_ms,
                 late_us: (now.as_micros() as u64).saturating_sub(due_ms * 1_000),
             };
+
             let mut runs = lock_ignoring_poison(runs);
             runs.received.push(run);
             runs.unreported_ids.push(run.id);
         }
+
         // Every request succeeds. For `idleBeat`, success means that no run is in progress.
         (&*stream)
             .write_all(b"HTTP/1.1 200 OK\r\nConnection: keep-alive\r\nContent-Type: application/json\r\nContent-Length: 23\r\n\r\n{\"code\":200,\"msg\":null}")

@@ -17,6 +17,7 @@ pub fn read_message(reader: &mut BufReader<&TcpStream>) -> io::Result<(String, S
     if reader.read_line(&mut start_line)? == 0 {
         return Err(ErrorKind::UnexpectedEof.into());
     }
+
     loop {
         line.clear();
         reader.read_line(&mut line)?;
@@ -27,6 +28,7 @@ pub fn read_message(reader: &mut BufReader<&TcpStream>) -> io::Result<(String, S
             length = value.trim().parse().map_err(Error::other)?;
         }
     }
+
     let mut body = vec![0; length];
     reader.read_exact(&mut body)?;
     Ok((start_line, String::from_utf8(body).map_err(Error::other)?))
@@ -88,6 +90,7 @@ impl Connection {
             body.len()
         );
         (&self.stream).write_all(&[head.as_bytes(), body].concat())?;
+
         let (status, response) = read_message(&mut BufReader::new(&self.stream))?;
         if status.starts_with("HTTP/1.1 2") {
             Ok(response)

@@ -28,6 +28,7 @@ pub fn export_request(traces: Range<u64>, now: u64) -> ExportTraceServiceRequest
             spans.collect(),
         )
     };
+
     let services = SERVICES.iter().enumerate();
     ExportTraceServiceRequest {
         resource_spans: services
@@ -42,6 +43,7 @@ fn build_span(trace: u64, service_index: u64, now: u64) -> Span {
         id.to_be_bytes().to_vec()
     };
     let duration_ns = 1_000_000 * (SERVICES.len() as u64 - service_index) + trace % 100_000;
+
     Span {
         trace_id: trace_id(trace).to_vec().into(),
         span_id: id(service_index).into(),

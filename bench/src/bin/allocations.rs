@@ -40,8 +40,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .workers(1)
         .publish(AllocServer::new(AllocService))
         .start()?;
+
     let mut stream = TcpStream::connect(server.local_addr())?;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+
     for method in ["ready", "pending"] {
         let request = diwan_bench::encode_long_request("com.diwan.bench.Alloc:1.0", method)?;
         let mut response = vec![0; 65_536];
@@ -49,9 +51,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             stream.write_all(&request)?;
             stream.read(&mut response).map(drop)
         };
+
+        // The first calls are a warm-up and are not counted.
         for _ in 0..1000 {
             call()?;
         }
+
         let before = total_allocations();
         for _ in 0..REQUESTS {
             call()?;

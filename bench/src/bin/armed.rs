@@ -55,6 +55,7 @@ fn schedule_and_params(kind: &str, number: u64) -> (Schedule, String) {
         number / 60 % 60,
         number / 3_600 % 24
     );
+
     let schedule = match kind {
         "once" => Schedule {
             at: Some(NOW_MS + 1_000_000_000 + number * 977),
@@ -68,6 +69,7 @@ fn schedule_and_params(kind: &str, number: u64) -> (Schedule, String) {
         "weekdays" => cron(format!("{time_fields} ? * MON-FRI")),
         _ => cron(format!("{time_fields} 1 * ?")),
     };
+
     let params = match kind {
         "once" => format!("order {number}"),
         _ => String::new(),
@@ -78,6 +80,7 @@ fn schedule_and_params(kind: &str, number: u64) -> (Schedule, String) {
 fn measure_schedule_kind(kind: &str, count: u64) {
     let before = resident_bytes();
     let (state, _signals) = State::new(Scheduler::default(), None);
+
     for number in 0..count {
         let (schedule, params) = schedule_and_params(kind, number);
         let spec = Spec {
@@ -95,6 +98,7 @@ fn measure_schedule_kind(kind: &str, count: u64) {
             after_ms: NOW_MS,
             now_ms: NOW_MS,
         };
+
         let put = Command::Put {
             name: format!("{kind}-{number}"),
             spec: Box::new(spec),
@@ -103,13 +107,16 @@ fn measure_schedule_kind(kind: &str, count: u64) {
         apply_command(&mut state.lock(), put);
         apply_command(&mut state.lock(), plan.compute_plan());
     }
+
     let bytes = (resident_bytes() - before) / count as f64;
     let started = Instant::now();
     let write = Scheduler::snapshot(&state);
     let freeze_time = started.elapsed();
+
     let mut snapshot = Vec::new();
     let (written, write_time) = measure_cpu_time(|| write(&mut snapshot));
     written.expect("cannot write the snapshot to memory");
+
     let (restored, load_time) =
         measure_cpu_time(|| Scheduler::restore(&state, &mut &snapshot[..], &mut Vec::new()));
     let restored = restored.expect("cannot restore the snapshot");
@@ -117,6 +124,7 @@ fn measure_schedule_kind(kind: &str, count: u64) {
         restored.due().is_some(),
         "no job is scheduled after the restore"
     );
+
     println!(
         "{count} {kind}: {bytes:.0} B of memory each, {} B in a snapshot; log blocked for \
          {freeze_time:.1?}, written in {write_time:.2?}, loaded in {load_time:.2?}",
@@ -129,6 +137,7 @@ fn main() {
         .nth(1)
         .map_or(Ok(1_000_000), |count| count.parse());
     let count = count.expect("COUNT must be a number");
+
     if let Some(kind) = std::env::args().nth(2) {
         return measure_schedule_kind(&kind, count);
     }

@@ -66,6 +66,7 @@ async fn run_benchmark(arguments: Arguments) {
     let client = Client::connect(&arguments.url, timeout).await.unwrap();
     let baseline_log = format!("own-{}", std::process::id());
     client.open(&baseline_log).await.unwrap();
+
     let Reply::Head(head) = client.call(&baseline_log, Request::Look).await.unwrap() else {
         panic!("expected a Head reply");
     };
@@ -87,6 +88,7 @@ async fn run_benchmark(arguments: Arguments) {
         snapshot_bytes_max: 1 << 30,
         seed: u64::from(std::process::id()),
     };
+
     let log = LogOptions {
         name: name.clone(),
         plain: false,
@@ -96,6 +98,7 @@ async fn run_benchmark(arguments: Arguments) {
     let host = Host::start(client.clone(), options, vec![log], on_failure)
         .await
         .unwrap();
+
     let (_, log) = host.logs().next().unwrap();
     while !host.status()[0].leading {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -116,6 +119,7 @@ async fn run_benchmark(arguments: Arguments) {
             assert_eq!(outcome, Reply::Done);
             latencies.push(sent_at.elapsed());
         }
+
         let transaction_median = median(latencies);
         let before = host.status()[0].counts;
         let sequential_median = median(keep_commands_in_flight(&log, 1, duration).await.1);
@@ -125,6 +129,7 @@ async fn run_benchmark(arguments: Arguments) {
         let rate = outcome as f64 / started.elapsed().as_secs_f64();
         let after = host.status()[0].counts;
         let blocks = after.applied.0 - before.applied.0;
+
         println!(
             "store transaction p50 {:.0} us; one in flight p50 {:.0} us = {:.2}x; {} in \
              flight {rate:.0}/s, p50 {:.1} ms, {blocks} blocks",
@@ -134,10 +139,12 @@ async fn run_benchmark(arguments: Arguments) {
             arguments.in_flight,
             to_micros(median(latencies)) / 1000.0,
         );
+
         transaction_medians.push(transaction_median);
         sequential_medians.push(sequential_median);
         concurrent_rates.push(rate);
     }
+
     concurrent_rates.sort_by(f64::total_cmp);
     println!(
         "medians: store transaction {:.0} us, one in flight {:.0} us = {:.2}x, {} in flight {:.0}/s",
@@ -147,6 +154,7 @@ async fn run_benchmark(arguments: Arguments) {
         arguments.in_flight,
         concurrent_rates[concurrent_rates.len() / 2],
     );
+
     host.stop(Duration::from_secs(1)).await;
 }
 
@@ -164,6 +172,7 @@ async fn keep_commands_in_flight(
         latencies: RefCell<Vec<Duration>>,
         finished: Notify,
     }
+
     fn propose_next(run: Rc<LoadState>) {
         let (sent_at, log) = (Instant::now(), run.log.clone());
         let command = Bytes::from(vec![7; COMMAND_BYTES]);
@@ -173,6 +182,7 @@ async fn keep_commands_in_flight(
             if Instant::now() < run.deadline {
                 return propose_next(run);
             }
+
             run.outstanding.set(run.outstanding.get() - 1);
             if run.outstanding.get() == 0 {
                 run.finished.notify_one();
@@ -180,6 +190,7 @@ async fn keep_commands_in_flight(
         };
         log.propose(Kind::Command, command, Box::new(on_committed));
     }
+
     let run = Rc::new(LoadState {
         log: log.clone(),
         deadline: Instant::now() + duration,
@@ -187,10 +198,12 @@ async fn keep_commands_in_flight(
         latencies: RefCell::default(),
         finished: Notify::new(),
     });
+
     for _ in 0..in_flight {
         propose_next(run.clone());
     }
     run.finished.notified().await;
+
     let latencies = run.latencies.take();
     (latencies.len() as u64, latencies)
 }

@@ -41,20 +41,24 @@ fn start_saga(sagas: &mut Sagas, number: u64) {
 fn measure_saga_snapshot(count: u64) {
     let state = json!({"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "m", "Input": [{"a": "$.[a]"}]});
     let machine = json!({"Name": "one", "StartState": "S", "Version": "1", "States": {"S": state}});
+
     let config = Config {
         sagas_max: usize::MAX,
         ..Config::default()
     };
     let (shared, _signals) = Shared::new(config, None);
+
     let define = Command::Define {
         tenant: "t".into(),
         text: machine.to_string(),
     };
     let defined = shared.lock().apply(0, define, &mut Vec::new());
     defined.expect("cannot define the saga");
+
     (0..count).for_each(|number| start_saga(&mut shared.lock(), number));
     let (write, freeze_time) = measure_elapsed(|| shared.machine().snapshot());
     let writer = std::thread::spawn(move || measure_elapsed(|| write(&mut std::io::sink())));
+
     let (mut slowest, mut number) = (Duration::ZERO, count);
     while !writer.is_finished() {
         number += 1;
@@ -62,6 +66,7 @@ fn measure_saga_snapshot(count: u64) {
         slowest = slowest.max(elapsed);
         std::thread::sleep(Duration::from_micros(100));
     }
+
     let (written, write_time) = writer.join().expect("the snapshot writer panicked");
     written.expect("cannot write the snapshot");
     println!(
@@ -82,6 +87,7 @@ fn main() {
             table.insert(number, value());
         }
     });
+
     let write = |table: &mut Table<u64, bytes::Bytes>| {
         let mut slowest = Duration::ZERO;
         let ((), total_time) = measure_elapsed(|| {
@@ -93,11 +99,13 @@ fn main() {
         });
         (total_time / u32::try_from(WRITES).unwrap_or(1), slowest)
     };
+
     let (mean, slowest) = write(&mut table);
     println!(
         "{entries} entries of {value_bytes} B, filled in {fill_time:.1?}; write mean {mean:.0?}, \
          max {slowest:.1?}"
     );
+
     let (frozen, freeze_time) = measure_elapsed(|| table.clone());
     let (mean, slowest) = write(&mut table);
     println!("Table frozen in {freeze_time:.1?}; write mean {mean:.0?}, max {slowest:.1?}");
@@ -111,6 +119,7 @@ fn main() {
         "HashMap cloned in {clone_time:.1?} ({} entries)",
         copy.len()
     );
+
     drop((table, frozen, map, copy));
     measure_saga_snapshot(entries);
 }

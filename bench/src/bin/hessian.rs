@@ -27,18 +27,21 @@ fn main() {
         order.encode(&mut Encoder::new(Dialect::Draft, &mut out));
         black_box(&out);
     });
+
     measure_and_print("decode typed", || {
         black_box(Order::decode(&mut Decoder::new(&bytes)).is_ok());
     });
     measure_and_print("decode Value", || {
         black_box(Decoder::new(&bytes).value().is_ok());
     });
+
     let value: Value<'_> = Decoder::new(&bytes).value().unwrap_or_default();
     measure_and_print("encode Value", || {
         out.clear();
         value.encode(&mut Encoder::new(Dialect::Draft, &mut out));
         black_box(&out);
     });
+
     measure_and_print("skip", || {
         black_box(Decoder::new(&bytes).skip().is_ok());
     });
@@ -51,11 +54,13 @@ fn measure_and_print(case_name: &str, mut work: impl FnMut()) {
     {
         return;
     }
+
     count_allocations(true);
     let before = thread_allocations();
     work();
     let allocations = thread_allocations() - before;
     count_allocations(false);
+
     let mut rounds: Vec<f64> = (0..ROUNDS)
         .map(|_| {
             let started = Instant::now();
@@ -67,6 +72,7 @@ fn measure_and_print(case_name: &str, mut work: impl FnMut()) {
             started.elapsed().as_nanos() as f64 / f64::from(iterations)
         })
         .collect();
+
     rounds.sort_by(f64::total_cmp);
     println!(
         "{case_name}: median {:.0} ns, min {:.0}, max {:.0}, {allocations} allocations",

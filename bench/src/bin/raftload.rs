@@ -48,7 +48,10 @@ const KEYS: u64 = 10_000;
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let arguments = Arguments::parse();
     let mut lanes = connect_to_leaders(&arguments)?;
+
+    // Every key is written once, so that reads find a value.
     run_on_all_leaders(&mut lanes, &arguments, 64, false, StopCondition::AllKeys)?;
+
     for in_flight in &arguments.in_flight {
         let stop_condition =
             |seconds: f64| StopCondition::Time(Instant::now() + Duration::from_secs_f64(seconds));
@@ -60,6 +63,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             reads,
             stop_condition(arguments.warmup),
         )?;
+
         let before = total_cpu_us(&arguments.pids)?;
         let started = Instant::now();
         let mut latencies = run_on_all_leaders(
@@ -69,14 +73,17 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             reads,
             stop_condition(arguments.seconds),
         )?;
+
         let seconds = started.elapsed().as_secs_f64();
         let cpu = total_cpu_us(&arguments.pids)? - before;
         let rss = arguments.pids.iter().map(|pid| process::rss_mb(*pid));
         let rss = rss.collect::<Result<Vec<f64>, String>>()?;
+
         latencies.sort_unstable();
         let latency_at =
             |quantile: f64| latencies[((latencies.len() - 1) as f64 * quantile) as usize];
         let ops = latencies.len();
+
         println!(
             "{{\"case\":\"{}\",\"client\":\"native\",\"value_bytes\":{},\"in_flight\":{in_flight},\"ops\":{ops},\"ops_per_s\":{:.0},\
              \"p50_us\":{},\"p99_us\":{},\"max_us\":{},\"nodes_cpu_us_per_op\":{:.2},\"rss_mib\":{:.0?}}}",
@@ -116,6 +123,7 @@ fn connect_to_leaders(
         });
         keys[(hash % groups as u64) as usize].push(key);
     }
+
     let mut keys_by_leader = std::collections::BTreeMap::<String, Vec<String>>::new();
     for (group_index, keys) in keys.into_iter().enumerate() {
         let group = match group_index {
@@ -127,6 +135,7 @@ fn connect_to_leaders(
             .or_default()
             .extend(keys);
     }
+
     let connect = |(leader, keys): (String, Vec<String>)| {
         BoltClient::connect(&leader).map(|client| LeaderConnection { client, keys })
     };
@@ -161,6 +170,7 @@ fn run_on_all_leaders(
             };
             threads.push(scope.spawn(run));
         }
+
         for thread in threads {
             let result = thread
                 .join()
@@ -177,6 +187,7 @@ fn find_leader(arguments: &Arguments, group: &str) -> Result<String, Box<dyn std
             let Ok(mut client) = BoltClient::connect(peer) else {
                 continue;
             };
+
             let request = GetLeaderRequest {
                 group_id: group.to_owned(),
                 peer_id: Some(peer.clone()),
@@ -186,6 +197,7 @@ fn find_leader(arguments: &Arguments, group: &str) -> Result<String, Box<dyn std
             message.encode(&mut content);
             client.send(message.class().as_bytes(), &content)?;
             client.flush()?;
+
             let mut leader = None;
             client.receive(|class, content| {
                 if let Ok(Message::GetLeaderResponse(response)) =
@@ -195,10 +207,12 @@ fn find_leader(arguments: &Arguments, group: &str) -> Result<String, Box<dyn std
                 }
                 Ok(())
             })?;
+
             if let Some(leader) = leader {
                 return Ok(leader.splitn(3, ':').take(2).collect::<Vec<_>>().join(":"));
             }
         }
+
         std::thread::sleep(Duration::from_millis(100));
     }
     Err("timed out waiting for a leader".into())
@@ -260,6 +274,7 @@ impl BoltClient {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         self.filled += bytes;
+
         let mut consumed = 0;
         while let Decoded::Frame { frame, bytes } =
             decode(&self.input[consumed..self.filled], 1 << 20).map_err(io::Error::other)?
@@ -271,6 +286,7 @@ impl BoltClient {
             ids.push(frame.head.id);
             consumed += bytes;
         }
+
         self.input.copy_within(consumed..self.filled, 0);
         self.filled -= consumed;
         Ok(ids)
@@ -291,6 +307,7 @@ impl BoltClient {
         let mut sent = 0;
         let value = vec![b'v'; value_bytes];
         let mut content = Vec::new();
+
         loop {
             let should_send = match stop_condition {
                 StopCondition::AllKeys => sent < keys.len(),
@@ -299,6 +316,7 @@ impl BoltClient {
             if !should_send && send_times.is_empty() {
                 return Ok(latencies);
             }
+
             let now = Instant::now();
             while should_send && send_times.len() < in_flight {
                 self.random = self
@@ -309,6 +327,7 @@ impl BoltClient {
                     StopCondition::AllKeys => sent % keys.len(),
                     StopCondition::Time(_) => (self.random >> 33) as usize % keys.len(),
                 };
+
                 let key = &keys[key];
                 content.clear();
                 content.push(if reads { 2 } else { 1 });
@@ -317,11 +336,13 @@ impl BoltClient {
                 if !reads {
                     content.extend_from_slice(&value);
                 }
+
                 let class = b"harness.KvRequest";
                 self.send(class, &content)?;
                 send_times.insert(self.next_id, now);
                 sent += 1;
             }
+
             if !self.out.is_empty() {
                 self.flush()?;
             }
@@ -331,6 +352,7 @@ impl BoltClient {
                     String::from_utf8_lossy(content).into_owned(),
                 )),
             })?;
+
             let now = Instant::now();
             for id in ids {
                 if let Some(send_times) = send_times.remove(&id) {

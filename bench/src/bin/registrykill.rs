@@ -66,6 +66,7 @@ fn start_client(
     let mut endpoints = arguments.endpoints.clone();
     endpoints.rotate_left(number % arguments.endpoints.len());
     let mut options = RegistryOptions::new(Servers::Ask(endpoints));
+
     let histories = histories.clone();
     options.events = Some(Arc::new(move |event| {
         let mut histories = histories.lock().unwrap_or_else(PoisonError::into_inner);
@@ -76,6 +77,7 @@ fn start_client(
             _ => {}
         }
     }));
+
     RegistryClient::start(options).map_err(|error| error.to_string())
 }
 
@@ -116,6 +118,7 @@ async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
         .iter()
         .map(start_provider)
         .collect::<Result<_, _>>()?;
+
     let mut provider_lists: Vec<ProviderList> = subscribers
         .iter()
         .map(|client| client.subscribe(SERVICE))
@@ -123,6 +126,7 @@ async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
     for list in &mut provider_lists {
         wait_for_instance_count(list, servers.len()).await?;
     }
+
     let victim_clients: Vec<usize> = {
         let histories = histories.lock().unwrap_or_else(PoisonError::into_inner);
         let on_victim = |history: &ClientHistory| {
@@ -133,6 +137,7 @@ async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
         let on_victim = histories.iter().filter(|(_, history)| on_victim(history));
         on_victim.map(|(number, _)| *number).collect()
     };
+
     let killed_at = Instant::now();
     let status = Command::new("kill")
         .args(["-9", &arguments.pid.to_string()])
@@ -140,11 +145,13 @@ async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
     if !status.is_ok_and(|status| status.success()) {
         return Err(format!("cannot kill process {}", arguments.pid));
     }
+
     // Publish a new instance on a surviving node. A subscriber has recovered when it receives that
     // instance.
     let survivor = (0..arguments.instances).find(|number| !victim_clients.contains(number));
     let survivor = survivor.ok_or("all publishers were connected to the killed node")?;
     let _new_provider = start_provider(&publishers[survivor])?;
+
     let mut recovery_times = Vec::new();
     let mut fewest = usize::MAX;
     for (number, list) in provider_lists.iter_mut().enumerate() {
@@ -154,12 +161,14 @@ async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
             recovery_times.push(recovered_at.duration_since(killed_at));
         }
     }
+
     // Wait until the grace period of the killed node's instances has expired.
     tokio::time::sleep(Duration::from_secs(3)).await;
     fewest = provider_lists
         .iter()
         .map(|list| list.borrow().len())
         .fold(fewest, usize::min);
+
     let histories = histories.lock().unwrap_or_else(PoisonError::into_inner);
     let mut connected = Vec::new();
     let mut registered = Vec::new();
@@ -174,6 +183,7 @@ async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
         connected.push(connected_at.duration_since(killed_at));
         registered.push(registered_at.duration_since(*connected_at));
     }
+
     let longest_ms =
         |times: &[Duration]| times.iter().max().map_or(0.0, Duration::as_secs_f64) * 1e3;
     Ok(format!(

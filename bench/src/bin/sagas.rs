@@ -75,6 +75,7 @@ impl Invoker for ParticipantInvoker {
         if self.0.sync_count_slot(&call.saga).is_none() {
             return Box::pin(std::future::ready(Outcome::Value(value)));
         }
+
         let participants = self.0.clone();
         Box::pin(async move {
             if let Some(slot) = participants.sync_count_slot(&call.saga) {
@@ -103,6 +104,7 @@ fn three_step_definition() -> Value {
         }
         state
     };
+
     json!({
         "Name": "three", "StartState": "S1", "Version": "1",
         "States": {"S1": state(1), "S2": state(2), "S3": state(3)},
@@ -125,6 +127,7 @@ async fn run_saga(host: &Host, participants: &Participants, id: String) {
     if let Some(slot) = participants.sync_count_slot(&id) {
         slot.store(sync_count(&participants.node).await, Relaxed);
     }
+
     let mut params = Map::new();
     params.insert("a".into(), 1.into());
     let start = Start {
@@ -133,6 +136,7 @@ async fn run_saga(host: &Host, participants: &Participants, id: String) {
         params,
         ..Start::default()
     };
+
     let result = host.start(start, WAIT_TIMEOUT).await;
     assert!(
         result
@@ -160,12 +164,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         retention_ms: 200,
         ..Config::default()
     };
+
     let (shared, signals) = Shared::new(config, None);
     let replica = shared.clone();
     let members = Configuration::of(vec![arguments.node.clone()]);
     let group = GroupOptions::new(GROUP, members, move || replica.machine());
     let options = NodeOptions::new(arguments.node, arguments.data);
     let node = diwan_runtime::start(options, vec![group])?;
+
     let participants = Arc::new(Participants {
         node: node.clone(),
         sync_counts: (0..64).map(|_| AtomicU64::new(0)).collect(),
@@ -177,13 +183,16 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         propose: proposer(node.clone()),
         invoker: Arc::new(ParticipantInvoker(participants.clone())),
     });
+
     host.define(String::new(), three_step_definition().to_string())
         .await?;
+
     for round in 0..arguments.rounds {
         let number = Arc::new(AtomicU64::new(0));
         let finished = Arc::new(AtomicU64::new(0));
         let (started, cpu, syncs_before) = (Instant::now(), cpu_seconds(), sync_count(&node).await);
         let deadline = started + Duration::from_secs(arguments.seconds);
+
         let workers = (0..arguments.in_flight).map(|_| {
             let (host, participants) = (host.clone(), participants.clone());
             let (number, finished) = (number.clone(), finished.clone());
@@ -195,9 +204,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                 }
             })
         });
+
         for worker in workers.collect::<Vec<_>>() {
             worker.await?;
         }
+
         let (finished, seconds) = (
             finished.load(Relaxed) as f64,
             started.elapsed().as_secs_f64(),
@@ -211,6 +222,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         });
         println!("{report}");
     }
+
     node.stop().await;
     Ok(())
 }

@@ -62,6 +62,7 @@ fn main() -> std::io::Result<()> {
         }
         spent.as_nanos() as f64 / f64::from(span_count)
     });
+
     measure_digest_log()?;
     let span = |number: usize| Span {
         trace_id: vec![number as u8; 16].into(),
@@ -74,6 +75,7 @@ fn main() -> std::io::Result<()> {
             .collect(),
         ..Span::default()
     };
+
     let request = ExportTraceServiceRequest {
         resource_spans: vec![ResourceSpans::new(
             Default::default(),
@@ -82,6 +84,7 @@ fn main() -> std::io::Result<()> {
     };
     let bytes = bytes::Bytes::from(request.encode_to_vec());
     println!("a span has {} bytes", bytes.len() / SPANS);
+
     print_median("decode an OTLP span", || {
         let (started, mut span_count) = (Instant::now(), 0);
         while started.elapsed() < ROUND_DURATION {
@@ -110,6 +113,7 @@ fn measure_digest_log() -> std::io::Result<()> {
         connect_to_closing_server(&tracer, |options| Options { logs, ..options })?;
         let (service, method): (Arc<str>, Arc<str>) =
             ("x.Teller:1.0".into(), "x.Teller#pay()".into());
+
         let cpu_before = cpu_ns();
         for number in 0..CALLS {
             let started_ns = now_ns();
@@ -127,6 +131,7 @@ fn measure_digest_log() -> std::io::Result<()> {
                     ..CallDetails::here("sync")
                 })
             });
+
             let ended = Ended {
                 context: Arc::new(SpanContext::root(started_ns)),
                 kind: Kind::Client,
@@ -141,16 +146,19 @@ fn measure_digest_log() -> std::io::Result<()> {
                 remote: "127.0.0.1:12200".parse().ok(),
             };
             tracer.ended_in_detail(ended, details);
+
             if number % 50_000 == 49_999 {
                 sleep(Duration::from_millis(1_200));
             }
         }
         Ok::<f64, std::io::Error>((cpu_ns() - cpu_before) as f64 / f64::from(CALLS))
     };
+
     let mut rounds = Vec::new();
     for _ in 0..5 {
         rounds.push(measure_cost(Some(directory.clone()))? - measure_cost(None)?);
     }
+
     rounds.sort_by(f64::total_cmp);
     println!(
         "digest log: {:.0} ns per call ({:.0} to {:.0})",

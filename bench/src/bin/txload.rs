@@ -113,6 +113,7 @@ impl LoadGenerator {
             let interest = Interest::READABLE | Interest::WRITABLE;
             poll.registry()
                 .register(&mut stream, Token(index), interest)?;
+
             let mut link = Connection {
                 stream,
                 input: Vec::new(),
@@ -120,6 +121,7 @@ impl LoadGenerator {
                 next_id: 1,
                 start_times: HashMap::new(),
             };
+
             let identify = IdentifyRequest {
                 version: "2.6.0".to_owned(),
                 application_id: "bench".to_owned(),
@@ -130,6 +132,7 @@ impl LoadGenerator {
             link.flush()?;
             links.push(link);
         }
+
         Ok(Self {
             poll,
             events: Events::with_capacity(1024),
@@ -154,6 +157,7 @@ impl LoadGenerator {
             Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(()),
             other => other?,
         }
+
         for event in &self.events {
             let Some(link) = self.links.get_mut(event.token().0) else {
                 continue;
@@ -166,6 +170,7 @@ impl LoadGenerator {
                     Err(error) => return Err(error),
                 }
             }
+
             let mut consumed = 0;
             while let Ok(Decoded::Frame { frame, bytes }) =
                 decode(&link.input[consumed..], FRAME_BYTES_MAX)
@@ -176,6 +181,7 @@ impl LoadGenerator {
                 let Some(started_at) = link.start_times.remove(&id) else {
                     continue;
                 };
+
                 match response {
                     Message::GlobalBeginResult { outcome, xid, .. }
                         if outcome.failure.is_none() =>
@@ -204,8 +210,10 @@ impl LoadGenerator {
                     _ => self.errors += 1,
                 }
             }
+
             link.input.drain(..consumed);
         }
+
         self.links.iter_mut().try_for_each(Connection::flush)
     }
 
@@ -216,6 +224,7 @@ impl LoadGenerator {
         let duration = Duration::from_secs_f64(seconds);
         let links = self.links.len().min(in_flight);
         let mut started = 0;
+
         if rate == 0 {
             for number in 0..in_flight {
                 self.links[number % links].begin_transaction();
@@ -237,6 +246,7 @@ impl LoadGenerator {
                 self.poll_once(Duration::from_millis(1), true, || false)?;
             }
         }
+
         let elapsed_s = started_at.elapsed().as_secs_f64();
         // Wait for the outstanding responses before the next round.
         while self.links.iter().any(|link| !link.start_times.is_empty()) {
@@ -252,6 +262,7 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), Box<dyn std::error::Error>
         arguments.tc,
         arguments.connections.min(in_flight_max.max(1)),
     )?;
+
     if let Some(open) = arguments.open {
         let mut remaining = open.saturating_sub(in_flight_max as u64);
         for number in 0..in_flight_max {
@@ -259,6 +270,7 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), Box<dyn std::error::Error>
             load.links[number % links].begin_transaction();
         }
         load.links.iter_mut().try_for_each(Connection::flush)?;
+
         while load.begun < open {
             load.poll_once(Duration::from_millis(10), false, || {
                 let has_more = remaining > 0;
@@ -266,6 +278,7 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), Box<dyn std::error::Error>
                 has_more
             })?;
         }
+
         let rss = arguments.pid.map(rss_mb).transpose()?;
         println!(
             "{{\"open\": {}, \"server_rss_mb\": {:.1}}}",
@@ -274,9 +287,11 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), Box<dyn std::error::Error>
         );
         return Ok(());
     }
+
     if arguments.warmup > 0.0 {
         load.run_round(in_flight_max, arguments.warmup, 0)?;
     }
+
     for in_flight in &arguments.in_flight {
         let before = arguments.pid.map(cpu_us).transpose()?;
         let elapsed_s = load.run_round(*in_flight, arguments.seconds, arguments.rate)?;
@@ -285,6 +300,7 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), Box<dyn std::error::Error>
             (Some(before), Some(after)) => (after - before) as f64 / load.completed.max(1) as f64,
             _ => 0.0,
         };
+
         let rss = arguments.pid.map(rss_mb).transpose()?.unwrap_or(0.0);
         println!(
             "{{\"in_flight\": {in_flight}, \"rate\": {}, \"tx\": {}, \"wrong\": {}, \"tx_per_s\": {:.0}, \"p50_us\": {:.0}, \

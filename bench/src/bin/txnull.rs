@@ -38,6 +38,7 @@ impl Connection {
                 Err(error) => return Err(error),
             }
         }
+
         let mut consumed = 0;
         while let Ok(Decoded::Frame { frame, bytes }) =
             decode(&self.input[consumed..], FRAME_BYTES_MAX)
@@ -54,6 +55,7 @@ impl Connection {
                 );
                 continue;
             }
+
             let request = binary::decode(frame.body).map_err(io::Error::other)?;
             if let Some(response) = response_to(&request, last_xid) {
                 write(
@@ -67,6 +69,7 @@ impl Connection {
                 );
             }
         }
+
         self.input.drain(..consumed);
         while !self.output.is_empty() {
             match self.stream.write(&self.output) {
@@ -84,6 +87,7 @@ fn response_to(request: &Message, last_xid: &mut i64) -> Option<Message> {
         accepted: true,
         version: "2.6.0".to_owned(),
     };
+
     Some(match request {
         Message::RegisterTm(_) => Message::RegisterTmResult(identified()),
         Message::RegisterRm { .. } => Message::RegisterRmResult(identified()),
@@ -112,8 +116,10 @@ fn main() -> io::Result<()> {
     let mut listener = TcpListener::bind(arguments.listen)?;
     poll.registry()
         .register(&mut listener, LISTENER, Interest::READABLE)?;
+
     let mut links: Vec<Option<Connection>> = Vec::new();
     let (mut buffer, mut last_xid) = (vec![0; 256 << 10], 0);
+
     loop {
         match poll.poll(&mut events, None) {
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,

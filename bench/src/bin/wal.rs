@@ -52,6 +52,7 @@ fn run_benchmark(arguments: &Arguments, directory: &Path) -> BenchResult<()> {
         segment_bytes: SEGMENT_BYTES,
         salt: 1,
     };
+
     let started = Instant::now();
     let (mut wal, _) = Wal::open(OsDirectory::open(directory.join("wal"))?, options)?;
     while wal.maintain(1 << 20)?.has_more_work {}
@@ -59,12 +60,14 @@ fn run_benchmark(arguments: &Arguments, directory: &Path) -> BenchResult<()> {
         "first open, creating three segments: {:?}",
         started.elapsed()
     );
+
     let mut log = WalWriter { wal, next_index: 1 };
     let mut raw = RawWriter::new(directory)?;
     let cases = [
         ("1 MiB", 1 << 20, arguments.large),
         ("4 KiB", 4 << 10, arguments.small),
     ];
+
     for (name, bytes, batches) in cases {
         let mut log_rounds = Vec::new();
         let mut raw_rounds = Vec::new();
@@ -80,8 +83,10 @@ fn run_benchmark(arguments: &Arguments, directory: &Path) -> BenchResult<()> {
         }
         print_case(name, bytes, &raw_rounds, &log_rounds);
     }
+
     println!("{:?}", log.wal.stats());
     drop(log);
+
     let started = Instant::now();
     let (_, recovery) = Wal::open(OsDirectory::open(directory.join("wal"))?, options)?;
     println!(
@@ -118,6 +123,7 @@ impl WalWriter {
             kind: 0,
             data,
         };
+
         for _ in 0..batches {
             entry.index = self.next_index;
             let started = Instant::now();
@@ -126,11 +132,13 @@ impl WalWriter {
             self.wal.write(&mut batch)?;
             let written = started.elapsed();
             self.wal.sync()?;
+
             times.push(BatchTimes {
                 gather: gathered,
                 write: written - gathered,
                 sync: started.elapsed() - written,
             });
+
             self.next_index += 1;
             if self.next_index.is_multiple_of(32) {
                 batch.compact(group, self.next_index - 16, 1);
@@ -161,6 +169,7 @@ impl RawWriter {
             file.sync_all()?;
             files.push(file);
         }
+
         File::open(directory)?.sync_all()?;
         Ok(RawWriter {
             files,
@@ -177,11 +186,13 @@ impl RawWriter {
                 self.file_index = (self.file_index + 1) % self.files.len();
                 self.offset = FIRST_BATCH_OFFSET;
             }
+
             let file = &self.files[self.file_index];
             let started = Instant::now();
             file.write_all_at(&buffer, self.offset)?;
             let written = started.elapsed();
             file.sync_data()?;
+
             times.push(BatchTimes {
                 gather: Duration::ZERO,
                 write: written,
@@ -207,6 +218,7 @@ fn print_case(name: &str, bytes: usize, raw: &[Vec<BatchTimes>], log: &[Vec<Batc
             (bytes * times.len()) as f64 / total.as_secs_f64() / 1e6
         })))
     };
+
     // Median of the per-round medians, in milliseconds.
     let median_ms = |rounds: &[Vec<BatchTimes>], phase: fn(&BatchTimes) -> Duration| {
         let round_medians = rounds
@@ -214,6 +226,7 @@ fn print_case(name: &str, bytes: usize, raw: &[Vec<BatchTimes>], log: &[Vec<Batc
             .map(|times| median(times.iter().map(phase).collect()));
         median(Vec::from_iter(round_medians)).as_secs_f64() * 1e3
     };
+
     let ratio = rate(log) / rate(raw);
     println!("{name}: throughput ratio {ratio:.3}");
     for (label, rounds) in [("raw", raw), ("log", log)] {

@@ -93,12 +93,14 @@ impl<'a> Request<'a> {
         static LAST_NOTE: Mutex<Option<String>> = Mutex::new(None);
         let fetch = self.inner.fetch(&self.api.node.admin, self.api.timeout);
         let mut reply = crate::block_on(fetch)??;
+
         if let Some(reason) = reply.stale {
             let mut last_note = LAST_NOTE.lock().unwrap_or_else(PoisonError::into_inner);
             if last_note.replace(reason.clone()).as_ref() != Some(&reason) {
                 eprintln!("note: {reason}");
             }
         }
+
         self.edit.into_iter().for_each(|edit| edit(&mut reply.body));
         Ok(reply.body)
     }

@@ -16,6 +16,7 @@ fn start_populated_node(root: &std::path::Path, keep_ended_ms: u64) -> Node {
     program.env("DIWAN__SAGA__KEEP_ENDED_MS", keep_ended_ms.to_string());
     let node = start_on_host_with(program, &root.join("data"), &free_host(), &[]);
     node.wait_for_roles();
+
     let send = |request: String, body: Value| node.wait_for_ok(&request, &body.to_string());
     for (index, name) in (1..).zip(NAMES) {
         send(
@@ -41,11 +42,13 @@ fn start_populated_node(root: &std::path::Path, keep_ended_ms: u64) -> Node {
             "POST /registry/v1/keys".into(),
             json!({ "key": name, "secret": secret }),
         );
+
         let states = json!({ "Done": { "Type": "Succeed" } });
         let machine = json!({ "Name": name, "StartState": "Done", "States": states });
         send("POST /saga/v1/machines".into(), machine);
         let saga = json!({ "id": name, "machine": name, "wait_ms": 10_000 });
         send("POST /saga/v1/sagas".into(), saga);
+
         let span = json!([{
             "traceId": format!("{index:032x}"), "id": format!("{index:016x}"), "name": "pay",
             "timestamp": diwan_clock::unix_ms() * 1_000, "duration": 5,
@@ -58,6 +61,7 @@ fn start_populated_node(root: &std::path::Path, keep_ended_ms: u64) -> Node {
         let sent = raw_http_request(&zipkin, "POST /api/v2/spans", json, &span.to_string());
         assert_eq!(sent.unwrap().0, 202);
     }
+
     node
 }
 
@@ -70,9 +74,11 @@ fn fetch_list(node: &Node, path: &str, key: &str) -> (Vec<Value>, Option<u64>) {
         node.admin
     )
     .unwrap();
+
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
     let (head, body) = response.split_once("\r\n\r\n").unwrap();
+
     let header = head
         .lines()
         .find_map(|line| line.strip_prefix("x-total-count: "));
@@ -102,6 +108,7 @@ fn lists_are_filtered_paged_and_counted() {
     node.wait_for_json("/observe/v1/traces?service=item-shop", |traces| {
         traces.get(2).is_some()
     });
+
     for (path, key) in [
         ("/config/v1/items?contains=item-", "items"),
         ("/config/v1/users?contains=item-", "users"),
@@ -132,11 +139,13 @@ fn check_paging(node: &Node, path: &str, key: &str) {
     let fetch_with = |parameters: &str| fetch_list(node, &format!("{path}{parameters}"), key);
     let (all, total) = fetch_with("");
     assert_eq!((all.len(), total), (3, Some(3)), "{path}");
+
     for (offset, entry) in all.iter().enumerate() {
         let (page, total) = fetch_with(&format!("&offset={offset}&limit=1&count=true"));
         assert_eq!((page.len(), total), (1, Some(3)), "{path} at {offset}");
         assert_eq!(entry_id(&page[0]), entry_id(entry), "{path} at {offset}");
     }
+
     assert_eq!(fetch_with("&offset=3"), (Vec::new(), Some(3)), "{path}");
     if path.ends_with('-') {
         let (matches, total) = fetch_with("b");
@@ -153,10 +162,12 @@ fn conforms_to_schema(document: &Value, schema: &Value, value: &Value) -> bool {
     if let Some(alternatives) = schema["anyOf"].as_array().or(schema["oneOf"].as_array()) {
         return alternatives.iter().any(|schema| check(schema, value));
     }
+
     let allows = |kind: &str| match &schema["type"] {
         Value::Array(kinds) => kinds.contains(&json!(kind)),
         other => other.is_null() || other == kind,
     };
+
     match value {
         Value::Null => allows("null"),
         Value::Bool(_) => allows("boolean"),
@@ -184,6 +195,7 @@ fn responses_conform_to_the_served_document() {
     let root = tempfile::tempdir().unwrap();
     let node = start_populated_node(root.path(), 600_000);
     let document = node.get("/openapi.json");
+
     let mut successes = 0;
     for (pattern, methods) in document["paths"].as_object().unwrap() {
         let content = &methods["get"]["responses"]["200"]["content"];
@@ -199,11 +211,13 @@ fn responses_conform_to_the_served_document() {
             _ if segment.starts_with('{') => NAMES[0],
             _ => segment,
         });
+
         let path = segments.collect::<Vec<_>>().join("/");
         let (status, body) = node.try_request(&format!("GET {path}"), "").unwrap();
         if status != 200 && !pattern.contains("/v1/") {
             continue;
         }
+
         let body: Value = serde_json::from_str(&body).expect(&path);
         let error = &document["components"]["schemas"]["ApiError"];
         let schema = if status == 200 { schema } else { error };
@@ -213,6 +227,7 @@ fn responses_conform_to_the_served_document() {
         );
         successes += usize::from(status == 200);
     }
+
     assert!(successes >= 35, "only {successes} routes were checked");
 }
 
@@ -220,6 +235,7 @@ fn responses_conform_to_the_served_document() {
 fn errors_have_a_code() {
     let root = tempfile::tempdir().unwrap();
     let node = start_populated_node(root.path(), 600_000);
+
     for (request, body, status, code) in [
         ("GET /config/v1/items/public/g/none", "", 404, "not_found"),
         ("GET /config/v1/items?offset=-1", "", 400, "invalid_request"),

@@ -47,6 +47,7 @@ impl MockEndpoint {
             format!("http://{}", listener.local_addr().unwrap()),
             Arc::<Mutex<MockState>>::default(),
         );
+
         let shared = state.clone();
         let serve = move |mut stream: &std::net::TcpStream| {
             let mut reader = BufReader::new(stream);
@@ -65,6 +66,7 @@ impl MockEndpoint {
             });
             let mut body = vec![0; length.unwrap_or(0)];
             reader.read_exact(&mut body).ok()?;
+
             let (path, mut state) = (head.first()?.split(' ').nth(1)?, shared.lock().unwrap());
             let (status, response) = match path {
                 "/metrics" => (200, state.page.clone()),
@@ -80,6 +82,7 @@ impl MockEndpoint {
                     (200, r#"{"errcode":0}"#.to_owned())
                 }
             };
+
             write!(
                 stream,
                 "HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{response}",
@@ -87,6 +90,7 @@ impl MockEndpoint {
             )
             .ok()
         };
+
         std::thread::spawn(move || {
             listener
                 .incoming()
@@ -134,6 +138,7 @@ impl MetricsNode {
             mock.url
         );
         fs::write(&config, settings).unwrap();
+
         let off =
             "--no-registry --no-tx --no-saga --no-config --no-quota --no-mq --no-observe --no-db";
         let arguments = Vec::from_iter(off.split(' ').chain([
@@ -142,6 +147,7 @@ impl MetricsNode {
             "--config",
             config.to_str().unwrap(),
         ]));
+
         Self {
             node: start_node_with_all_roles(root, id, &arguments),
             api,
@@ -237,6 +243,7 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
     );
     let mut server = MetricsNode::start(root.path(), &id, &id, &mock);
     server.assert_healthy(1);
+
     let file = |name: &str, text: &str| {
         fs::write(root.path().join(name), text).unwrap();
         root.path().join(name).display().to_string()
@@ -251,6 +258,7 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
             "metrics receivers put {kind} --kind {kind} --url-file {url}"
         ));
     }
+
     let stored = server.cli_ok(&format!("metrics rules put {}", file("shop.yml", RULES)));
     assert_eq!(stored, "Stored the rule file shop with 2 rules\n");
     assert_eq!(server.cli_ok("metrics rules get shop"), RULES);
@@ -266,6 +274,7 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
             &json!("1e+00")
         ]
     );
+
     assert_eq!(
         mock.wait_for_message("/hook", "firing")["alerts"]
             .as_array()
@@ -275,6 +284,7 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
     );
     mock.wait_for_message("/robot", "[FIRING:300] Errors");
     mock.wait_for_message("/api/v2/alerts", "p299 has 1 errors");
+
     server.wait_for_series(r#"ALERTS{alertstate="firing"}"#, 300);
     server.wait_for_series(r#"ALERTS{alertstate="pending"}"#, 0);
     assert!(
@@ -282,6 +292,7 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
             .cli_ok("metrics alerts")
             .contains("part=p0 severity=page")
     );
+
     let groups =
         server.prometheus_data("rules?type=alert&file[]=shop&exclude_alerts=true")["groups"].take();
     let rule = &groups[0]["rules"][0];
@@ -315,6 +326,7 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
         server.wait_for_firing("p0 has 2 errors")["activeAt"],
         alert["activeAt"]
     );
+
     // As in Prometheus, a series gets a stale marker only if this process has scraped it.
     let page = mock.state().page.replace("} 2", "} 3");
     mock.state().page = page;
@@ -322,6 +334,7 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
     mock.state().page = "errors{part=\"p0\"} 3\n".to_owned();
     mock.wait_for_message("/robot", "[RESOLVED:299] Errors");
     server.wait_for_series("shop:errors", 1);
+
     server.cli_ok("metrics rules delete shop");
     mock.wait_for_message(
         "/hook",
@@ -342,6 +355,7 @@ fn a_new_leader_delivers_the_queued_notification_and_reports_the_lost_node() {
             .map(|id| MetricsNode::start(root.path(), id, &ids.join(","), &mock)),
     );
     servers[0].assert_healthy(3);
+
     *mock.state() = MockState {
         page: "errors{part=\"cart\"} 1\n".to_owned(),
         is_down: true,
@@ -351,10 +365,12 @@ fn a_new_leader_delivers_the_queued_notification_and_reports_the_lost_node() {
         "receivers/ops",
         &json!({ "kind": "webhook", "url": format!("{}/hook", mock.url) }),
     );
+
     // This replaces the built-in alert with one that has no `for`.
     let text =
         format!("{RULES}      - {{ alert: DiwanNodeDown, expr: 'up{{job=\"diwan\"}} == 0' }}\n");
     servers[2].put("rules/shop", &json!({ "text": text }));
+
     let alerts = Vec::from_iter(
         servers
             .iter()
@@ -406,6 +422,7 @@ fn errors_of_rules_and_receivers_are_reported_without_credentials() {
     );
     let server = MetricsNode::start(root.path(), &id, &id, &mock);
     server.wait_for_leader();
+
     let (invalid, path) = (RULES.replace("400ms", "soon"), root.path().join("bad.yml"));
     fs::write(&path, &invalid).unwrap();
     let (code, _, err) = server.cli(&format!("metrics rules check {}", path.display()));
@@ -415,6 +432,7 @@ fn errors_of_rules_and_receivers_are_reported_without_credentials() {
         &json!({ "text": invalid }).to_string(),
     );
     assert!(status == 400 && body.contains("line 9"), "{body}");
+
     for command in [
         "rules delete builtin",
         "rules get absent",
@@ -423,6 +441,7 @@ fn errors_of_rules_and_receivers_are_reported_without_credentials() {
     ] {
         assert_eq!(server.cli(&format!("metrics {command}")).0, 1, "{command}");
     }
+
     server.cli_ok("metrics rules disable DiwanDiskFull");
     assert!(
         server
@@ -452,6 +471,7 @@ fn errors_of_rules_and_receivers_are_reported_without_credentials() {
     let listed = server
         .node
         .wait_for_text("GET /metrics/v1/receivers", "error 300001");
+
     let (code, _, test_output) = server.cli("metrics receivers test chat");
     assert!(
         code == 1 && test_output.contains("error 300001"),
@@ -479,12 +499,14 @@ fn job_alarms_reach_the_receivers_and_the_webhook_of_the_job() {
     let server = MetricsNode::start(root.path(), &id, &id, &mock);
     server.node.wait_for_ready();
     server.wait_for_leader();
+
     server.put(
         "receivers/ops",
         &json!({ "kind": "webhook", "url": format!("{}/hook", mock.url) }),
     );
     server.cli_ok("metrics receivers test ops");
     mock.wait_for_message("/hook", "DiwanTest");
+
     // The application has no executor, so each run fails.
     for (name, alarm) in [
         ("both", &*format!("{}/own", mock.url)),
@@ -497,6 +519,7 @@ fn job_alarms_reach_the_receivers_and_the_webhook_of_the_job() {
         let labels = json!({ "alarm": "FAILED", "alertname": "DiwanJobAlarm", "job_name": name, "severity": "warning" });
         mock.wait_for_message("/hook", &labels.to_string());
     }
+
     let body = mock.wait_for_message("/own", "both");
     assert_eq!(
         Vec::from_iter(body.as_object().unwrap().keys()),

@@ -110,6 +110,7 @@ fn backup_under_load_contains_all_acknowledged_writes() {
     node.wait_for_roles();
     node.wait_for_ok("PUT /mq/v1/topics/orders", "{\"queues\":1}");
     define_waiting_saga(&node);
+
     let backup = root.path().join("backup.diwan").display().to_string();
     let (stop, acknowledged) = (AtomicBool::new(false), AtomicU32::new(0));
     let (before, written) = std::thread::scope(|scope| {
@@ -118,6 +119,7 @@ fn backup_under_load_contains_all_acknowledged_writes() {
             assert!(!writer.is_finished());
             acknowledged.load(Relaxed) >= 30
         });
+
         // Snapshot some logs, so that the backup contains both snapshots and log entries.
         node.wait_for_ok("POST /raft/config/snapshot", "");
         node.wait_for_ok("POST /raft/mq/snapshot", "");
@@ -128,6 +130,7 @@ fn backup_under_load_contains_all_acknowledged_writes() {
         stop.store(true, Relaxed);
         (before, writer.join().unwrap())
     });
+
     let verified = decode_output(
         diwan()
             .args(["backup", "--verify", &backup])
@@ -145,6 +148,7 @@ fn backup_under_load_contains_all_acknowledged_writes() {
         let command = command.args(["restore", file, "--node", &name, "--data"]);
         decode_output(command.arg(data).output().unwrap())
     };
+
     let restored_ms = diwan_call::now_ns() / 1_000_000;
     let (code, out, err) = restore(&backup, &data);
     assert_eq!(code, 0, "{err}");
@@ -152,6 +156,7 @@ fn backup_under_load_contains_all_acknowledged_writes() {
     let restored = start_on_host_at(&data, &host, &[]);
     restored.wait_for_roles();
     restored.wait_for_ok(&format!("GET /observe/v1/traces/{}", "7".repeat(32)), "");
+
     let messages = read_message_bodies(&restored);
     let is_before = |text: &str| {
         let number = text
@@ -160,6 +165,7 @@ fn backup_under_load_contains_all_acknowledged_writes() {
             .1;
         number.parse::<u32>().unwrap() < before
     };
+
     let mut compared = 0;
     for (path, value) in &written {
         let number = if value.is_empty() { path } else { value };
@@ -175,6 +181,7 @@ fn backup_under_load_contains_all_acknowledged_writes() {
         assert!(found, "{path} {value}");
     }
     assert_eq!(compared, before as usize * 6);
+
     // The restored cluster must not reuse an ID of the old cluster. The bits of an ID above the
     // lowest 22 are milliseconds since 2020.
     let xid = SeataClient::connect(&format!("{host}:8091")).begin("later");
@@ -183,6 +190,7 @@ fn backup_under_load_contains_all_acknowledged_writes() {
     let item = restored.wait_for_ok("GET /config/v1/items/public/DEFAULT_GROUP/item0", "");
     let item: Value = serde_json::from_str(&item).unwrap();
     assert!(item["revision"].as_u64() > Some(restored_ms), "{item}");
+
     // The restored cluster accepts writes, and neither cluster can add a member of the other.
     restored.wait_for_ok("PUT /meta/later", "yes");
     for (member, other) in [(&restored, &node), (&node, &restored)] {
@@ -207,6 +215,7 @@ fn backup_under_load_contains_all_acknowledged_writes() {
     let mut half_restored = start_on_host_at(&other, &host, &[]);
     half_restored.wait_for_log("contains an incomplete copy of the logs", 1);
     assert!(!half_restored.wait_for_exit().success());
+
     let (code, _, err) = restore(&backup, &data);
     assert!(code == 1 && err.contains("is not empty"), "{code} {err}");
     let mut restore_command = diwan();

@@ -68,6 +68,7 @@ fn call_url(url: &str, arguments: &[&str]) -> (i32, String, String) {
         .args(arguments)
         .output()
         .unwrap();
+
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap().trim_end().to_owned();
     (status.code().unwrap(), text(stdout), text(stderr))
 }
@@ -88,11 +89,13 @@ fn results_exceptions_and_usage_errors_have_distinct_output() {
     );
     let (code, out, err) = run_call(&["com.x.Shop:1.0", "add(long,long)", r#"[1, 2]"#]);
     assert_eq!((code, out.as_str(), err.as_str()), (0, "3", ""));
+
     let order = r#"[{"$class": "com.x.Order", "id": {"$long": 9}, "skus": ["a", "b"]}]"#;
     let (code, out, _) = run_call(&["com.x.Shop", "order", order]);
     let response: serde_json::Value = serde_json::from_str(&out).unwrap();
     let expected = serde_json::json!({"$class": "com.x.Order", "id": 9, "skus": ["b", "a"]});
     assert_eq!((code, response), (0, expected));
+
     let (code, out, err) = run_call(&["com.x.Shop:1.0", "add", "[1, 2]", "--repeat", "50"]);
     assert_eq!((code, out.as_str()), (0, "3"));
     assert!(err.contains("50 sequential calls"), "{err}");
@@ -142,6 +145,7 @@ fn unreachable_server_is_reported() {
     let server = Server::builder("127.0.0.1:0").workers(1).start().unwrap();
     let addr = server.local_addr();
     drop(server);
+
     let output = Command::new(env!("CARGO_BIN_EXE_diwan"))
         .args([
             "call",
@@ -152,6 +156,7 @@ fn unreachable_server_is_reported() {
         ])
         .output()
         .unwrap();
+
     let err = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(err.contains("not connected: Connection refused"), "{err}");
@@ -167,6 +172,7 @@ fn help_version_and_completions_are_printed() {
         assert!(output.status.success(), "{arguments:?}");
         String::from_utf8(output.stdout).unwrap()
     };
+
     assert!(run(&["--help"]).contains("diwan demo"));
     assert!(run(&["help", "call"]).contains("Exit codes:"));
     assert!(run(&["completions", "bash"]).contains("_diwan()"));
@@ -185,6 +191,7 @@ fn the_scheme_selects_the_binding() {
         .publish(ShopServer::new(Service))
         .start()
         .unwrap();
+
     for (scheme, query) in [
         ("dubbo", ""),
         ("tri", ""),
@@ -194,11 +201,13 @@ fn the_scheme_selects_the_binding() {
         let url = format!("{scheme}://{}{query}", server.local_addr());
         let (code, out, err) = call_url(&url, &["com.x.Shop:1.0", "add", "[1, 2]"]);
         assert_eq!((code, out.as_str()), (0, "3"), "{url}: {err}");
+
         let order = r#"[{"$class": "com.x.Order", "id": {"$long": 9}, "skus": ["a", "b"]}]"#;
         let (code, out, err) = call_url(&url, &["com.x.Shop:1.0", "order", order]);
         assert_eq!(code, 0, "{url}: {err}");
         let response: serde_json::Value = serde_json::from_str(&out).unwrap();
         assert_eq!(response["skus"], serde_json::json!(["b", "a"]), "{url}");
+
         let (code, _, err) = call_url(&url, &["com.x.Shop:1.0", "fail"]);
         assert!(code != 0 && err.contains("sold out"), "{url}: {err}");
     }
@@ -213,12 +222,14 @@ async fn every_binding_works_over_tls() {
         key: Some(certificate.signing_key.serialize_pem().into_bytes()),
         alpn: vec![b"h2".to_vec()],
     };
+
     let mut options = ConsumerOptions::default();
     let trusted = Pem {
         ca: pem.ca.clone(),
         ..Pem::default()
     };
     options.connection.tls = Some(ClientTls::from_pem(&trusted, "localhost", true).unwrap());
+
     let server = Server::builder("127.0.0.1:0")
         .workers(1)
         .bindings(Binding::ALL)
@@ -226,6 +237,7 @@ async fn every_binding_works_over_tls() {
         .publish(ShopServer::new(Service))
         .start()
         .unwrap();
+
     for binding in Binding::ALL {
         let shop = ShopClient::direct(
             &format!("{binding}://{}", server.local_addr()),

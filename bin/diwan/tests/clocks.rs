@@ -143,6 +143,7 @@ fn leader_with_an_outvoted_clock_transfers_leadership() {
         .chain([&skewed_node])
         .for_each(Node::wait_for_roles);
     skewed_node.wait_for_upgrade();
+
     schedule_work(&skewed_node);
     for group in ["mq", "job", "config"] {
         let transfer = format!("POST /raft/{group}/transfer-leader?peer={}", skewed_node.id);
@@ -153,6 +154,7 @@ fn leader_with_an_outvoted_clock_transfers_leadership() {
             group["leading"] == true
         });
     }
+
     skewed_node.wait_for_json("/clock", |clock| {
         (0..2).all(|peer| !clock["peers"][peer]["ahead_ms"].is_null())
     });
@@ -165,6 +167,7 @@ fn leader_with_an_outvoted_clock_transfers_leadership() {
             group["role"] == "follower"
         });
     }
+
     others[0].wait_for_text("GET /cluster", &format!("The clock of {}", skewed_node.id));
     assert_nothing_is_early(&skewed_node);
     others[0].cli_ok(&["clock", "repair"]);
@@ -178,15 +181,18 @@ fn a_single_node_ignores_a_jump_until_it_is_confirmed() {
     let (clock, host) = (ShiftableClock::new(root.path()), free_host());
     let mut node = clock.start_single_node(&host);
     schedule_work(&node);
+
     clock.shift(-YEAR_S);
     assert_nothing_is_early(&node);
     clock.shift(0);
     node.wait_for_log("uses its own clock again", 1);
+
     clock.shift(YEAR_S);
     assert_nothing_is_early(&node);
     node.wait_for_json("/clock", |clock| {
         clock["state"] == "held" && node.data.join("clock-hold").exists()
     });
+
     node.stop();
     node = clock.start_single_node(&host);
     assert!(
@@ -201,6 +207,7 @@ fn a_single_node_ignores_a_jump_until_it_is_confirmed() {
     });
     node.wait_for_json("/job/v1/jobs/daily", |job| job["runs"] == 366);
     assert_date(&publish_and_get_date(&node), YEAR_S);
+
     // Undo the jump, as an operator would after finding that the clock was wrong.
     clock.shift(0);
     wait_for_progress(&node);
@@ -215,6 +222,7 @@ fn a_log_that_was_created_in_the_future_can_be_repaired() {
     let mut node = clock.start_single_node(&host);
     schedule_work(&node);
     assert_date(&publish_and_get_date(&node), YEAR_S);
+
     node.stop();
     clock.shift(0);
     node = clock.start_single_node(&host);
@@ -239,6 +247,7 @@ fn dates_are_correct_and_nothing_times_out_after_long_downtime() {
     define_waiting_saga(&node);
     let begin = || SeataClient::connect(&format!("{host}:8091")).begin("transfer");
     let earlier = begin();
+
     node.stop();
     clock.shift(8 * HOUR_S);
     let node = clock.start_single_node(&host);
@@ -249,6 +258,7 @@ fn dates_are_correct_and_nothing_times_out_after_long_downtime() {
     let earlier = node.get(&format!("/tx/v1/transactions/{earlier}"));
     assert_date(&earlier["begun_ms"], 0);
     assert_eq!(earlier["status"], "Begin");
+
     let saga = json!({ "id": "S", "machine": "wait", "params": {}, "wait_ms": 0 });
     node.wait_for_ok("POST /saga/v1/sagas", &saga.to_string());
     assert_date(&node.get("/saga/v1/sagas/S")["started_ms"], 8 * HOUR_S);

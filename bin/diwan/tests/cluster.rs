@@ -23,6 +23,7 @@ fn nodes_can_be_added_replaced_and_removed() {
             .contains("Healthy: single node")
     );
     first.wait_for_ok("PUT /meta/owner", "Ann");
+
     let join = |host: &str| start_on_host(root.path(), host, &["--join"]);
     let mut others = [join(&free_host()), join(&free_host())];
     for other in &others {
@@ -36,6 +37,7 @@ fn nodes_can_be_added_replaced_and_removed() {
         assert!(!again.contains(" changed"), "{again}");
         other.wait_for_roles();
     }
+
     // The status must also be correct after the groups have become quiescent.
     first.wait_for_text("GET /raft/system", "\"silent\":true");
     std::thread::sleep(Duration::from_millis(500));
@@ -70,6 +72,7 @@ fn nodes_can_be_added_replaced_and_removed() {
         status.starts_with("Degraded: tolerates no node failure\n"),
         "{status}"
     );
+
     let (code, out, _) = first.cli(&["cluster", "remove", &others[1].id]);
     assert!(
         code == 1 && out.contains("would not form a majority"),
@@ -80,6 +83,7 @@ fn nodes_can_be_added_replaced_and_removed() {
             .cli_ok(&["audit", "/cluster/remove"])
             .contains(" 409 ")
     );
+
     let fourth = join(&free_host());
     fourth.wait_for_ok("GET /livez", "");
     let (code, out, err) = first.cli(&["cluster", "replace", "127.0.0.1:1", &fourth.id]);
@@ -89,11 +93,13 @@ fn nodes_can_be_added_replaced_and_removed() {
     first.cli_ok(&["cluster", "replace", &lost, &fourth.id]);
     fourth.wait_for_roles();
     assert_eq!(fourth.wait_for_ok("GET /meta/owner", ""), "Ann");
+
     let status = first.cli_ok(&["cluster", "status"]);
     assert!(
         status.starts_with("Healthy: tolerates 1 node failure\n") && !status.contains(&lost),
         "{status}"
     );
+
     first.cli_ok(&["cluster", "remove", &fourth.id]);
     assert_eq!(fourth.cli(&["backup", "-"]).0, 1);
     let (code, out, _) = first.cli(&["cluster", "add", &lost, "--wait", "0"]);
@@ -121,11 +127,13 @@ fn node_with_a_duplicate_name_does_not_start() {
     let root = tempfile::tempdir().unwrap();
     let first = start_on_host(root.path(), &free_host(), &[]);
     first.wait_for_roles();
+
     let host = free_host();
     let mut duplicate = diwan();
     duplicate.env("DIWAN__LISTEN", format!("{host}:8701"));
     duplicate.args(["server", "--host", &host]);
     duplicate.args(["--node", &first.id, "--lifeline", "--data"]);
+
     let (code, _, error) = decode_output(duplicate.arg(root.path().join("twin")).output().unwrap());
     assert_eq!(code, 8, "{error}");
     let expected = format!("{}: another running node already has this name", first.id);
@@ -155,13 +163,16 @@ pub(crate) fn start_three_nodes(root: &Path) -> ([Node; 3], impl Fn(&Path, &str)
 fn emptied_node_does_not_elect_a_member_that_lacks_a_write() {
     let root = tempfile::tempdir().unwrap();
     let ([mut keeper, mut loser, mut lagging], start) = start_three_nodes(root.path());
+
     lagging.kill();
     keeper.wait_for_ok(&format!("PUT {ITEM}"), r#"{"content":"precious"}"#);
     keeper.kill();
     loser.kill();
+
     let empty = start(&root.path().join("empty"), &loser.host);
     let lagging = start(&lagging.data, &lagging.host);
     empty.wait_for_log("does not vote for", 9);
+
     let _keeper = start(&keeper.data, &keeper.host);
     for node in [&lagging, &empty] {
         assert!(
@@ -200,6 +211,7 @@ fn catching_up_node_is_unready_and_does_not_elect_a_lagging_member() {
     keeper.wait_for_ok(&format!("GET {ITEM}"), "");
     keeper.kill();
     loser.kill();
+
     let mut slow = diwan();
     slow.env("DIWAN__LIMITS__SNAPSHOT_BYTES_PER_SECOND", "100");
     slow.env("DIWAN__RAFT__SNAPSHOT_KEEP_ENTRIES", "0");
@@ -208,6 +220,7 @@ fn catching_up_node_is_unready_and_does_not_elect_a_lagging_member() {
     let mut loser = start(&loser.data, &loser.host);
     keeper.wait_for_roles();
     keeper.wait_for_ok("POST /raft/config/snapshot", "");
+
     loser.kill();
     let mut lagging = start(&lagging.data, &lagging.host);
     let mut empty = start(&root.path().join("empty"), &loser.host);
@@ -238,12 +251,14 @@ fn empty_nodes_with_begin_with_all_wait_for_the_restored_node() {
     let root = tempfile::tempdir().unwrap();
     let hosts = [(); 3].map(|()| free_host());
     let names = hosts.clone().map(|host| host + ":8701");
+
     let start = |host: &str| {
         let mut program = diwan();
         program.env("DIWAN__RAFT__BEGIN_WITH_ALL", "true");
         let peers = ["--peers", &names.join(",")];
         start_on_host_with(program, &root.path().join(host), host, &peers)
     };
+
     let mut first = start_on_host(root.path(), &hosts[0], &[]);
     first.wait_for_ok(&format!("PUT {ITEM}"), r#"{"content":"precious"}"#);
     let file = root.path().join("backup").display().to_string();
@@ -253,9 +268,11 @@ fn empty_nodes_with_begin_with_all_wait_for_the_restored_node() {
     let mut restore = diwan();
     restore.args(["restore", &file, "--data"]).arg(&first.data);
     assert_eq!(decode_output(restore.output().unwrap()).0, 0);
+
     let others = [start(&hosts[1]), start(&hosts[2])];
     others[0].wait_for_log("cannot connect to a member", 1);
     others.iter().for_each(wait_for_failed_elections);
+
     let first = start(&hosts[0]);
     first.wait_for_roles();
     for other in &others {
@@ -271,6 +288,7 @@ fn empty_nodes_with_begin_with_all_wait_for_the_restored_node() {
 fn member_rejoins_after_its_ip_address_changes() {
     let root = tempfile::tempdir().unwrap();
     let (hosts, stable_host) = (root.path().join("hosts"), free_host());
+
     let with_hosts_file = || {
         let mut command = Command::new("unshare");
         let inside = "mount --bind \"$0\" /etc/hosts && exec \"$@\"";
@@ -278,12 +296,14 @@ fn member_rejoins_after_its_ip_address_changes() {
         command.arg(&hosts).arg(diwan().get_program());
         command
     };
+
     let move_to = |host: &str| fs::write(&hosts, format!("{host} pod.test\n")).unwrap();
     let before = free_host();
     move_to(&before);
     let peers = format!("{stable_host}:8701,pod.test:8701");
     let data = root.path().join("stays");
     let first = start_on_host_with(with_hosts_file(), &data, &stable_host, &["--peers", &peers]);
+
     for host in [before, free_host()] {
         move_to(&host);
         let arguments = ["--peers", &peers, "--node", "pod.test:8701"];
@@ -303,9 +323,11 @@ fn member_rejoins_after_its_ip_address_changes() {
 fn sole_survivor_rejects_backups_until_its_peers_are_reset() {
     let root = tempfile::tempdir().unwrap();
     let (mut nodes, start) = start_three_nodes(root.path());
+
     let file = root.path().join("backup").display().to_string();
     nodes[0].cli_ok(&["backup", &file]);
     let good = fs::read(&file).unwrap();
+
     nodes.iter_mut().for_each(Node::kill);
     let last = start(&nodes[0].data, &nodes[0].host);
     last.wait_for_ok("GET /livez", "");
@@ -324,6 +346,7 @@ fn sole_survivor_rejects_backups_until_its_peers_are_reset() {
         let reset = reset.args(["--accept-loss", "--group", group]);
         assert_eq!(decode_output(reset.output().unwrap()).0, 0, "{group}");
     }
+
     last.wait_for_roles();
     let output = last.cli_ok(&["backup", &file]);
     assert!(
@@ -344,6 +367,7 @@ fn a_new_node_that_pauses_is_added_to_every_group() {
     let new = start_on_host(root.path(), &free_host(), &["--join"]);
     first.wait_for_roles();
     new.wait_for_ok("GET /livez", "");
+
     new.signal(Signal::STOP);
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -368,6 +392,7 @@ fn grow_cluster_then_enable_config(root: &Path, first: Node, second: &[&str]) ->
         nodes[0].cli_ok(&["cluster", "add", &other.id]);
         other.wait_for_ok("GET /readyz", "");
     }
+
     for (node, arguments) in nodes.iter_mut().zip([&[][..], second, &[]]) {
         node.stop();
         *node = start_on_host_at(&node.data, &node.host, arguments);
@@ -396,6 +421,7 @@ fn log_that_exists_on_one_node_is_not_bootstrapped_again() {
     let mut first = start_on_host(root.path(), &free_host(), &[]);
     first.wait_for_ok(&format!("PUT {ITEM}"), r#"{"content":"from before"}"#);
     first.stop();
+
     let first = start_on_host_at(&first.data, &first.host, &["--no-config"]);
     let nodes = grow_cluster_then_enable_config(root.path(), first, &[]);
     // The command waits for a leader for longer than the two nodes would need to elect one.

@@ -29,6 +29,7 @@ impl ConfigNode {
         let config = root.join(format!("{id}.toml"));
         let text = format!("[config]\nnacos = \"{nacos}\"\napollo = \"{apollo}\"\n{extra}");
         fs::write(&config, text).unwrap();
+
         let config = config.to_string_lossy();
         let off = ["--no-registry", "--no-tx", "--no-saga"];
         let extra = ["--peers", peers, "--config", &config];
@@ -89,6 +90,7 @@ fn gray_release_rollback_export_and_import_work_end_to_end() {
     let id = free_address();
     let server = ConfigNode::start(root.path(), &id, &id);
     server.wait_for_api();
+
     let file = root.path().join("limits.properties");
     let put = |value: &str, extra: &[&str]| {
         fs::write(&file, value).unwrap();
@@ -115,10 +117,12 @@ fn gray_release_rollback_export_and_import_work_end_to_end() {
         let waiting = scope.spawn(move || {
             server.nacos_request("POST /nacos/v1/cs/configs/listener", canary, &listening)
         });
+
         eventually_value(
             || server.config_cli_ok(&["watchers", "limits.properties"]),
             |watchers| watchers.contains("127.0.0.1"),
         );
+
         let dry = put("limit=200", &["--label", "tag=canary", "--dry-run"]);
         assert!(dry.contains("127.0.0.1"), "{dry}");
         assert_eq!(
@@ -132,6 +136,7 @@ fn gray_release_rollback_export_and_import_work_end_to_end() {
             (200, "limits.properties%02DEFAULT_GROUP%01")
         );
     });
+
     assert_eq!(
         server.read_nacos_config("Vipserver-Tag: canary\r\n"),
         "limit=200"
@@ -151,6 +156,7 @@ fn gray_release_rollback_export_and_import_work_end_to_end() {
         (code, &*difference),
         (1, "-    1 limit=100\n+    1 limit=300\n")
     );
+
     server.config_cli_ok(&["rollback", "limits.properties", "--to", "1"]);
     assert_eq!(
         server.config_cli_ok(&["get", "limits.properties"]),
@@ -158,6 +164,7 @@ fn gray_release_rollback_export_and_import_work_end_to_end() {
     );
     let history = server.config_cli_ok(&["history", "limits.properties"]);
     assert_eq!(history.matches("per transfer").count(), 2, "{history}");
+
     let zip = root.path().join("all.zip");
     let zip = zip.to_str().unwrap();
     server.config_cli_ok(&["export", zip]);
@@ -171,6 +178,7 @@ fn gray_release_rollback_export_and_import_work_end_to_end() {
         server.config_cli_ok(&["get", "copy/DEFAULT_GROUP/limits.properties"]),
         "limit=100"
     );
+
     // The export must not include `precopy`, whose name ends with `copy`.
     server.config_cli_ok(&["import", zip, "--namespace", "precopy"]);
     server.config_cli_ok(&["export", zip, "--namespace", "copy"]);
@@ -185,6 +193,7 @@ fn gray_release_rollback_export_and_import_work_end_to_end() {
             .len(),
         2
     );
+
     put("limit=7", &[]);
     let (code, difference, _) = server.config_cli(&["diff", "--namespaces", "copy", "public"]);
     assert_eq!(
@@ -194,9 +203,11 @@ fn gray_release_rollback_export_and_import_work_end_to_end() {
             "DEFAULT_GROUP/limits.properties\n-    1 limit=100\n+    1 limit=7\n"
         )
     );
+
     fs::write(&file, "{\n \"a\": }").unwrap();
     let (code, _, err) = server.config_cli(&["put", "limits.json", file.to_str().unwrap()]);
     assert!(code == 1 && err.contains("line 2, column 7"), "{err}");
+
     let import = "POST /nacos/v1/cs/configs?import=true";
     let (code, reason) = server.nacos_request(import, "", "no file");
     assert!(
@@ -243,6 +254,7 @@ fn an_import_writes_all_entries_or_none() {
         let id = free_address();
         let server = ConfigNode::start_with(root.path(), &id, &id, settings);
         server.wait_for_api();
+
         let (code, _, err) = server.config_cli(&["import", file.to_str().unwrap()]);
         assert_eq!(
             code == 1 && err.contains("g/b.json: invalid json"),
@@ -265,10 +277,12 @@ fn value_survives_leader_loss_and_is_readable_through_apollo() {
         .iter()
         .map(|id| ConfigNode::start(root.path(), id, &ids.join(",")))
         .collect();
+
     for server in &servers {
         server.node.wait_for_groups();
         server.wait_for_api();
     }
+
     let publish = |server: &ConfigNode, dataid: &str, value: &str| {
         let body = format!("dataId={dataid}&group=DEFAULT_GROUP&content={value}");
         server.nacos_request("POST /nacos/v1/cs/configs", "", &body)
@@ -282,6 +296,7 @@ fn value_survives_leader_loss_and_is_readable_through_apollo() {
         // After a node has acknowledged a change, it never returns an older value.
         assert_eq!(server.read_nacos_config(""), format!("limit={number}"));
     }
+
     // A listener on one node is visible from another node.
     std::thread::scope(|scope| {
         let wait = "Long-Pulling-Timeout: 30000\r\n";
@@ -300,16 +315,19 @@ fn value_survives_leader_loss_and_is_readable_through_apollo() {
         assert_eq!(publish(&servers[2], "watched", "x"), (200, "true".into()));
         assert_eq!(waiting.join().unwrap().0, 200);
     });
+
     wait_for_server_lists(&servers);
     let leader_index = servers.iter().position(|server| {
         let group = server.node.http("GET /raft/config", "").1;
         group.contains("\"role\":\"leader\"")
     });
+
     servers.remove(leader_index.unwrap());
     wait_for_server_lists(&servers);
     let down = "GET /nacos/v2/core/cluster/node/list?state=down";
     let down: Value = serde_json::from_str(&servers[0].nacos_request(down, "", "").1).unwrap();
     assert_eq!(down["data"].as_array().unwrap().len(), 1, "{down}");
+
     for server in &servers {
         // A follower that missed the commit of the change applies it once there is a new leader.
         eventually_value(
@@ -332,6 +350,7 @@ fn unauthenticated_clients_cannot_read_or_write() {
     for server in &servers {
         server.wait_for_api();
     }
+
     let add = |name: &str, password: &str, extra: &[&str]| {
         let mut command = diwan();
         let command = command.args([
@@ -351,6 +370,7 @@ fn unauthenticated_clients_cannot_read_or_write() {
             .unwrap();
         child.wait().unwrap().success()
     };
+
     assert!(!add("ann", "short", &[]));
     assert!(add("ann", "correct horse\n", &[]));
     servers[0].config_cli_ok(&["users", "grant", "ann", "public/DEFAULT_GROUP"]);
@@ -366,6 +386,7 @@ fn unauthenticated_clients_cannot_read_or_write() {
             .0,
         403
     );
+
     let response = log_in(&servers[0], "correct+horse").1;
     let response: Value = serde_json::from_str(&response).unwrap();
     let token = response["accessToken"].as_str().unwrap();
@@ -373,6 +394,7 @@ fn unauthenticated_clients_cannot_read_or_write() {
     let file = root.path().join("limits.properties");
     fs::write(&file, "limit=1\n").unwrap();
     servers[0].config_cli_ok(&["put", "limits.properties", &file.to_string_lossy()]);
+
     // The other node also accepts the token.
     let read = "GET /nacos/v1/cs/configs?dataId=limits.properties&group=DEFAULT_GROUP";
     let bearer = format!("Authorization: Bearer {token}\r\n");
@@ -383,6 +405,7 @@ fn unauthenticated_clients_cannot_read_or_write() {
     eventually_value(read_statuses, |statuses| statuses[1] != 404);
     assert_eq!(read_statuses(), [403, 200, 403]);
     assert!(servers[1].rejected_count("forbidden") >= 2);
+
     let other = format!("{read}2&tenant=team&accessToken={token}");
     assert_eq!(servers[0].nacos_request(&other, "", "").0, 403);
     let publish = "POST /nacos/v1/cs/configs";
@@ -393,6 +416,7 @@ fn unauthenticated_clients_cannot_read_or_write() {
         servers[0].nacos_request(publish, "", &body),
         (200, "true".into())
     );
+
     assert!(
         servers[0]
             .config_cli_ok(&["users", "list"])

@@ -46,6 +46,7 @@ fn status_lists_the_roles_and_its_check_fails_outside_a_cluster() {
             .expect(&err);
         assert!(row.contains("running") && row.contains(":8091"), "{out}");
     }
+
     let joining = start_on_host(root.path(), &free_host(), &["--join"]);
     joining.wait_for_ok("GET /livez", "");
     for command in ["status", "cluster status"] {
@@ -144,6 +145,7 @@ fn changing_a_job_names_or_keeps_its_other_fields() {
         json!(fields),
         json!([{ "delay_ms": 86_400_000 }, "east", 1, 1_500, "ROUND"])
     );
+
     let out = node.cli_ok(&split_words(&format!("{add} --retries 1")));
     for field in ["delay_ms", "params", "route", "timeout_ms"] {
         assert!(out.contains(&format!("reset {field}: ")), "{out}");
@@ -171,10 +173,12 @@ fn admin_port_accepts_bodies_up_to_each_roles_limit() {
     let rules = write_file(&root, "RULES.JSON", format!("\u{feff}{rules}"));
     node.wait_for_ok("GET /quota/v1/rules", "");
     node.cli_ok(&["guard", "rules", "put", "shop", &rules]);
+
     let script = write_file(&root, "job.sh", "echo hello\n".repeat(20_000));
     node.cli_ok(&split_words(&format!(
         "job add big --app a --script {script} --script-type GLUE_SHELL"
     )));
+
     let body = write_file(&root, "body", "\"".repeat(4 << 20));
     node.cli_ok(&["mq", "send", "orders", "--file", &body]);
     let (code, error) = node
@@ -189,6 +193,7 @@ fn files_may_have_a_byte_order_mark_and_a_syntax_error_is_located_once() {
     let saga = r#"{"Name": "m", "StartState": "E", "States": {"E": {"Type": "Succeed"}}}"#;
     let database = "databaseName: d\r\ndataSources:\r\n  ds: {url: 'jdbc:mysql://127.0.0.1/d', \
                     username: u}\r\nauthority: {users: [{user: a@%, password: p}]}\r\n";
+
     for (command, name, valid, invalid) in [
         ("guard rules check", "R.JSON", r#"{"flow": []}"#, "{\n  ]"),
         ("saga check", "S.JSON", saga, "{\n  ]"),
@@ -217,6 +222,7 @@ fn files_may_have_a_byte_order_mark_and_a_syntax_error_is_located_once() {
                     .unwrap(),
             )
         };
+
         assert_eq!(run(&format!("\u{feff}{valid}")), run(valid), "{command}");
         let (code, out, err) = run(invalid);
         let text = out + &err;
@@ -244,6 +250,7 @@ fn a_configuration_keeps_its_byte_order_mark_and_a_syntax_error_names_the_file()
         node.cli_ok(&["config", "put", name, &write_file(&root, name, content)]);
         assert_eq!(node.cli(&["config", "get", name]).1, content);
     }
+
     let file = write_file(&root, "broken", "{\n  ]");
     let (code, _, err) = node.cli(&["config", "put", "A.JSON", &file]);
     assert!(code == 1 && err.contains(&file), "{err}");
@@ -262,6 +269,7 @@ fn certificates_may_have_a_byte_order_mark() {
                 .unwrap(),
         )
     };
+
     let (_, settings, _) = run("cert dev 127.0.0.1 --validity 2d");
     for name in ["ca.pem", "127.0.0.1.pem", "127.0.0.1.key"] {
         let pem = fs::read_to_string(root.path().join(name)).unwrap();
@@ -276,6 +284,7 @@ fn certificates_may_have_a_byte_order_mark() {
 fn start_queue_with_backlog() -> (TempDir, crate::mq::QueueNode) {
     let (root, queue, mut client) = start_with_orders_topic();
     (0..3).for_each(|_| drop(send_message(&mut client, &[("e", "0")], b"order")));
+
     let commit = [
         ("consumerGroup", "billing"),
         ("topic", "orders"),
@@ -289,6 +298,7 @@ fn start_queue_with_backlog() -> (TempDir, crate::mq::QueueNode) {
             .code,
         0
     );
+
     let has_lag = |code, body: &str| code == 200 && body.contains("\"lag\":2");
     queue
         .node
@@ -315,6 +325,7 @@ fn a_reset_shows_the_old_and_new_offsets_and_a_dry_run_changes_nothing() {
             "{out}"
         );
     }
+
     let out = queue.mq_cli(&split_words("reset billing orders --from 1h"));
     assert!(
         out.ends_with("0 messages skipped, 3 messages to consume again.\n"),

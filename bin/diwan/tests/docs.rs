@@ -56,6 +56,7 @@ fn links_lead_to_files_and_headings() {
             .split("](")
             .skip(1)
             .filter_map(|link_start| Some(link_start.split_once(')')?.0));
+
         for link in links.filter(|link| !link.starts_with("http")) {
             let (file, wanted) = link.split_once('#').unwrap_or((link, ""));
             let target = if file.is_empty() {
@@ -63,6 +64,7 @@ fn links_lead_to_files_and_headings() {
             } else {
                 page.with_file_name(file)
             };
+
             let has_heading = || {
                 let is_wanted =
                     |line: &str| line.starts_with('#') && heading_anchor(line) == wanted;
@@ -73,6 +75,7 @@ fn links_lead_to_files_and_headings() {
             }
         }
     }
+
     assert!(broken.is_empty(), "{broken:#?}");
 }
 

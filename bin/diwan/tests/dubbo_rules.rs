@@ -108,6 +108,7 @@ async fn consumers_and_sagas_follow_tags_conditions_and_overrides() {
         let key = Key::new("dubbo", format!("com.x.Shop:1.0:.{kind}"));
         nacos.publish(key, rule).await.unwrap();
     };
+
     let registry = dubbo_settings(&host, &[]).connect("front").unwrap();
     let options = ConsumerOptions {
         timeout: Duration::from_secs(600),

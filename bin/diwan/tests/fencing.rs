@@ -111,6 +111,7 @@ fn old_members_stop_serving_after_a_forced_recovery() {
             memory.is_ok_and(|memory| memory.contains("\"number\":1"))
         });
     }
+
     assert_eq!(
         wait_for_status(survivor, READ_CONFIG, &token, 200),
         "recovered"

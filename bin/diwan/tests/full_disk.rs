@@ -34,6 +34,7 @@ impl SmallDisk {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
+
         let mut ready = String::new();
         let output = BufReader::new(keeper.stdout.as_mut().unwrap()).read_line(&mut ready);
         let disk = Self {
@@ -86,6 +87,7 @@ fn full_disk_rejects_writes_until_space_is_freed() {
     let host = free_host();
     let mut node = disk.start_node(&host);
     node.wait_for_ok("GET /readyz", "");
+
     disk.fill();
     let mut written = vec![String::new(); KEYS];
     let value = |number: usize| format!("{number} ").repeat(10_000);
@@ -102,10 +104,12 @@ fn full_disk_rejects_writes_until_space_is_freed() {
         }
         None
     });
+
     let (code, reason) = rejection.expect("the disk is never full");
     assert!(code == 507 && reason.contains("disk"), "{code} {reason}");
     let status = node.wait_for_ok("GET /cluster", "");
     assert!(status.contains("has a full disk"), "{status}");
+
     let assert_values_kept = |node: &Node| {
         for (key, value) in written
             .iter()
@@ -132,6 +136,7 @@ fn full_disk_rejects_writes_until_space_is_freed() {
         code == 507 || reason.contains("may or may not have been applied"),
         "{code} {reason}"
     );
+
     fs::remove_file(disk.file_path("filler")).unwrap();
     node.wait_for_ok("PUT /meta/more", "after all");
     assert_eq!(node.wait_for_ok("GET /meta/more", ""), "after all");
@@ -147,19 +152,23 @@ fn restore_on_a_full_disk_leaves_no_empty_cluster_and_can_be_retried() {
         free_host(),
         root.path().join("backup").display().to_string(),
     );
+
     let lost = start_on_host(root.path(), &host, &[]);
     lost.wait_for_ok("PUT /meta/owner", "Ann");
     lost.cli_ok(&["backup", &backup]);
     drop(lost);
+
     let restore = || {
         let mut restore = disk.diwan();
         restore.args(["restore", &backup, "--data"]);
         decode_output(restore.arg(disk.directory.join("data")).output().unwrap()).0
     };
+
     disk.fill();
     let filler = File::options().write(true).open(disk.file_path("filler"));
     filler.unwrap().set_len(390 << 20).unwrap();
     assert_eq!(restore(), 1);
+
     fs::remove_file(disk.file_path("filler")).unwrap();
     assert_eq!(disk.start_node(&host).wait_for_exit().code(), Some(6));
     assert_eq!(restore(), 0);

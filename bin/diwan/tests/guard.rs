@@ -42,6 +42,7 @@ impl TokenServer {
         let text =
             format!("[quota]\nlisten = '{tokens}'\ncommands = '{commands}'\n[config]\n{store}");
         fs::write(&config, text).unwrap();
+
         let off = [
             "--no-registry",
             "--no-tx",
@@ -53,11 +54,13 @@ impl TokenServer {
         let arguments = [&off[..], &["--config", config.to_str().unwrap()]].concat();
         let node = start_node_with_all_roles(root, &free_address(), &arguments);
         node.wait_for_ready();
+
         let server = Self {
             node,
             tokens,
             commands,
         };
+
         // The role starts shortly after the node.
         eventually("the token server", || {
             server.cli(&["quota", "status"]).0 == 0
@@ -105,12 +108,14 @@ fn rules_can_be_listed_and_validated_and_keep_their_history() {
     let server = TokenServer::start(root.path());
     let file = root.path().join("rules.json");
     let file = file.to_str().unwrap();
+
     for count in [5, 6] {
         let rules = format!(r#"{{"flow": [{{"resource": "pay", "count": {count}}}]}}"#);
         fs::write(file, rules).unwrap();
         let (code, _, stderr) = server.cli(&["guard", "rules", "put", "shop", file]);
         assert_eq!(code, 0, "{stderr}");
     }
+
     let rules = |action: &[&str]| server.cli(&[&["guard", "rules"], action].concat()).1;
     let listed = rules(&["list"]);
     assert!(
@@ -119,14 +124,17 @@ fn rules_can_be_listed_and_validated_and_keep_their_history() {
     );
     let newest: serde_json::Value = serde_json::from_str(&rules(&["get", "shop"])).unwrap();
     assert_eq!(newest["flow"][0]["count"], 6);
+
     let earlier = rules(&["history", "shop"]);
     assert!(
         earlier.starts_with("revision ") && earlier.contains(r#""count":5"#),
         "{earlier}"
     );
     assert_eq!(earlier.lines().count(), 1);
+
     let checked = server.cli(&["guard", "rules", "check", file]);
     assert_eq!(checked, (0, format!("{file}: 1 rule\n"), String::new()));
+
     fs::write(
         file,
         r#"{"flow": [{"resource": "pay", "count": -1}, {"resource": "pay", "count": 1}]}"#,
@@ -143,8 +151,10 @@ fn rules_can_be_listed_and_validated_and_keep_their_history() {
         "{output}"
     );
     assert!(stderr.contains("flow rule 0, count"), "{stderr}");
+
     let lenient = server.cli(&["guard", "rules", "check", "--lenient", file]);
     assert_eq!((lenient.0, lenient.1), (0, format!("{file}: 1 rule\n")));
+
     fs::write(file, "[").unwrap();
     let (code, output, stderr) = server.cli(&["guard", "rules", "check", "--lenient", file]);
     assert!(
@@ -159,6 +169,7 @@ fn a_flow_config_without_a_namespace_applies_to_later_namespaces() {
     let root = tempfile::tempdir().unwrap();
     let server = TokenServer::start(root.path());
     server.wait_for_upgrade();
+
     for command in [
         "modifyFlowConfig?data=%7B%22maxAllowedQps%22%3A1234%7D",
         "modifyFlowRules?namespace=shop&data=%5B%5D",
@@ -166,6 +177,7 @@ fn a_flow_config_without_a_namespace_applies_to_later_namespaces() {
         let response = server.send_command(&format!("cluster/server/{command}"));
         assert_eq!(response, Some((200, "success".to_owned())));
     }
+
     for command in [
         "fetchConfig",
         "fetchConfig?namespace=shop",
@@ -184,6 +196,7 @@ fn general_commands_respond_like_sentinel() {
     let server = TokenServer::start(root.path());
     let rule = "%5B%7B%22resource%22%3A%22pay%22%2C%22count%22%3A5%7D%5D";
     let hot = "%5B%7B%22resource%22%3A%22pay%22%2C%22paramIdx%22%3A0%2C%22count%22%3A5%7D%5D";
+
     for (command, code, expected) in [
         ("getRules", 400, "invalid type"),
         ("getRules?type=flow", 200, "[]"),
@@ -206,6 +219,7 @@ fn general_commands_respond_like_sentinel() {
         let response = server.send_command(command);
         assert_eq!(response, Some((code, expected.to_owned())), "{command}");
     }
+
     let json = |command: &str| -> serde_json::Value {
         let (code, text) = server.send_command(command).unwrap();
         assert_eq!(code, 200, "{command}: {text}");
@@ -218,6 +232,7 @@ fn general_commands_respond_like_sentinel() {
     assert_eq!(json("systemStatus")["qps"], 0.0);
     assert_eq!(json("getClusterMode")["mode"], 1);
     assert_eq!(json("cluster/server/info")["appName"], "diwan");
+
     let all = json("api");
     let all: Vec<&str> = all
         .as_array()
@@ -229,6 +244,7 @@ fn general_commands_respond_like_sentinel() {
         all.contains(&"/metric") && all.contains(&"/cluster/server/info"),
         "{all:?}"
     );
+
     let (_, metric) = server.send_command("metric?startTime=1").unwrap();
     if cfg!(target_os = "linux") {
         let line = metric.lines().find(|line| line.contains("|__cpu_usage__|"));
@@ -246,6 +262,7 @@ fn split_and_pipelined_frames_are_handled() {
         diwan_sentinel::write_flow(&mut frame, id, 4242, 1);
         frame
     };
+
     let connect = || {
         let stream = TcpStream::connect(&server.tokens).unwrap();
         stream.set_read_timeout(Some(wait_timeout())).unwrap();
@@ -257,10 +274,12 @@ fn split_and_pipelined_frames_are_handled() {
         stream.read_exact(&mut frame).unwrap();
         diwan_sentinel::read_reply(&frame[2..]).unwrap()
     };
+
     // One client disconnects in the middle of a frame, and another pauses in the middle of a frame.
     connect().write_all(&flow(1)[..9]).unwrap();
     let mut slow = connect();
     slow.write_all(&flow(2)[..9]).unwrap();
+
     let mut other = connect();
     let count = 10_000;
     let mut writing = other.try_clone().unwrap();
@@ -274,8 +293,10 @@ fn split_and_pipelined_frames_are_handled() {
         );
     }
     writer.join().unwrap();
+
     slow.write_all(&flow(2)[9..]).unwrap();
     assert_eq!(read_reply(&mut slow).id, 2);
+
     // A frame with an invalid length closes its connection and is counted.
     slow.write_all(&[0xff; 8]).unwrap();
     assert_eq!(slow.read(&mut [0; 8]).unwrap_or(0), 0);
@@ -290,6 +311,7 @@ fn split_and_pipelined_frames_are_handled() {
 fn application_is_contacted_only_at_its_heartbeat_source_address() {
     let root = tempfile::tempdir().unwrap();
     let server = TokenServer::start(root.path());
+
     // A listener on a second loopback address with the same port simulates the other host.
     let (caller_listener, other) = loop {
         let caller_listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -300,6 +322,7 @@ fn application_is_contacted_only_at_its_heartbeat_source_address() {
         }
     };
     let port = caller_listener.local_addr().unwrap().port();
+
     let (sender, requests) = mpsc::channel();
     std::thread::spawn(move || {
         for stream in caller_listener.incoming() {
@@ -314,6 +337,7 @@ fn application_is_contacted_only_at_its_heartbeat_source_address() {
             }
         }
     });
+
     let file = root.path().join("rules.json");
     fs::write(&file, r#"{"flow": [{"resource": "pay", "count": 5}]}"#).unwrap();
     let put = ["guard", "rules", "put", "shop", file.to_str().unwrap()];
@@ -324,11 +348,13 @@ fn application_is_contacted_only_at_its_heartbeat_source_address() {
     assert!(registered.unwrap().1.contains("\"success\":true"));
     let first = requests.recv_timeout(wait_timeout()).unwrap();
     assert!(first.starts_with("POST /setRules"), "{first}");
+
     assert_eq!(server.cli(&["guard", "top", "--once"]).0, 0);
     let is_metric = |request: String| request.starts_with("GET /metric?");
     eventually("the application to be polled", || {
         requests.try_recv().is_ok_and(is_metric)
     });
+
     other.set_nonblocking(true).unwrap();
     assert!(other.accept().is_err(), "the node called another address");
 }
@@ -339,10 +365,12 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
     let server = TokenServer::start(root.path());
     let (node, commands) = (&server.node, &server.commands);
     let cli = |arguments: &[&str]| server.cli(arguments);
+
     let rules = root.path().join("rules.json");
     let rules = rules.to_str().unwrap();
     fs::write(rules, r#"{"flow": [{"resource": "pay", "count": 0}]}"#).unwrap();
     assert_eq!(cli(&["guard", "rules", "put", "shop", rules]).0, 0);
+
     let guard = Guard::default();
     guard.connect(commands.clone(), "shop").unwrap();
     let pay = guard.resource("pay");
@@ -354,6 +382,7 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
         }
         decision
     };
+
     eventually("the rules to arrive", || {
         matches!(call(), Decision::Refused(_))
     });
@@ -362,9 +391,11 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
         let (_, stderr, _) = cli(&["guard", "explain", "pay"]);
         stderr.contains("at most 0 calls per second")
     });
+
     let (_, top, _) = cli(&["guard", "top", "--once"]);
     let has = |text: &str| top.contains(text);
     assert!(["shop", "pay", "WAITING"].into_iter().all(has), "{top}");
+
     // Rejected calls are recorded. A replay shows that they would pass with a higher limit.
     let admin = node.admin.clone();
     let recording = std::thread::spawn(move || {
@@ -383,6 +414,7 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
         call();
         std::thread::sleep(Duration::from_millis(10));
     }
+
     let (code, calls, stderr) = recording.join().unwrap();
     assert_eq!(code, 0, "{stderr}");
     let file = root.path().join("calls.jsonl");
@@ -390,9 +422,11 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
     let file = file.to_str().unwrap();
     let (_, replayed, stderr) = cli(&["guard", "replay", file]);
     assert!(replayed.contains("\tflow*"), "{calls} {replayed} {stderr}");
+
     fs::write(rules, r#"{"flow": [{"resource": "pay", "count": 1000}]}"#).unwrap();
     let (_, replayed, _) = cli(&["guard", "replay", "--rules", rules, file]);
     assert!(replayed.contains("\tpass*"), "{replayed}");
+
     fs::write(rules, r#"{"flow": [{"resource": "pay", "count": -1}]}"#).unwrap();
     let (code, _, stderr) = cli(&["guard", "rules", "put", "shop", rules]);
     assert!(
@@ -403,11 +437,13 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
     assert_eq!(cli(&["guard", "rules", "put", "shop", rules]).0, 0);
     let (code, ..) = cli(&["guard", "rules", "rollback", "shop"]);
     assert_eq!(code, 0);
+
     let rule = "%5B%7B%22resource%22%3A%22r%22%2C%22count%22%3A5%2C%22clusterMode%22%3Atrue%2C%22clusterConfig%22%3A%7B%22flowId%22%3A7%7D%7D%5D";
     let path = format!("cluster/server/modifyFlowRules?namespace=shop&data={rule}");
     assert_eq!(server.send_command(&path), Some((200, "success".into())));
     let moved = server.send_command("cluster/server/modifyTransportConfig?port=1&idleSeconds=600");
     assert_eq!(moved.unwrap().0, 400);
+
     for (command, status) in [
         ("modifyTransportConfig?idleSeconds=600", 200),
         ("modifyTransportConfig?idleSeconds=5", 400),
@@ -419,6 +455,7 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
         let response = server.send_command(&format!("cluster/server/{command}"));
         assert_eq!(response.unwrap().0, status, "{command}");
     }
+
     // The application's local share of the limit is zero, so every call that passes has a token.
     let shared = r#"{"flow": [{"resource": "r", "count": 0, "clusterMode": true, "clusterConfig": {"flowId": 7}}]}"#;
     fs::write(rules, shared).unwrap();
@@ -433,9 +470,11 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
             }
         }
     };
+
     eventually("the rule to arrive", || {
         matches!(call(), Decision::Refused(_))
     });
+
     let (started, mut passed) = (Instant::now(), 0);
     while passed < 10 {
         assert!(
@@ -447,6 +486,7 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
     }
     // The limit allows five calls in any 850 ms, and a token is valid for 20 ms.
     assert!(started.elapsed() >= Duration::from_millis(800));
+
     let (_, status, _) = cli(&["quota", "status"]);
     let row = status.lines().find(|row| row.starts_with("shop"));
     let row: Vec<&str> = row.unwrap_or_default().split_whitespace().collect();

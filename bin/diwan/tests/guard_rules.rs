@@ -98,6 +98,7 @@ impl MockJavaApplication {
                 path => (StatusCode::BAD_REQUEST, format!("Unknown command `{path}`")),
             }
         };
+
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0"));
         let listener = listener.unwrap();
@@ -161,6 +162,7 @@ fn both_commands_name_unknown_fields_and_duplicate_flow_ids() {
         "guard rules put shop",
         "quota put --namespace shop",
     );
+
     for (commands, rules, code, expected) in [
         (&[check, put, quota][..], json!([misspelt]), 1, "\"cuont\""),
         (&[check, put, quota], json!([noted]), 0, "\"note\""),
@@ -195,6 +197,7 @@ fn the_token_server_follows_the_configuration_store() {
             (&rule["limit"], &rule["dataId"]) == (&limit, &data_id) && rule["perClient"] != true
         });
     };
+
     let publish = "config put SENTINEL_GROUP/shop-flow-rules";
     node.run_with_file_ok(
         "config put OTHER/shop-flow-rules",
@@ -204,6 +207,7 @@ fn the_token_server_follows_the_configuration_store() {
         node.run_with_file_ok(publish, json!([flow_rules(1)[0], cluster_rule(1, count)]));
         wait_for_limit(json!(f64::from(count)), json!("shop-flow-rules"));
     }
+
     eventually("the limit of 0 to block", || {
         node.server.request_token(1) == diwan_sentinel::Status::Blocked
     });
@@ -220,6 +224,7 @@ fn the_token_server_follows_the_configuration_store() {
     wait_for_limit(json!(9.0), Value::Null);
     let status = node.server.cli(&["quota", "status"]).1;
     assert!(status.contains("duplicate flow flowId 1"), "{status}");
+
     node.run_with_file_ok("quota put --namespace shop", "[]");
     wait_for_limit(json!(0.0), json!("shop-flow-rules"));
     let delete = ["config", "delete", "SENTINEL_GROUP/shop-flow-rules"];
@@ -250,11 +255,13 @@ fn rules_that_another_leader_pushed_are_removed() {
     node.server.wait_for_upgrade();
     java.load(json!({ BROKEN: [] }));
     node.send_heartbeat(&java);
+
     let rules = json!({"flow": flow_rules(5), "degrade": degrade_rules(1)});
     node.run_with_file_ok("guard rules put shop", rules);
     eventually("the push to fail", || {
         node.run_json("quota application list --json")[0]["rules_error"].is_string()
     });
+
     node.run_with_file_ok("guard rules put shop", "{}");
     java.load(json!({"flow": flow_rules(5), "degrade": degrade_rules(2)}));
     node.wait_for_delivery(&java, json!({"degrade": degrade_rules(2)}));
@@ -289,6 +296,7 @@ fn a_rejected_kind_is_reported_and_does_not_block_the_others() {
         "guard rules put shop",
         json!({"param": param, "system": system}),
     );
+
     node.send_heartbeat(&java);
     eventually("the rejection to be listed", || {
         let listed = node.server.cli(&["quota", "application", "list"]).1;
@@ -308,6 +316,7 @@ fn a_rust_application_loses_a_removed_kind() {
         let now_ns = diwan_guard::now_ns();
         pay.ask(&Call::default(), &mut Entry::default(), now_ns) == Decision::Pass
     };
+
     for removal in [&["guard", "rules", "rollback", "shop"][..], &[]] {
         let rules = json!({"flow": flow_rules(0), "gw-flow": flow_rules(1)});
         node.run_with_file_ok("guard rules put shop", rules);
@@ -334,12 +343,14 @@ fn an_import_changes_nothing_unless_all_sources_agree() {
     node.run_with_file_ok("guard rules put shop", &stored);
     first.load(json!({"flow": flow_rules(5)}));
     second.load(json!({"flow": flow_rules(6)}));
+
     let import = |options: &str| {
         let command = format!("guard rules import shop{options}");
         node.server.cli(&Vec::from_iter(command.split(' ')))
     };
     let from = format!(" --from {}", first.address);
     let closed = free_address();
+
     for (options, code, expected) in [
         (String::new(), 1, "no instance"),
         (format!("{from} --overwrite --from {closed}"), 1, &*closed),
@@ -360,6 +371,7 @@ fn an_import_changes_nothing_unless_all_sources_agree() {
         assert!(is_right, "{options}: {actual} {out} {error}");
         assert_eq!(node.run_json("guard rules get shop"), stored);
     }
+
     assert_eq!(import(&format!("{from} --overwrite")).0, 0);
     let expected = json!({"flow": [flow_rules(5)[0], shadow], "degrade": degrade_rules(1)});
     assert_eq!(node.run_json("guard rules get shop"), expected);

@@ -97,6 +97,7 @@ fn register_executor(admin: &str, app: &str, address: &str) {
 fn read_request(stream: &TcpStream) -> Option<(String, Value)> {
     let mut reader = BufReader::new(stream);
     let (mut head, mut length) = (String::new(), 0);
+
     loop {
         let mut line = String::new();
         reader.read_line(&mut line).ok()?;
@@ -108,6 +109,7 @@ fn read_request(stream: &TcpStream) -> Option<(String, Value)> {
         }
         head += &line;
     }
+
     let mut body = vec![0; length];
     reader.read_exact(&mut body).ok()?;
     Some((head, serde_json::from_slice(&body).unwrap_or_default()))
@@ -143,6 +145,7 @@ impl Executor {
             parents: Arc::default(),
             strategies: Arc::default(),
         };
+
         let admins: Vec<String> = admins.iter().map(|server| server.admin.clone()).collect();
         register_executor(&admins[0], "bank", &executor.address);
         let serving = executor.clone();
@@ -161,6 +164,7 @@ impl Executor {
         let is_run = head.starts_with("POST /run ");
         let run = body["logId"].as_u64();
         let mut is_rejected = false;
+
         if let (true, Some(run)) = (is_run, run) {
             let due = body["logDateTime"].as_u64().unwrap();
             let params = body["executorParams"].as_str().unwrap().to_owned();
@@ -168,6 +172,7 @@ impl Executor {
             std::thread::sleep(Duration::from_millis(run % 4 * 2));
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
             assert!(now.as_millis() >= u128::from(due), "it is early");
+
             let mut runs = self.runs.lock().unwrap();
             let parent = head
                 .lines()
@@ -179,6 +184,7 @@ impl Executor {
                 let header = format!("{name}: {}", ids.next().unwrap());
                 assert!(head.lines().any(|line| line == header), "{head}");
             }
+
             self.parents.lock().unwrap().push(parent);
             let strategy = body["executorBlockStrategy"].clone();
             self.strategies.lock().unwrap().push(strategy);
@@ -191,10 +197,12 @@ impl Executor {
             is_rejected = (body["executorHandler"] == "busy" && *deliveries == 1)
                 || body["executorParams"] == "refuse";
         }
+
         let has_started = run.is_some_and(|run| self.runs.lock().unwrap().contains_key(&run));
         let text = if has_started { "begun" } else { "" };
         let content =
             json!({ "fromLineNum": 1, "toLineNum": 1, "logContent": text, "isEnd": true });
+
         let response = if is_rejected {
             json!([{ "logId": run, "handleCode": 500, "handleMsg": "There are tasks running" }])
         } else if head.starts_with("POST /idleBeat ") {
@@ -209,6 +217,7 @@ impl Executor {
             "HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n{response}"
         )
         .ok()?;
+
         if is_run && !is_rejected && body["executorHandler"] != "mute" {
             let code = if body["executorHandler"] == "fail" {
                 500
@@ -237,6 +246,7 @@ fn job_runs_on_schedule_and_on_manual_trigger() {
     let server = SchedulerNode::start(root.path(), &id, &id);
     server.wait_for_api();
     let executor = Executor::start(&[&server]);
+
     let registration = json!({ "registryGroup": "EXECUTOR", "registryKey": "x", "registryValue": "http://127.0.0.1:1" });
     assert_eq!(
         call_executor_api(&server.admin, "registry", "wrong", &registration),
@@ -255,6 +265,7 @@ fn job_runs_on_schedule_and_on_manual_trigger() {
             pair[0]["due"].as_u64().map(|due| due + 1_000)
         );
     }
+
     assert_eq!(runs[0]["state"], "SUCCEEDED");
     let first_due = runs[0]["due"].to_string();
     let first = runs[0]["id"].as_u64().unwrap();
@@ -328,6 +339,7 @@ fn job_runs_on_schedule_and_on_manual_trigger() {
         let (code, _, err) = server.job_cli(&[&add[..], arguments].concat());
         assert!(code == 1 && err.contains(reason), "{arguments:?}: {err}");
     }
+
     let reason = server.job_cli_ok(&["why", "interest", &first_due]);
     assert!(reason.starts_with("RAN: succeeded at http://"), "{reason}");
     let long_ago = server.job_cli_ok(&["why", "interest", "2020-01-01T00:00:00Z"]);
@@ -356,18 +368,21 @@ fn job_runs_on_schedule_and_on_manual_trigger() {
         );
         raw_http_request(&server.admin, "GET /job/v1/jobs/interest", &headers, "").unwrap()
     };
+
     assert_eq!(request("wrong").0, 401);
     let (status, job) = request(TOKEN);
     assert!(status == 200 && job.contains("\"version\":1"), "{job}");
 
     let run = server.job_cli_ok(&["trigger", "interest", "--wait", "20000"]);
     assert!(run.contains("SUCCEEDED"), "{run}");
+
     server.job_cli_ok(&["delete", "interest"]);
     let (code, _, err) = server.job_cli(&["run", "interest"]);
     assert!(
         code == 1 && err.contains("job \"interest\" does not exist"),
         "{err}"
     );
+
     let metrics = server.node.http("GET /metrics", "").1;
     assert!(
         metrics.contains("diwan_scheduler_runs_failed_total 3\n"),
@@ -383,29 +398,35 @@ fn no_due_time_is_lost_or_doubled_when_the_leader_dies() {
         .iter()
         .map(|id| SchedulerNode::start(root.path(), id, &ids.join(",")))
         .collect();
+
     for server in &servers {
         server.node.wait_for_groups();
         server.wait_for_api();
     }
+
     let executor = Executor::start(&servers.iter().collect::<Vec<_>>());
     let add = ["add", "poll", "--app", "bank", "--handler", "poll"];
     // With `FIRE_ALL`, no run is missed, however long the election takes.
     servers[0].job_cli_ok(&[&add[..], &["--every", "200", "--misfire", "FIRE_ALL"]].concat());
     servers[1].wait_for_runs("poll", |runs| runs.len() > 5);
+
     let leader_index = servers.iter().position(|server| {
         let group = server.node.http("GET /raft/job", "").1;
         group.contains("\"role\":\"leader\"")
     });
     servers.remove(leader_index.unwrap());
+
     let before = servers[0].fetch_runs("poll").len();
     servers[0].wait_for_runs("poll", |runs| runs.len() > before + 15);
     servers[1].job_cli_ok(&["pause", "poll"]);
     let runs = servers[0].wait_for_runs("poll", |runs| runs.iter().all(is_finished));
+
     let dues = runs.iter().map(|run| run["due"].as_u64().unwrap());
     let dues: BTreeSet<u64> = dues.collect();
     assert_eq!(dues.len(), runs.len(), "a due time was decided twice");
     let (first, last) = (dues.first().unwrap(), dues.last().unwrap());
     assert_eq!(dues.len() as u64, (last - first) / 200 + 1, "one was lost");
+
     let seen = executor.runs.lock().unwrap();
     for run in &runs {
         let (due, _, deliveries) = &seen[&run["id"].as_u64().unwrap()];
@@ -425,6 +446,7 @@ fn failed_run_is_traced_and_the_executor_gets_the_traceparent() {
     );
     let config = root.path().join("node.toml");
     fs::write(&config, text).unwrap();
+
     let off = ["--no-registry", "--no-tx", "--no-saga", "--no-config"];
     let config = config.to_string_lossy();
     let arguments = ["--no-quota", "--no-mq", "--peers", &id, "--config", &config];
@@ -433,10 +455,12 @@ fn failed_run_is_traced_and_the_executor_gets_the_traceparent() {
     server.wait_for_api();
     // The node traces its own calls once the trace store is ready.
     server.node.wait_for_ok("GET /observe/v1/status", "");
+
     let executor = Executor::start(&[&server]);
     let add = ["add", "night (1)", "--app", "bank", "--handler", "fail"];
     server.job_cli_ok(&add);
     server.job_cli_ok(&["run", "night (1)"]);
+
     let found = server
         .node
         .wait_for_text("GET /observe/v1/traces?error", "night (1)");
@@ -446,6 +470,7 @@ fn failed_run_is_traced_and_the_executor_gets_the_traceparent() {
         (&found[0]["service"], &found[0]["spans"]),
         (&json!("diwan"), &json!(1))
     );
+
     let shown = server
         .node
         .http(&format!("GET /observe/v1/traces/{trace}"), "");
@@ -466,11 +491,13 @@ fn missed_runs_reach_the_executor_in_order() {
     let add = ["add", "poll", "--app", "bank", "--handler", "poll"];
     server.job_cli_ok(&[&add[..], &["--every", "100", "--misfire", "FIRE_ALL"]].concat());
     server.wait_for_runs("poll", |runs| runs.len() > 3);
+
     server.node.kill();
     std::thread::sleep(Duration::from_secs(4));
     server.node.restart();
     server.wait_for_api();
     server.wait_for_runs("poll", |runs| runs.len() > 60);
+
     server.job_cli_ok(&["pause", "poll"]);
     server.wait_for_runs("poll", |runs| runs.iter().all(is_finished));
     let order = executor.order.lock().unwrap();
@@ -602,11 +629,13 @@ fn runs_due_during_downtime_count_as_missed() {
     let add = ["add", "poll", "--app", "bank", "--handler", "poll"];
     server.job_cli_ok(&[&add[..], &["--every", "500"]].concat());
     server.wait_for_runs("poll", |runs| runs.len() > 3);
+
     server.node.kill();
     // Stay down for long enough that the runs count as missed and not only as late.
     std::thread::sleep(Duration::from_secs(7));
     server.node.restart();
     server.wait_for_api();
+
     server
         .node
         .wait_for_response("GET /job/v1/jobs/poll", "", |_, job| {
@@ -621,12 +650,14 @@ fn runs_due_during_downtime_count_as_missed() {
 fn start_alarm_server() -> (String, String, mpsc::Receiver<Value>) {
     let generated = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).unwrap();
     let certificate = generated.cert.pem();
+
     let pem = Pem {
         chain: Some(certificate.clone().into_bytes()),
         key: Some(generated.signing_key.serialize_pem().into_bytes()),
         ..Pem::default()
     };
     let tls = ServerTls::from_pem(vec![(None, pem)], ClientAuth::None).unwrap();
+
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://{}/alarms", listener.local_addr().unwrap());
     let (sender, alarms) = mpsc::channel();
@@ -665,22 +696,26 @@ fn alarms_are_sent_only_to_trusted_https_servers() {
     let id = free_address();
     let (trusted, certificate, alarms) = start_alarm_server();
     let (untrusted, _, untrusted_alarms) = start_alarm_server();
+
     let ca = root.path().join("ca.pem");
     fs::write(&ca, certificate).unwrap();
     let keys = format!("ca_file = '{}'\n", ca.display());
     let server = SchedulerNode::start_with(root.path(), &id, &id, &keys);
     server.wait_for_api();
     let _executor = Executor::start(&[&server]);
+
     for (name, url) in [("foreign", &untrusted), ("night", &trusted)] {
         let add = ["add", name, "--app", "bank", "--handler", "fail"];
         server.job_cli_ok(&[&add[..], &["--alarm", url]].concat());
         server.job_cli_ok(&["trigger", name]);
     }
+
     let alarm = alarms.recv_timeout(wait_timeout()).unwrap();
     assert_eq!(
         (&alarm["job"], &alarm["alarm"], &alarm["message"]),
         (&json!("night"), &json!("FAILED"), &json!("as told"))
     );
+
     server
         .node
         .wait_for_response("GET /metrics", "", |_, metrics| {
@@ -718,6 +753,7 @@ fn invalid_executor_responses_do_not_affect_other_jobs() {
     let server = SchedulerNode::start(root.path(), &id, &id);
     server.wait_for_api();
     let _executor = Executor::start(&[&server]);
+
     let response = |status: &str, body: &str| {
         let length = body.len();
         format!("HTTP/1.1 {status}\r\nContent-Length: {length}\r\n\r\n{body}").into_bytes()
@@ -734,20 +770,24 @@ fn invalid_executor_responses_do_not_affect_other_jobs() {
         server.job_cli_ok(&["add", app, "--app", app, "--handler", "x"]);
         server.job_cli_ok(&["trigger", app]);
     }
+
     server.job_cli_ok(&["add", "good", "--app", "bank", "--handler", "x"]);
     for _ in 0..3 {
         let run = server.job_cli_ok(&["trigger", "good", "--wait", "60000"]);
         assert!(run.contains("SUCCEEDED"), "{run}");
     }
+
     let runs = server.wait_for_runs("html", |runs| is_finished(&runs[0]));
     let message = runs[0]["message"].as_str().unwrap();
     assert!(message.contains("HTTP 404 Not Found with a body that is not an executor response"));
     for app in ["huge", "mute"] {
         server.wait_for_runs(app, |runs| runs[0]["state"] == "RUNNING");
     }
+
     let invalid_body = json!("<html>");
     let code = call_executor_api(&server.admin, "callback", TOKEN, &invalid_body);
     assert_eq!(code, Some(500));
+
     let metrics = server.node.http("GET /metrics", "").1;
     let count = |name: &str| -> u64 {
         let name = format!("\ndiwan_scheduler_{name} ");
@@ -772,6 +812,7 @@ fn an_expression_is_explained_without_a_node() {
                 .unwrap(),
         )
     };
+
     let two = "2026-12-21T02:00:00Z\n2026-12-22T02:00:00Z\n";
     assert_eq!(next("0 0 2 * * ?"), (0, two.into(), String::new()));
     let (code, out, reason) = next("0 60 2 * * ?");

@@ -60,9 +60,11 @@ fn crates_depend_only_on_their_own_layer_and_those_below() {
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
+
     let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
     let root = metadata["workspace_root"].as_str().unwrap();
     let relative = |path: &Path| path.strip_prefix(root).unwrap().display().to_string();
+
     let (mut checked, mut violations) = (0, Vec::new());
     for package in metadata["packages"].as_array().unwrap() {
         let manifest = Path::new(package["manifest_path"].as_str().unwrap());
@@ -82,6 +84,7 @@ fn crates_depend_only_on_their_own_layer_and_those_below() {
             }
         }
     }
+
     assert!(checked > 100, "{checked}");
     assert!(violations.is_empty(), "{violations:#?}");
 }

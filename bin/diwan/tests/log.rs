@@ -51,6 +51,7 @@ fn inspect_owner(node: &Node) -> Result<(), String> {
         let (code, out, err) = decode_output(output.unwrap());
         if code == 0 { Ok(out) } else { Err(out + &err) }
     };
+
     let status = run(&["log", "status"])?;
     run(&["log", "snapshot", "system"])?;
     let metrics = node.wait_for_ok("GET /metrics", "");
@@ -66,6 +67,7 @@ fn inspect_owner(node: &Node) -> Result<(), String> {
 fn write_registers(admins: &[String], stop: &AtomicBool) -> Vec<usize> {
     let mut acknowledged = Vec::new();
     let mut index = 0;
+
     for number in 0..900 {
         loop {
             if stop.load(Relaxed) {
@@ -98,6 +100,7 @@ fn check_no_acknowledged_write_is_lost(
     let root = tempfile::tempdir().unwrap();
     let mut nodes = start_three_nodes(root.path(), url);
     nodes.iter().for_each(Node::wait_for_ready);
+
     assert!(
         nodes[0]
             .http("GET /cluster", "")
@@ -108,6 +111,7 @@ fn check_no_acknowledged_write_is_lost(
         nodes[0].http("POST /cluster/add?peer=127.0.0.1:1", "").0,
         409
     );
+
     let admins: Vec<String> = nodes.iter().map(|node| node.admin.clone()).collect();
     let stop = AtomicBool::new(false);
     let acknowledged = std::thread::scope(|scope| {
@@ -146,6 +150,7 @@ fn check_no_acknowledged_write_is_lost(
         stop.store(true, Relaxed);
         writing.join().unwrap()
     });
+
     println!("{} writes were acknowledged", acknowledged.len());
     assert!(acknowledged.len() > 20, "{}", acknowledged.len());
     for node in &nodes {
@@ -266,15 +271,18 @@ fn logs_move_from_etcd_to_postgres() {
     );
     node.wait_for_ready();
     assert_eq!(node.http("PUT /meta/owner", "Ann").0, 200);
+
     let urls = [&*etcd.url(), &postgres.url(), "system"];
     let (code, _, err) = run_log_copy(&urls);
     assert!(code == 1 && err.contains("stop all nodes first"), "{err}");
+
     assert_eq!(node.stop_with(Signal::TERM).0, Some(0));
     let (code, out, err) = run_log_copy(&urls);
     assert!(
         code == 0 && out.contains("system: copied up to command 1, 1 blocks"),
         "{out}{err}"
     );
+
     let node = start_node(
         root.path(),
         &id,
@@ -320,9 +328,11 @@ fn check_log_round_trip(urls: [&str; 2]) {
             node.cli_ok(&["raft", "snapshot"]);
         }
         assert_eq!(node.http("PUT /meta/seat", "3").0, 200);
+
         let (code, _, err) = run_log_copy(&[&data_directory, url, "system"]);
         assert!(code == 1 && err.contains("another process"), "{err}");
         assert_eq!(node.stop_with(Signal::TERM).0, Some(0));
+
         let (code, out, err) = run_log_copy(&[&data_directory, url, "system", "tx"]);
         assert!(code == 0 && out.contains("digest"), "{out}{err}");
         assert!(out.contains("tx: the source has no such log"), "{out}");
@@ -353,6 +363,7 @@ fn check_log_round_trip(urls: [&str; 2]) {
 
         let (code, _, err) = run_log_copy(&[url, &data_directory, "system", "--as", &id]);
         assert!(code == 1 && err.contains("has logs already"), "{err}");
+
         let new = free_address();
         let back = root.path().join(&new).to_string_lossy().into_owned();
         let (code, out, err) = run_log_copy(&[url, &back, "system", "--as", &new]);
@@ -382,20 +393,24 @@ fn check_cluster_log_copy(url: &str) {
         .map(|id| start_node(root.path(), id, &arguments))
         .collect();
     nodes.iter().for_each(Node::wait_for_ready);
+
     let written = |node: &Node| node.http("PUT /meta/owner", "Ann").0 == 200;
     eventually("a leader", || nodes.iter().any(written));
     for node in nodes {
         assert_eq!(node.stop_with(Signal::TERM).0, Some(0));
     }
+
     let path = |id: &String| root.path().join(id).to_string_lossy().into_owned();
     let (code, _, err) = run_log_copy(&[&path(&ids[0]), url, "system"]);
     assert!(
         code == 1 && err.contains("data directories of a majority"),
         "{err}"
     );
+
     let two = format!("{},{}", path(&ids[0]), path(&ids[2]));
     let (code, out, err) = run_log_copy(&[&two, url]);
     assert!(code == 0 && out.lines().count() == 1, "{out}{err}");
+
     let (code, out, err) = run_log_copy(&[
         url,
         &path(&"127.0.0.1:1".into()),
@@ -410,6 +425,7 @@ fn check_cluster_log_copy(url: &str) {
     let (code, out, err) =
         run_log_copy(&[url, &path(&"127.0.0.1:1".into()), "--as", "127.0.0.1:1"]);
     assert!(code == 0 && out.lines().count() == 1, "{out}{err}");
+
     let id = free_address();
     let node = start_node(
         root.path(),
@@ -448,11 +464,13 @@ fn full_etcd_rejects_writes_and_loses_no_data() {
     let root = tempfile::tempdir().unwrap();
     let nodes = start_three_nodes(root.path(), &etcd.url());
     nodes.iter().for_each(Node::wait_for_ready);
+
     let value = |number: usize| format!("{number} ").repeat(15_000);
     let put = |owner_index: usize, number: usize| {
         let request = format!("PUT /meta/key-{number}");
         nodes[owner_index].http(&request, &value(number))
     };
+
     let (mut stored, mut redirected) = (0, 0);
     let (owner_index, rejection) = loop {
         let owner_index = wait_for_owner(&nodes, None);
@@ -464,11 +482,13 @@ fn full_etcd_rejects_writes_and_loses_no_data() {
         }
         assert!(stored < 900 && redirected < 20);
     };
+
     println!("{stored} writes, then {rejection:?}");
     assert!(
         rejection.0 == 507 && rejection.1.contains("the disk is full"),
         "{rejection:?}"
     );
+
     let assert_stored = |stored: usize| {
         for node in &nodes {
             for number in 0..stored {
@@ -481,6 +501,7 @@ fn full_etcd_rejects_writes_and_loses_no_data() {
         }
     };
     assert_stored(stored);
+
     // While the store is full, the owner cannot renew its lease and no other node can take over, so
     // the owner keeps the log.
     std::thread::sleep(Duration::from_secs(3));
@@ -515,6 +536,7 @@ fn logs_are_spread_over_nodes() {
     let ids: Vec<String> = (0..3).map(|_| free_address()).collect();
     let (peers, url) = (ids.join(","), etcd.url());
     let mut nodes: Vec<Node> = Vec::new();
+
     for id in &ids {
         let config = root.path().join(format!("{id}.toml"));
         let text = format!(
@@ -544,6 +566,7 @@ fn logs_are_spread_over_nodes() {
         // The first node initially owns all logs.
         nodes[nodes.len() - 1].wait_for_ready();
     }
+
     let owned = |nodes: &[Node]| -> Vec<usize> {
         let owned_count = |node: &Node| {
             node.http("GET /log", "")
@@ -559,11 +582,13 @@ fn logs_are_spread_over_nodes() {
             |counts| counts.iter().sum::<usize>() == 13 && is_expected(counts),
         )
     };
+
     println!("of 13 logs nodes own {:?}", owned(&nodes));
     // The preferred owner depends on the log's name and the nodes' addresses, so one of the three
     // nodes may own no log.
     let spread = wait_for_owners(&nodes, &|owned| owned[1] + owned[2] > 0);
     println!("then {spread:?}");
+
     let other = if spread[1] > 0 { 1 } else { 2 };
     nodes[other].kill();
     std::thread::sleep(Duration::from_secs(3));
@@ -583,6 +608,7 @@ fn edited_or_deleted_block_makes_the_node_exit() {
     let sql = |what: &str| {
         postgres.run_sql(&what.replace("THERE", "WHERE log = 'system' AND number = 3"))
     };
+
     type Damage<'a> = Box<dyn Fn() + 'a>;
     let damages: [(String, Damage<'_>, &str); 3] = [
         (
@@ -609,6 +635,7 @@ fn edited_or_deleted_block_makes_the_node_exit() {
             "block 3: invalid magic bytes",
         ),
     ];
+
     for (index, (url, damage, expected)) in damages.into_iter().enumerate() {
         let root = tempfile::tempdir().unwrap();
         let id = free_address();
@@ -619,6 +646,7 @@ fn edited_or_deleted_block_makes_the_node_exit() {
             assert_eq!(node.http(&format!("PUT /meta/key-{number}"), "x").0, 200);
         }
         assert_eq!(node.stop_with(Signal::TERM).0, Some(0));
+
         damage();
         let run_until_exit = |arguments: &[&str]| {
             let ended = diwan()
@@ -630,8 +658,10 @@ fn edited_or_deleted_block_makes_the_node_exit() {
             let (code, _, err) = decode_output(ended.unwrap());
             (code, err)
         };
+
         let (code, err) = run_until_exit(&["--log", &url]);
         assert!(code != 0 && err.contains(expected), "{url}: {code} {err}");
+
         // A copy also reports the block, and a node rejects the incomplete copy.
         let half = format!("{}-copy-{}", etcd.url(), index);
         let (code, _, err) = run_log_copy(&[&url, &half, "system"]);
@@ -646,6 +676,7 @@ fn edited_or_deleted_block_makes_the_node_exit() {
 fn unreachable_or_unsupported_external_store_is_reported() {
     let root = tempfile::tempdir().unwrap();
     let (unreachable, node) = (free_address(), free_address());
+
     for (url, code, expected) in [
         (
             format!("etcd://{unreachable}/x"),
@@ -669,6 +700,7 @@ fn unreachable_or_unsupported_external_store_is_reported() {
             .args(["server", "--node", &node, "--admin", &free_address()])
             .args(["--data", &data.to_string_lossy(), "--log", &url])
             .output();
+
         let (actual_code, _, err) = decode_output(output.unwrap());
         assert!(
             actual_code == code && err.contains(expected),

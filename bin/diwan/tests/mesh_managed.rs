@@ -107,6 +107,7 @@ fn start_instance(
         .publish(ShopServer::new(NamedProvider(name)))
         .start()
         .unwrap();
+
     let instance = Instance {
         ip: "127.0.0.1".to_owned(),
         port: server.local_addr().port(),
@@ -131,6 +132,7 @@ fn a_proxy_keeps_its_last_good_file_and_hosts_while_the_node_is_down() {
         "com.x.Shop:DEFAULT".into(),
         "sofa",
     );
+
     let clusters = [
         json!({ "name": "orders", "type": "REGISTRY", "namespace": "prod", "group": "SHOP", "service": "orders" }),
         json!({ "name": "sofa", "type": "REGISTRY", "discovery": "sofarpc" }),
@@ -161,6 +163,7 @@ fn a_proxy_keeps_its_last_good_file_and_hosts_while_the_node_is_down() {
         raw_http_request(&address, "GET /", "", "").unwrap().1,
         "one"
     );
+
     let shown = node.cli_ok(&["mesh", "proxies", "a"]);
     for expected in [
         "#1",
@@ -179,6 +182,7 @@ fn a_proxy_keeps_its_last_good_file_and_hosts_while_the_node_is_down() {
             .count()
             == 3
     });
+
     node.kill();
     proxy.kill();
     let _proxy = start_proxy(&node, root, "a", &[]);

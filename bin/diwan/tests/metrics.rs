@@ -67,6 +67,7 @@ fn post_to_port(server: &Node, port: u16, path: &str, headers: &str, body: &str)
 fn serve_http(respond: impl Fn(String) -> String + Send + 'static) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
+
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let (mut request, mut byte) = (Vec::new(), [0]);
@@ -83,6 +84,7 @@ fn serve_http(respond: impl Fn(String) -> String + Send + 'static) -> u16 {
                     break;
                 }
             }
+
             let body = respond(String::from_utf8_lossy(&request).into_owned());
             let _ = write!(
                 stream,
@@ -113,6 +115,7 @@ fn every_source_of_a_node_reaches_the_store() {
     );
     let server = start_node_with_settings(root.path(), &free_host(), &settings, &[]);
     server.wait_for_roles();
+
     let application = serve_http(|request| match request.split_once("startTime=") {
         Some((_, rest)) => format!("{}|pay|7|2|7|0|5|0|0|0\n", &rest[..13]),
         None if request.starts_with("GET /actuator/prometheus ") => "orders_total 3\n".to_owned(),
@@ -125,6 +128,7 @@ fn every_source_of_a_node_reaches_the_store() {
         post_to_port(&server, 8848, &instance, "Host: a\r\n", "").0,
         200
     );
+
     assert_eq!(
         post_to_port(
             &server,
@@ -147,6 +151,7 @@ fn every_source_of_a_node_reaches_the_store() {
         .0,
         200
     );
+
     let (now, trace) = (diwan_clock::unix_ns(), "5b8efff798038103d269b633813fc60c");
     let span = json!({ "traceId": trace, "spanId": "0000000000000001", "name": "checkout", "kind": 2,
         "startTimeUnixNano": now - 5_000_000, "endTimeUnixNano": now, "status": { "code": 2 } });
@@ -158,12 +163,14 @@ fn every_source_of_a_node_reaches_the_store() {
         post_to_port(&server, 4318, "/v1/traces", JSON, &spans.to_string()).0,
         200
     );
+
     let logs =
         r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"body":{"stringValue":"paid"}}]}]}]}"#;
     assert_eq!(
         post_to_port(&server, 4318, "/v1/logs", JSON, logs),
         (200, "{}".to_owned())
     );
+
     let heartbeat = format!("/registry/machine?app=shop&ip=127.0.0.1&port={application}&v=1.8.9");
     assert!(
         post_to_port(&server, 8719, &heartbeat, "Host: localhost\r\n", "")
@@ -192,6 +199,7 @@ fn every_source_of_a_node_reaches_the_store() {
         "sum(sentinel_passed_total{app='shop', resource='pay'}) / sum(sentinel_blocked_total)",
         &["3.5"],
     );
+
     let exemplars = post_to_port(
         &server,
         9090,
@@ -201,6 +209,7 @@ fn every_source_of_a_node_reaches_the_store() {
     )
     .1;
     assert!(exemplars.contains(trace), "{exemplars}");
+
     let mut expected = vec![
         ("POST /otlp/v1/traces ", "checkout"),
         ("POST /otlp/v1/logs ", logs),
@@ -216,11 +225,13 @@ fn every_source_of_a_node_reaches_the_store() {
         table.starts_with("SERIES") && table.contains("queue_size{}"),
         "{table}"
     );
+
     let chart = metrics_cli(&server, &["query", "queue_size", "--since", "5m"]).1;
     assert!(
         chart.contains("* queue_size{}  min 5, max 5, last 5"),
         "{chart}"
     );
+
     let status = metrics_cli(&server, &["status"]).1;
     assert!(
         ["lookout", "sentinel", "No sample has been dropped"]
@@ -228,6 +239,7 @@ fn every_source_of_a_node_reaches_the_store() {
             .all(|text| status.contains(text)),
         "{status}"
     );
+
     let (code, _, error) = metrics_cli(&server, &["query", "sum("]);
     assert!(code == 1 && error.contains("parse error"), "{error}");
 }
@@ -236,6 +248,7 @@ fn every_source_of_a_node_reaches_the_store() {
 fn upgraded_data_directory_enables_new_defaults_only_explicitly() {
     let (root, host) = (tempfile::tempdir().unwrap(), free_host());
     let explicit = format!("metrics.listen = '{host}:9090'\ntx.register = true");
+
     for (settings, is_on) in [("", true), ("", false), (&*explicit, true)] {
         let server = start_node_with_settings(root.path(), &host, settings, &[]);
         server.wait_for_roles();
@@ -253,9 +266,11 @@ fn upgraded_data_directory_enables_new_defaults_only_explicitly() {
         } else {
             server.wait_for_log("set tx.register = true", 1);
         }
+
         // Earlier releases did not write this file.
         let _ = fs::remove_file(server.data.join("created-by"));
     }
+
     let server = start_node_with_settings(root.path(), &host, "", &["--no-metrics"]);
     server.wait_for_roles();
     assert_eq!(
@@ -276,6 +291,7 @@ fn query_warns_about_a_killed_node_and_its_samples_return() {
     let nodes = hosts.each_ref().map(node);
     nodes.iter().for_each(Node::wait_for_groups);
     let [first, _second, third] = nodes;
+
     wait_for_values(&first, "count(up{job='diwan'})", &["3"]);
     assert_eq!(
         post_to_port(
@@ -288,12 +304,14 @@ fn query_warns_about_a_killed_node_and_its_samples_return() {
         .0,
         200
     );
+
     drop(third);
     let warnings = wait_for_values(&first, "last", &[])["warnings"].to_string();
     assert!(
         warnings.contains(&format!("node {}:", hosts[2])),
         "{warnings}"
     );
+
     let _third = node(&hosts[2]);
     assert_eq!(
         wait_for_values(&first, "last", &["7"])["warnings"],

@@ -59,6 +59,7 @@ impl MockNacos {
             "encryptedDataKey": null, "tenant": "prod", "appName": "shop", "type": null,
         });
         let listed = |has_entry: bool, entry: Value| Vec::from_iter(has_entry.then_some(entry));
+
         Some(if has(self.failing) {
             return None;
         } else if has("/console/namespaces") {
@@ -109,6 +110,7 @@ impl MockNacos {
     fn serve(source: Arc<Mutex<Self>>) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
+
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
                 let lines = BufReader::new(&stream).lines().map_while(Result::ok);
@@ -144,6 +146,7 @@ fn nacos_copy_is_complete_repeatable_and_keeps_target_changes() {
         failing: "/catalog/instances",
     }));
     let from = MockNacos::serve(source.clone());
+
     let migrate = |options: &[&str]| {
         let arguments = [
             "migrate",
@@ -164,6 +167,7 @@ fn nacos_copy_is_complete_repeatable_and_keeps_target_changes() {
             "{options:?}: {result:?}"
         );
     };
+
     let key = "cs/configs?tenant=prod&group=PAY&dataId=limits.yaml";
     let read = |query: &str| nacos_request(&node, &format!("GET {key}{query}"));
 
@@ -193,6 +197,7 @@ fn nacos_copy_is_complete_repeatable_and_keeps_target_changes() {
         failing: "no request",
     };
     assert_migration(&[], 0, "Made 2 changes");
+
     for (edit, finding) in [
         (
             format!("POST {key}&content=mine"),
@@ -209,6 +214,7 @@ fn nacos_copy_is_complete_repeatable_and_keeps_target_changes() {
         assert_migration(&["--overwrite"], 0, "Made 1 change");
         assert_eq!(read(""), "a: 2");
     }
+
     let instance = "ns/instance?serviceName=db&ip=127.0.0.5&port=3306&ephemeral=false";
     nacos_request(&node, &format!("PUT {instance}&weight=9"));
     assert_migration(&[], 1, "127.0.0.5:3306: changed on the target");
@@ -235,6 +241,7 @@ fn following_copies_changes_mirrors_instances_and_survives_an_outage() {
         let metadata = "preserved.heart.beat.timeout=900000,preserved.ip.delete.timeout=900000";
         format!("ns/instance?serviceName={service}&ip=127.0.0.5&port={port}&metadata={metadata}")
     };
+
     for id in ["changed", "deleted", "edited"] {
         nacos_request(&source, &format!("POST {}&content=old", config(id)));
     }
@@ -244,6 +251,7 @@ fn following_copies_changes_mirrors_instances_and_survives_an_outage() {
     );
     nacos_request(&source, &format!("POST {}", instance("orders", 1)));
     nacos_request(&target, &format!("POST {}", instance("orders", 2)));
+
     let warnings = root.path().join("warnings");
     let mut follow = diwan();
     follow.args(["migrate", "nacos", "--follow", "--interval", "50ms"]);
@@ -257,6 +265,7 @@ fn following_copies_changes_mirrors_instances_and_survives_an_outage() {
         .stdout(Stdio::null())
         .stderr(fs::File::create(&warnings).unwrap());
     let _follower = KillOnDrop(follow.spawn().unwrap());
+
     // Each instance as its port, negated for a mirror.
     let ports = |node: &Node| {
         let mut ports = Vec::from_iter(list_instances(node, "orders").iter().map(|entry| {
@@ -266,6 +275,7 @@ fn following_copies_changes_mirrors_instances_and_survives_an_outage() {
         ports.sort_unstable();
         ports
     };
+
     eventually("both mirrors", || {
         ports(&source) == [-2, 1] && ports(&target) == [-1, 2]
     });
@@ -276,6 +286,7 @@ fn following_copies_changes_mirrors_instances_and_survives_an_outage() {
     );
 
     let read = |id: &str| nacos_request(&target, &format!("GET {}", config(id)));
+
     nacos_request(&target, &format!("POST {}&content=mine", config("edited")));
     nacos_request(&source, &format!("DELETE {}", config("edited")));
     nacos_request(&source, &format!("DELETE {}", config("deleted")));
@@ -284,6 +295,7 @@ fn following_copies_changes_mirrors_instances_and_survives_an_outage() {
         read("changed") == "new" && read("deleted").contains("not exist")
     });
     assert_eq!(read("edited"), "mine");
+
     nacos_request(&target, &format!("DELETE {}", instance("orders", 2)));
     eventually("the removal of a mirror", || ports(&source) == [1]);
 
@@ -302,6 +314,7 @@ fn an_apollo_export_is_served_with_the_existing_key_behind_a_login() {
     let root = tempfile::tempdir().unwrap();
     let node = LoginNode::start(root.path(), "[config]\nlogin = true\n", &[]);
     node.add_user("ann", json!({ "role": "operator" }), &[]);
+
     let write = |name: &str, content: &[u8]| {
         fs::write(root.path().join(name), content).unwrap();
         root.path().join(name).to_str().unwrap().to_owned()
@@ -320,9 +333,11 @@ fn an_apollo_export_is_served_with_the_existing_key_behind_a_login() {
             r#"[{"key":"a","value":"配置"}]"#,
         ),
     ];
+
     let entries = entries.map(|(name, content)| (name.to_owned(), content.into()));
     let export = write("export.zip", &diwan_zip::write(&entries).unwrap());
     let keys = write("keys", b"AppId\tSecret\nshop\texisting\n");
+
     for (password, code, text) in [
         ("wrong", 1, "status 403"),
         (PASSWORD, 0, "Made 3 changes"),
@@ -347,6 +362,7 @@ fn an_apollo_export_is_served_with_the_existing_key_behind_a_login() {
             "{result:?}"
         );
     }
+
     let path = "/configfiles/json/shop/default/db";
     let signature = apollo_signature("shop", "existing", path, 0).into_iter();
     let headers: String = signature

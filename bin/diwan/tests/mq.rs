@@ -39,6 +39,7 @@ pub fn start_queue_with(root: &Path, settings: &str) -> QueueNode {
         "[mq]\nname_server = '{name_server}'\nbroker = '{broker}'\ngrpc = '{grpc}'\n{settings}"
     );
     fs::write(&config, text).unwrap();
+
     let off = [
         "--no-registry",
         "--no-tx",
@@ -54,6 +55,7 @@ pub fn start_queue_with(root: &Path, settings: &str) -> QueueNode {
     }
     let node = start_node_with_all_roles(root, &free_address(), &arguments);
     node.wait_for_ok("GET /mq/v1/topics", "");
+
     QueueNode {
         node,
         name_server,
@@ -128,6 +130,7 @@ fn sent_messages_are_visible_in_the_cli_and_survive_a_restart() {
     let id = queue.mq_cli(&[
         "send", "orders", "order 17", "--tag", "paid", "--key", "k17",
     ]);
+
     let mut client = queue.connect();
     let (sent, _) = client.call(code::SEND_MESSAGE_V2, &SEND_FIELDS, b"order 18");
     assert_eq!(
@@ -141,6 +144,7 @@ fn sent_messages_are_visible_in_the_cli_and_survive_a_restart() {
         lines.len() == 2 && lines[0].ends_with("tag paid keys k17: order 17"),
         "{all}"
     );
+
     let by_tag = [
         "tail",
         "orders",
@@ -163,6 +167,7 @@ fn sent_messages_are_visible_in_the_cli_and_survive_a_restart() {
         (first.body, second.body),
         (&b"order 17"[..], &b"order 18"[..])
     );
+
     let committed = [
         ("consumerGroup", "billing"),
         ("topic", "orders"),
@@ -187,6 +192,7 @@ fn sent_messages_are_visible_in_the_cli_and_survive_a_restart() {
             .is_some_and(|line| line.starts_with("orders")),
         "{lag}"
     );
+
     let shown = queue.mq_cli(&["show", id.trim()]);
     assert!(
         shown.contains("order 17") && shown.contains("consumed"),
@@ -197,6 +203,7 @@ fn sent_messages_are_visible_in_the_cli_and_survive_a_restart() {
         shown.contains("order 18") && shown.contains("waiting"),
         "{shown}"
     );
+
     let (_, metrics) = queue.node.http("GET /metrics", "");
     let lag = "rocketmq_consumer_lag_messages{consumer_group=\"billing\",topic=\"orders\"} 1\n";
     assert!(metrics.contains(lag) && metrics.contains("rocketmq_messages_in_total 2\n"));
@@ -211,10 +218,12 @@ fn messages_have_the_time_of_the_wall_clock_after_an_outage() {
     // A new log starts at version 1, which has no wall-clock time.
     let is_raised = |code, body: &str| code == 200 && !body.contains(r#""version":1,"#);
     queue.node.wait_for_response("GET /raft/mq", "", is_raised);
+
     queue.node.kill();
     std::thread::sleep(Duration::from_secs(4));
     queue.node.restart();
     queue.node.wait_for_ok("GET /mq/v1/topics", "");
+
     // The first message of a new leader must also have the wall-clock time.
     let from = jiff::Timestamp::now() - Duration::from_secs(1);
     queue.mq_cli(&["send", "orders", "after"]);
@@ -228,6 +237,7 @@ fn invalid_requests_get_rocketmq_error_codes() {
     let queue = start_queue(root.path());
     queue.mq_cli(&["topic", "create", "orders", "--queues", "1"]);
     let mut client = queue.connect();
+
     let without = |name: &str| -> Vec<(&'static str, &str)> {
         SEND_FIELDS
             .into_iter()
@@ -240,6 +250,7 @@ fn invalid_requests_get_rocketmq_error_codes() {
             .map(|(field, original)| (field, if field == name { value } else { original }))
             .collect()
     };
+
     let large = vec![b'x'; (4 << 20) + 1];
     let end = |offset, decision| {
         vec![
@@ -256,6 +267,7 @@ fn invalid_requests_get_rocketmq_error_codes() {
         ]
     };
     let send = code::SEND_MESSAGE_V2;
+
     for (request, fields, body, expected) in [
         (
             9_999,
@@ -355,6 +367,7 @@ fn invalid_requests_get_rocketmq_error_codes() {
         );
         assert!(reply.remark.is_some(), "{request} {fields:?}");
     }
+
     // After these frames the start of the next command is unknown, so the node closes the
     // connection.
     for frame in [
@@ -367,12 +380,14 @@ fn invalid_requests_get_rocketmq_error_codes() {
         connection.0.write_all(frame).unwrap();
         assert!(connection.read_command().is_none(), "{frame:?}");
     }
+
     let mut connection = TcpStream::connect(&queue.grpc).unwrap();
     connection
         .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\nnot a frame of HTTP/2")
         .unwrap();
     connection.read_to_end(&mut Vec::new()).unwrap();
     assert_eq!(client.call(send, &SEND_FIELDS, b"x").0.code, 0);
+
     let (_, metrics) = queue.node.http("GET /metrics", "");
     let rejected = metrics
         .lines()
@@ -396,6 +411,7 @@ fn full_disk_rejects_sends_while_consumers_continue() {
             .code,
         0
     );
+
     // Require more free space than any disk has.
     let settings = fs::read_to_string(&queue.config).unwrap();
     let full_disk_settings = format!("{settings}reserve_mb = 1000000000000\n");
@@ -404,13 +420,16 @@ fn full_disk_rejects_sends_while_consumers_continue() {
     queue.node.restart();
     let disk_full_metric = "diwan_mq_disk_full 1\n";
     queue.node.wait_for_text("GET /metrics", disk_full_metric);
+
     let mut client = queue.connect();
     let (rejected, _) = client.call(code::SEND_MESSAGE_V2, &SEND_FIELDS, b"while");
     assert_eq!(rejected.code, response::SERVICE_NOT_AVAILABLE);
     assert!(rejected.remark.unwrap().contains("disk is full"));
+
     let (found, body) = client.call(code::PULL_MESSAGE, &pull_fields("0", "0"), b"");
     assert_eq!(found.code, 0);
     assert_eq!(Message::read(&body).unwrap().0.body, b"before");
+
     let (popped, body) = client.call(code::POP_MESSAGE, &pop_fields("1000"), b"");
     assert_eq!(popped.code, 0, "{:?}", popped.remark);
     let extra = extra_info(&popped, &Message::read(&body).unwrap().0);
@@ -485,15 +504,18 @@ fn popped_messages_are_redelivered_until_acknowledged() {
             .code,
         0
     );
+
     let (first, body) = client.call(code::POP_MESSAGE, &pop_fields("100"), b"");
     let message = Message::read(&body).unwrap().0;
     let late = extra_info(&first, &message);
     assert_eq!((message.body, message.reconsume_times), (&b"m"[..], 0));
+
     let (again, body) = client.call(code::POP_MESSAGE, &pop_fields("60000"), b"");
     let message = Message::read(&body).unwrap().0;
     assert_eq!((message.body, message.reconsume_times), (&b"m"[..], 1));
     let rejected = client.call(code::ACK_MESSAGE, &ack_fields(&late), b"").0;
     assert_eq!(rejected.code, response::NO_MESSAGE);
+
     let extra = extra_info(&again, &message);
     let hide = [&ack_fields(&extra)[..], &[("invisibleTime", "30000")]].concat();
     let (hidden, _) = client.call(code::CHANGE_MESSAGE_INVISIBLETIME, &hide, b"");
@@ -513,10 +535,12 @@ fn popped_messages_are_redelivered_until_acknowledged() {
             .code,
         0
     );
+
     let mut no_wait = pop_fields("1000");
     no_wait[5].1 = "0";
     let (empty, _) = client.call(code::POP_MESSAGE, &no_wait, b"");
     assert_eq!(empty.code, response::POLLING_TIMEOUT);
+
     for (name, wrong) in [
         ("invisibleTime", "0"),
         ("invisibleTime", "x"),
@@ -527,6 +551,7 @@ fn popped_messages_are_redelivered_until_acknowledged() {
         let (reply, _) = client.call(code::POP_MESSAGE, &fields, b"");
         assert_ne!(reply.code, 0, "{name} {wrong}");
     }
+
     for extra in ["", "x", "0 1 2", "0 18446744073709551615 9 0 0 diwan 0 0"] {
         assert_ne!(
             client
@@ -588,11 +613,13 @@ fn rust_client_sends_commits_transactions_and_consumes() {
         });
         let consumer = consumer.await.unwrap();
         assert_eq!(wait_for_messages(&seen, 1).await, ["sent"]);
+
         let committed = producer.begin(message("committed")).await.unwrap();
         let rolled_back = producer.begin(message("rolled back")).await.unwrap();
         committed.commit().await.unwrap();
         rolled_back.rollback().await.unwrap();
         assert_eq!(wait_for_messages(&seen, 2).await, ["sent", "committed"]);
+
         // These two transactions are never finished, so the node checks their status with the
         // producer.
         drop(producer.begin(message("forgotten")).await.unwrap());
@@ -622,6 +649,7 @@ fn a_topic_has_queues_in_each_log() {
     let root = tempfile::tempdir().unwrap();
     let queue = start_queue_with(root.path(), "logs = 2\n");
     queue.mq_cli(&["topic", "create", "orders", "--queues", "1"]);
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -634,6 +662,7 @@ fn a_topic_has_queues_in_each_log() {
             let message = diwan::mq::Message::new("orders", text.clone());
             producer.send(message).await.unwrap();
         }
+
         let seen: Arc<Mutex<Vec<String>>> = Arc::default();
         let consumed = seen.clone();
         let consumer = Consumer::start("billing", options, [("orders", "*")], move |message| {
@@ -645,11 +674,13 @@ fn a_topic_has_queues_in_each_log() {
             }
         });
         let consumer = consumer.await.unwrap();
+
         let mut all = wait_for_messages(&seen, 10).await;
         all.sort();
         assert_eq!(all, expected);
         consumer.stop().await;
     });
+
     let lag = queue.mq_cli(&["lag", "billing"]);
     for broker in ["diwan ", "diwan_1 "] {
         let row = lag
@@ -659,6 +690,7 @@ fn a_topic_has_queues_in_each_log() {
         let columns: Vec<&str> = row.split_whitespace().collect();
         assert_eq!(columns[2..6], ["0", "5", "5", "0"], "{lag}");
     }
+
     let all = queue.mq_cli(&["tail", "orders", "--once", "--from", "2020-01-01T00:00:00Z"]);
     assert_eq!(all.lines().count(), 10, "{all}");
 }
@@ -671,6 +703,7 @@ fn access_keys_can_be_created_and_deleted_at_runtime() {
     let settings = format!("login = true\n[config]\nnacos = '{nacos}'\napollo = '{apollo}'\n");
     let queue = start_queue_with(root.path(), &settings);
     queue.node.wait_for_ok("GET /config/v1/users", "");
+
     let key = |permissions: &[&str]| {
         let admin_arguments = ["user", "--admin", &queue.node.admin, "key", "shop"];
         let (code, out, err) = decode_output(
@@ -683,6 +716,7 @@ fn access_keys_can_be_created_and_deleted_at_runtime() {
         assert_eq!(code, 0, "{permissions:?}: {err}");
         out.trim().to_owned()
     };
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -699,10 +733,12 @@ fn access_keys_can_be_created_and_deleted_at_runtime() {
             producer.send(diwan::mq::Message::new(topic, "x")).await
         })
     };
+
     assert!(send("orders", "").is_err());
     let secret = key(&["send:orders"]);
     eventually("the new key to be accepted", || send("orders", &secret));
     assert!(send("stock", &secret).is_err());
+
     assert_eq!(key(&[]), "Deleted access key shop.");
     eventually("the deleted key to be rejected", || {
         send("orders", &secret).is_err()
@@ -716,16 +752,19 @@ fn async_topic_acknowledges_once_the_leader_has_the_message() {
     queue.mq_cli(&["topic", "create", "orders", "--durability", "async"]);
     let topic = queue.node.http("GET /mq/v1/topics/orders", "").1;
     assert!(topic.contains(r#""durability":"async""#), "{topic}");
+
     let rejected = queue
         .node
         .http("PUT /mq/v1/topics/orders", r#"{"durability": "none"}"#);
     assert_eq!(rejected.0, 400, "{rejected:?}");
+
     let mut client = queue.connect();
     let (reply, _) = client.call(code::SEND_MESSAGE_V2, &SEND_FIELDS, b"one");
     assert_eq!(reply.code, response::SUCCESS, "{reply:?}");
     // The offset is -1 until the message is durable, which it may already be.
     let offset = reply.fields.get("queueOffset").unwrap();
     assert!(["-1", "0"].contains(&offset), "{reply:?}");
+
     queue
         .node
         .wait_for_response("GET /mq/v1/topics/orders", "", |_, topic| {
@@ -749,6 +788,7 @@ fn topic_change_by_a_client_is_audited() {
         ("perm", "6"),
         ("topicFilterType", "SINGLE_TAG"),
     ];
+
     let (reply, _) = queue
         .connect()
         .call(code::UPDATE_AND_CREATE_TOPIC, &topic, b"");

@@ -114,6 +114,7 @@ fn sql92_filters_select_the_same_messages_on_every_consume_path() {
     let (_root, queue, mut client) = start_with_orders_topic();
     queue.wait_for_current_version();
     let values = (0..70).map(|n| n.to_string()).chain(["text".to_owned()]);
+
     let offsets: Vec<String> = values
         .map(|n| {
             send_message(
@@ -133,6 +134,7 @@ fn sql92_filters_select_the_same_messages_on_every_consume_path() {
         pull_until(&mut client, code::LITE_PULL_MESSAGE, &enclosed, "0", "71"),
         expected
     );
+
     let (_, metrics) = queue.node.http("GET /metrics", "");
     assert!(metrics.contains("diwan_mq_filter_errors_total 1\n"));
     assert!(pull_until(&mut client, code::PULL_MESSAGE, &enclosed, "61", "71").is_empty());
@@ -177,6 +179,7 @@ fn sql92_filters_select_the_same_messages_on_every_consume_path() {
         r#type: FilterType::Sql.into(),
         expression: FILTER.to_owned(),
     });
+
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let mut client = grpc::connect_grpc(&queue.grpc).await;
         for n in expected {
@@ -192,6 +195,7 @@ fn system_topics_follow_the_configured_names_and_are_listed_once_they_are_used()
     let queue = start_queue_with(root.path(), settings);
     let mut client = queue.connect();
     let system = request_json(&mut client, code::GET_SYSTEM_TOPIC_LIST_FROM_BROKER, &[]);
+
     for topic in ["east", "east-a", "east_REPLY_TOPIC", "RMQ_SYS_TRACE_TOPIC"] {
         let route = request_json(
             &mut client,
@@ -207,6 +211,7 @@ fn system_topics_follow_the_configured_names_and_are_listed_once_they_are_used()
                 .contains(&topic.into())
         );
     }
+
     let listed = |query: &str| {
         let (_, list) = queue.node.http(&format!("GET /mq/v1/topics?{query}"), "");
         serde_json::from_str::<Value>(&list).unwrap()["topics"]
@@ -222,6 +227,7 @@ fn system_topics_follow_the_configured_names_and_are_listed_once_they_are_used()
     let trace = override_fields(&SEND_FIELDS, &[("b", "RMQ_SYS_TRACE_TOPIC"), ("i", &keys)]);
     let (sent, _) = client.call(code::SEND_MESSAGE_V2, &trace, b"Pub");
     assert_eq!(sent.fields.get("TRACE_ON"), Some("true"));
+
     let by_key = [("topic", "RMQ_SYS_TRACE_TOPIC"), ("key", "id499")];
     let found = request_ok(&mut client, code::QUERY_MESSAGE, &by_key, "");
     let region = Properties::find(decode_messages(&found)[0].properties, "MSG_REGION");
@@ -239,6 +245,7 @@ fn custom_delay_levels_apply_to_sends_and_retries_and_dead_letters_are_readable(
     let sent_ms = jiff::Timestamp::now().as_millisecond();
     send_message(&mut client, &[("i", "DELAY\u{1}1\u{2}")], b"in an hour");
     send_message(&mut client, &[("i", "DELAY\u{1}2\u{2}")], b"in a second");
+
     let found = request_ok(
         &mut client,
         code::PULL_MESSAGE,
@@ -306,6 +313,7 @@ fn a_grpc_namespace_selects_the_prefixed_topic_only_if_it_exists() {
                 name: name.to_owned(),
             })
         };
+
         let mut message = grpc::test_message("", namespace, b"order".to_vec());
         let due = Some(Timestamp::from_unix_ms(1_000));
         message.topic = resource("orders");
@@ -314,10 +322,12 @@ fn a_grpc_namespace_selects_the_prefixed_topic_only_if_it_exists() {
             .as_mut()
             .unwrap()
             .delivery_timestamp = due;
+
         let mut request =
             ReceiveMessageRequest::decode(&*grpc::receive_request_body("", "", 30_000)).unwrap();
         request.group = resource("billing");
         request.message_queue.as_mut().unwrap().topic = resource("orders");
+
         runtime.block_on(async {
             let (mut client, ok) = (grpc::connect_grpc(&queue.grpc).await, (0, Code::Ok.into()));
             let messages = vec![message];
@@ -330,6 +340,7 @@ fn a_grpc_namespace_selects_the_prefixed_topic_only_if_it_exists() {
             let system = received.system_properties.unwrap();
             assert_eq!(received.topic, resource("orders"));
             assert_eq!(system.delivery_timestamp, due);
+
             let ack = AckMessageRequest {
                 group: resource("billing"),
                 topic: received.topic,
@@ -344,6 +355,7 @@ fn a_grpc_namespace_selects_the_prefixed_topic_only_if_it_exists() {
                 ok
             );
         });
+
         let groups = request_json(
             &mut remoting,
             code::QUERY_TOPIC_CONSUME_BY_WHO,
@@ -367,6 +379,7 @@ fn admin_requests_report_real_figures_and_changes_are_audited() {
         &[],
         &topics(["a", "b"]),
     );
+
     let invalid = topics(["c", "d d"]);
     let (rejected, _) = client.call(code::UPDATE_AND_CREATE_TOPIC_LIST, &[], invalid.as_bytes());
     assert_eq!(rejected.code, response::INVALID_PARAMETER);
@@ -387,6 +400,7 @@ fn admin_requests_report_real_figures_and_changes_are_audited() {
         consume_bodies(client, code::PULL_MESSAGE, &pull_fields("0", "0")).len(),
         2
     );
+
     let commit = override_fields(&pull_fields("0", "0"), &[("commitOffset", "1")]);
     request_ok(client, code::UPDATE_CONSUMER_OFFSET, &commit, "");
     let clone = [("srcGroup", "billing"), ("destGroup", "copy")];
@@ -396,6 +410,7 @@ fn admin_requests_report_real_figures_and_changes_are_audited() {
     let records = override_fields(&pull_fields("0", "0"), &[("index", "0"), ("count", "3")]);
     let counter = |name, key| vec![("statsName", name), ("statsKey", key)];
     let (runtime, stats) = (code::GET_BROKER_RUNTIME_INFO, code::VIEW_BROKER_STATS_DATA);
+
     for (code, fields, pointer, expected) in [
         (runtime, vec![], "/table/msgPutTotalTodayNow", json!("3")),
         (runtime, vec![], "/table/msgGetTotalTodayNow", json!("2")),
@@ -468,6 +483,7 @@ fn admin_requests_report_real_figures_and_changes_are_audited() {
             "{code}: {response}"
         );
     }
+
     let settings = String::from_utf8(request_ok(client, code::GET_BROKER_CONFIG, &[], "")).unwrap();
     assert!(settings.contains("\nmessageDelayLevel=1s 5s 10s 30s 1m "));
     queue

@@ -51,6 +51,7 @@ fn a_message_that_is_sent_again_is_stored_again() {
 fn an_invalid_filter_is_rejected_and_counted_and_leaves_the_offset_unchanged() {
     let (_root, queue, mut client) = start_with_orders_topic();
     send_message(&mut client, &[], b"order");
+
     let deep = "(".repeat(20_000);
     let too_deep = [("expressionType", "SQL92"), ("subscription", &deep)];
     let subscription =
@@ -67,6 +68,7 @@ fn an_invalid_filter_is_rejected_and_counted_and_leaves_the_offset_unchanged() {
         ("exp", "a LIKE 'x'"),
         ("invisibleTime", "1000"),
     ];
+
     for (code, fields, body) in [
         (code::CHECK_CLIENT_CONFIG, Vec::new(), &*check),
         (code::PULL_MESSAGE, override_fields(&commits, &too_deep), ""),
@@ -93,6 +95,7 @@ fn an_invalid_filter_is_rejected_and_counted_and_leaves_the_offset_unchanged() {
         );
         assert_eq!(rejected.fields.get("nextBeginOffset"), None);
     }
+
     let (_, metrics) = queue.node.http("GET /metrics", "");
     assert!(metrics.contains("diwan_mq_invalid_filters_total 7\n"));
     assert_eq!(committed_offset(&mut client, "0").as_deref(), Some("0"));
@@ -110,6 +113,7 @@ fn consumer_is_reset_to_its_committed_offset_after_a_restore() {
     queue.wait_for_current_version();
     send_message(&mut client, &[("i", "")], b"before the backup");
     commit_offset(&mut client, "1");
+
     let backup = root.path().join("backup.diwan");
     let run = |command: &mut std::process::Command| {
         let (code, _, error) = decode_output(command.output().unwrap());
@@ -119,6 +123,7 @@ fn consumer_is_reset_to_its_committed_offset_after_a_restore() {
         .arg("backup")
         .arg(&backup)
         .args(["--admin", &queue.node.admin]));
+
     queue.node.kill();
     let data = root.path().join(&queue.node.id);
     fs::remove_dir_all(&data).unwrap();

@@ -47,9 +47,11 @@ pub fn start_broker_group_at(root: &Path, names: &str, name: &str, settings: &st
          broker_name = '{name}'\n{settings}"
     );
     fs::write(&config, text).unwrap();
+
     let node = start_node_with_all_roles(root, &id, &["--config", config.to_str().unwrap()]);
     node.wait_for_ready();
     node.wait_for_ok("GET /mq/v1/topics", "");
+
     let names = names.to_owned();
     BrokerGroup {
         node,
@@ -123,6 +125,7 @@ fn register_broker(client: &mut Client, name: &str, address: &str) -> i32 {
         topics: [("orders".to_owned(), queues)].into(),
         ..TopicTable::default()
     };
+
     let fields = registration_fields(name, address);
     client
         .call(code::REGISTER_BROKER, &fields, &table.write())
@@ -146,6 +149,7 @@ async fn two_clusters_share_the_queues_of_a_topic() {
     let settings = format!("{ACCEPT_LOOPBACK}register_with = {names:?}\njoin_read_only_ms = 0");
     let a = start_broker_group_at(root.path(), &names[0], "a", &settings);
     let b = start_broker_group_at(root.path(), &names[1], "b", &settings);
+
     for group in [&a, &b] {
         group.admin_request("PUT /mq/v1/topics/orders", r#"{"queues":2}"#);
     }
@@ -166,6 +170,7 @@ async fn two_clusters_share_the_queues_of_a_topic() {
             .node
             .wait_for_text("GET /mq/v1/topics", r#""messages":4"#);
     }
+
     let (sender, mut bodies) = mpsc::unbounded_channel();
     let handler = move |message: diwan::mq::ReceivedMessage| {
         sender.send(message.body[0]).unwrap();
@@ -174,6 +179,7 @@ async fn two_clusters_share_the_queues_of_a_topic() {
     let options = MqOptions::new([&b.names]);
     let consumer = Consumer::start("billing", options, [("orders", "*")], handler);
     let consumer = consumer.await.unwrap();
+
     let mut received = std::collections::BTreeSet::new();
     while received.len() < 8 {
         let body = tokio::time::timeout(wait_timeout(), bodies.recv()).await;
@@ -208,6 +214,7 @@ fn a_registration_cannot_take_another_brokers_name_or_delete_its_topic() {
         register_broker(&mut old, "old", "127.0.0.1:1"),
         response::SUCCESS
     );
+
     for (name, address, expected) in [
         ("old", "127.0.0.1:2", response::NO_PERMISSION),
         ("own", "127.0.0.1:2", response::NO_PERMISSION),
@@ -222,6 +229,7 @@ fn a_registration_cannot_take_another_brokers_name_or_delete_its_topic() {
             "{name}"
         );
     }
+
     let (reply, _) = other.call(
         code::REGISTER_BROKER,
         &registration_fields("new", "127.0.0.1:2"),
@@ -237,6 +245,7 @@ fn a_registration_cannot_take_another_brokers_name_or_delete_its_topic() {
     for reason in ["name_conflict", "invalid"] {
         group.wait_for_counter("diwan_mq_registrations_rejected_total", reason);
     }
+
     assert_eq!(group.describe_route("orders"), "old:4:6 own:1:6");
     let brokers =
         read_brokers(&group.send_request(request::GET_BROKER_CLUSTER_INFO, &[]).1).unwrap();
@@ -274,9 +283,11 @@ fn registering_is_off_by_default_and_needs_an_admin_key_or_a_listed_address() {
         "users_file = '{users}'\naccept_brokers = true\naccept_brokers_from = ['127.0.0.9']"
     );
     let guarded = start_broker_group(root.path(), "guarded", &settings);
+
     let code = register_broker(&mut guarded.connect(), "old", "127.0.0.1:1");
     assert_eq!(code, response::NO_PERMISSION);
     guarded.wait_for_counter("diwan_mq_registrations_rejected_total", "unauthorized");
+
     let [shop, admin] = [("shop", "s2"), ("root", "s1")].map(|(key, secret)| {
         let file = write_secret_file(root.path(), key, &format!("{key} {secret}"));
         let names = &guarded.names;
@@ -298,11 +309,13 @@ fn killed_node_resets_connections_and_running_node_closes_gracefully() {
     let root = tempfile::tempdir().unwrap();
     let group = start_broker_group(root.path(), "own", "");
     let [mut closed, mut reset] = [group.connect(), group.connect()];
+
     // The second response proves that the node has finished setting up the connection.
     for _ in 0..2 {
         closed.call(request::GET_BROKER_CLUSTER_INFO, &[], b"");
         reset.call(request::GET_BROKER_CLUSTER_INFO, &[], b"");
     }
+
     closed.0.write_all(&[0xff; 8]).unwrap();
     assert_eq!(closed.0.read(&mut [0]).unwrap(), 0);
     group.node.stop_with(Signal::KILL);
@@ -339,11 +352,13 @@ fn migration_copies_metadata_once_and_reports_the_backlog() {
         r#"{"queues":1,"durability":"quorum"}"#,
     );
     old.wait_for_route("orders", "old:1:4");
+
     for body in [b"1", b"2", b"3"] {
         let fields = [("b", "orders"), ("e", "0")];
         let (reply, _) = old.connect().call(request::SEND_MESSAGE_V2, &fields, body);
         assert_eq!(reply.code, response::SUCCESS);
     }
+
     let queue = [
         ("consumerGroup", "billing"),
         ("topic", "orders"),
@@ -354,6 +369,7 @@ fn migration_copies_metadata_once_and_reports_the_backlog() {
         old.send_request(request::UPDATE_CONSUMER_OFFSET, &fields);
     };
     commit("1");
+
     let migrate = |arguments: &[&str]| {
         let sides = [
             "migrate", "rocketmq", "--from", &old.names, "--to", &new.names,
@@ -362,6 +378,7 @@ fn migration_copies_metadata_once_and_reports_the_backlog() {
             decode_output(diwan().args(sides).args(arguments).output().unwrap());
         (code, out + &error)
     };
+
     let acl = "accounts:\n- {accessKey: shop, secretKey: s, topicPerms: [orders=SUB]}";
     let (acl, users) = (
         write_secret_file(root.path(), "acl", acl),
@@ -372,6 +389,7 @@ fn migration_copies_metadata_once_and_reports_the_backlog() {
     let (_, out) = migrate(&[&keys[..], &["--dry-run"]].concat());
     assert!(out.ends_with("would make 4 changes.\n"), "{out}");
     assert!(new.describe_route("orders").is_empty() && !users.exists());
+
     let (code, out) = migrate(&keys);
     assert!(code == 0 && out.contains("Made 4 changes"), "{out}");
     assert!(out.contains("left out: the attribute durability"), "{out}");
@@ -381,6 +399,7 @@ fn migration_copies_metadata_once_and_reports_the_backlog() {
     let (_, progress) = new.send_request(request::GET_CONSUME_STATS, &queue[..1]);
     assert!(String::from_utf8_lossy(&progress).contains(r#""consumerOffset":0"#));
     assert!(migrate(&keys).1.contains("Made 0 changes"));
+
     new.admin_request("PUT /mq/v1/topics/orders", r#"{"perm":4}"#);
     let (code, out) = migrate(&[]);
     assert!(code == 1 && out.contains("changed on the target"), "{out}");
@@ -403,6 +422,7 @@ fn a_migration_keeps_the_retention_time_and_omits_abandoned_groups() {
         "keep_hours = 720\ncreate_topics = false",
     );
     let new = start_broker_group(root.path(), "new", "");
+
     for group in [&old, &new] {
         group.admin_request("PUT /mq/v1/topics/orders", r#"{"queues":1}"#);
     }
@@ -415,6 +435,7 @@ fn a_migration_keeps_the_retention_time_and_omits_abandoned_groups() {
         ];
         old.send_request(request::UPDATE_CONSUMER_OFFSET, &fields);
     }
+
     let migrate_without = |abandoned: &str| {
         let mut command = diwan();
         command.args(["migrate", "rocketmq", "--abandoned", abandoned]);

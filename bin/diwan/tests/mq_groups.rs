@@ -59,6 +59,7 @@ fn exhausted_retries_become_dead_letters_to_resend_or_drop() {
         ("j", "3"),
         ("l", "2"),
     ];
+
     // Create more dead letters than fit on one page.
     for _ in 0..11 {
         (0..100).for_each(|_| {
@@ -70,6 +71,7 @@ fn exhausted_retries_become_dead_letters_to_resend_or_drop() {
         });
         (0..100).for_each(|_| assert_eq!(client.read_command().unwrap().0.code, 0));
     }
+
     assert!(
         queue
             .mq_cli(&["dlq", "list", "billing"])
@@ -94,6 +96,7 @@ fn exhausted_retries_become_dead_letters_to_resend_or_drop() {
             "{query}"
         );
     }
+
     assert_eq!(
         queue.mq_cli(&["dlq", "resend", "billing"]),
         "Resent 1100 dead letters of group billing.\n"
@@ -107,6 +110,7 @@ fn exhausted_retries_become_dead_letters_to_resend_or_drop() {
             .properties
             .contains("RETRY_TOPIC\u{1}orders")
     );
+
     send_message(&mut client, &exhausted, b"poison");
     assert_eq!(
         queue.mq_cli(&["dlq", "drop", "billing"]),
@@ -123,6 +127,7 @@ fn half_message_is_committed_by_its_group_and_dated_at_commit() {
         &override_fields(&pop_fields("1000"), &[("pollTime", "0")]),
         b"",
     );
+
     let half = "UNIQ_KEY\u{1}half\u{2}TRAN_MSG\u{1}true\u{2}PGROUP\u{1}shop\u{2}";
     let log_offset = send_message(&mut client, &[("i", half)], b"half");
     let never = "UNIQ_KEY\u{1}never\u{2}TIMER_DELIVER_MS\u{1}253402300799000\u{2}";
@@ -132,6 +137,7 @@ fn half_message_is_committed_by_its_group_and_dated_at_commit() {
         &[("i", "TIMER_DELIVER_MS\u{1}1\u{2}")],
         b"in 1970",
     );
+
     assert!(
         queue
             .mq_cli(&["show", "half"])
@@ -142,6 +148,7 @@ fn half_message_is_committed_by_its_group_and_dated_at_commit() {
             .mq_cli(&["show", "never"])
             .ends_with("is waiting for its time.\n")
     );
+
     let between = jiff::Timestamp::now() + std::time::Duration::from_millis(400);
     queue
         .node
@@ -154,6 +161,7 @@ fn half_message_is_committed_by_its_group_and_dated_at_commit() {
             .mq_cli(&["transactions", "--stuck"])
             .contains("orders")
     );
+
     for (group, expected) in [
         ("stranger", response::SYSTEM_ERROR),
         ("shop", 0),
@@ -169,6 +177,7 @@ fn half_message_is_committed_by_its_group_and_dated_at_commit() {
             expected
         );
     }
+
     queue.mq_cli(&["reset", "popping", "orders", "--from", &between.to_string()]);
     assert_eq!(committed_offsets(&queue), [1, 0]);
 }
@@ -184,16 +193,20 @@ fn group_has_offsets_in_empty_queues_and_reads_read_only_queues() {
             group.as_bytes(),
         );
     };
+
     let no_wait = override_fields(&pop_fields("60000"), &[("pollTime", "0")]);
     let popped = |client: &mut Client| client.call(code::POP_MESSAGE, &no_wait, b"").0.code;
+
     set_group(&mut client, false);
     assert_eq!(popped(&mut client), response::NO_PERMISSION);
     set_group(&mut client, true);
     assert_eq!(popped(&mut client), response::POLLING_TIMEOUT);
     assert_eq!(committed_offsets(&queue), [0, 0]);
+
     send_message(&mut client, &[("e", "1")], b"in the second queue");
     queue.mq_cli(&["topic", "set", "orders", "--queues", "1"]);
     assert_eq!(popped(&mut client), response::SUCCESS);
+
     queue.mq_cli(&["topic", "set", "orders", "--perm", "2"]);
     assert_eq!(popped(&mut client), response::NO_PERMISSION);
     queue.mq_cli(&["topic", "delete", "orders"]);
@@ -206,6 +219,7 @@ fn ten_thousand_long_polls_complete_despite_a_stalled_consumer() {
     send_message(&mut client, &[("e", "1")], &[b'x'; 200_000]);
     let mut stalled_consumer = queue.connect();
     (0..200).for_each(|_| stalled_consumer.send(code::PULL_MESSAGE, &pull_fields("0", "1"), b""));
+
     let long_poll = override_fields(
         &pull_fields("0", "0"),
         &[("sysFlag", "2"), ("suspendTimeoutMillis", "30000")],
@@ -216,6 +230,7 @@ fn ten_thousand_long_polls_complete_despite_a_stalled_consumer() {
         // The response shows that the node has read all earlier requests.
         consumer.call(9_999, &[], b"");
     }
+
     send_message(&mut client, &[], b"for all");
     for consumer in &mut consumers {
         (0..200).for_each(|_| assert_eq!(consumer.read_command().unwrap().0.code, 0));

@@ -79,13 +79,16 @@ pub async fn call_streaming(client: &mut Client, method: &str, body: Vec<u8>) ->
         .header("content-type", "application/grpc")
         .header("x-mq-client-id", "stranger")
         .body(Full::new(body.into()));
+
     client.ready().await.unwrap();
     let response = client.send_request(request.unwrap());
     let response = timeout(wait_timeout(), response).await;
     let body = response.unwrap().unwrap().into_body().collect().await;
     let body = body.unwrap();
+
     let trailers = body.trailers().unwrap();
     let status = trailers["grpc-status"].to_str().unwrap().parse().unwrap();
+
     let (mut bytes, mut messages) = (body.to_bytes(), Vec::new());
     while let Some(length) = bytes.get(1..5) {
         let length = u32::from_be_bytes(length.try_into().unwrap()) as usize;
@@ -163,6 +166,7 @@ fn invalid_calls_get_grpc_or_rocketmq_status_codes() {
             call_for_status(&mut client, "SendMessage", grpc_frame(&good)).await,
             (0, 20_000)
         );
+
         let forged = AckMessageRequest {
             group: resource("billing"),
             topic: resource("orders"),
@@ -188,6 +192,7 @@ fn invalid_calls_get_grpc_or_rocketmq_status_codes() {
             recall_handle: "forged".into(),
         };
         let empty_batch = SendMessageRequest::default().encode_to_vec();
+
         for (method, request, code) in [
             ("SendMessage", empty_batch, Code::BadRequest),
             (
@@ -275,6 +280,7 @@ fn invalid_filters_are_rejected() {
         let mut client = connect_grpc(&queue.grpc).await;
         let rejected = i32::from(Code::IllegalFilterExpression);
         let plain = receive_request_body("billing", "orders", 10_000);
+
         for kind in [FilterType::Sql.into(), 99] {
             let filter = Some(FilterExpression {
                 r#type: kind,
@@ -315,6 +321,7 @@ fn invalid_filters_are_rejected() {
             .await;
             assert_eq!(response.1, rejected);
         }
+
         let received = call_for_status(&mut client, "ReceiveMessage", grpc_frame(&plain)).await;
         assert_eq!(
             received.1,
@@ -330,6 +337,7 @@ fn invalid_filters_are_rejected() {
 fn connection_renews_only_the_messages_delivered_over_it() {
     let root = tempfile::tempdir().unwrap();
     let queue = start_queue(root.path());
+
     let mut push =
         ReceiveMessageRequest::decode(&*receive_request_body("billing", "orders", 0)).unwrap();
     push.auto_renew = true;
@@ -338,6 +346,7 @@ fn connection_renews_only_the_messages_delivered_over_it() {
     let group = resource("billing");
     let termination = grpc_frame(&NotifyClientTerminationRequest { group }.encode_to_vec());
     let (ok, not_found) = ((0, Code::Ok.into()), (0, Code::MessageNotFound.into()));
+
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let (mut first, mut second) = (
             connect_grpc(&queue.grpc).await,
@@ -371,6 +380,7 @@ fn a_signature_with_an_old_date_is_rejected_and_counted() {
     std::fs::set_permissions(&users, std::fs::Permissions::from_mode(0o600)).unwrap();
     let settings = format!("users_file = {users:?}\nclient_time_zone = 'Asia/Shanghai'");
     let queue = start_queue_with(root.path(), &settings);
+
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, b"secret");
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let mut client = connect_grpc(&queue.grpc).await;
@@ -383,6 +393,7 @@ fn a_signature_with_an_old_date_is_rejected_and_counted() {
                 .iter()
                 .map(|byte| format!("{byte:02X}"))
                 .collect();
+
             let request = Request::post(format!("http://diwan/{SERVICE}/NotifyClientTermination"))
                 .header("content-type", "application/grpc")
                 .header("x-mq-client-id", "shop")
@@ -392,12 +403,14 @@ fn a_signature_with_an_old_date_is_rejected_and_counted() {
                     format!("MQv2-HMAC-SHA1 Credential=ann, Signature={hex}"),
                 )
                 .body(Full::new(grpc_frame(b"").into()));
+
             let response = client.send_request(request.unwrap()).await.unwrap();
             let body = response.into_body().collect().await.unwrap().to_bytes();
             let status = StatusResponse::decode(&body[5..]).unwrap().status.unwrap();
             assert_eq!(status.code, code as i32, "{date}: {status:?}");
         }
     });
+
     let (_, metrics) = queue.node.http("GET /metrics", "");
     assert!(metrics.contains("diwan_mq_expired_signatures_total 1\n"));
 }

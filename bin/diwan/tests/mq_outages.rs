@@ -199,6 +199,7 @@ fn a_commit_waits_until_its_node_has_caught_up() {
     for node in &nodes {
         node.wait_for_upgrade();
     }
+
     let leader = wait_for_leader(&nodes, "mq");
     nodes.swap(0, leader);
     let [leader, follower, lagging] = &nodes;

@@ -43,6 +43,7 @@ fn disk_space_is_freed_even_while_sends_are_rejected() {
     let mut queue = start_queue_with(root.path(), &settings);
     queue.wait_for_current_version();
     let mut client = queue.connect();
+
     let quiet = send_message(
         &mut client,
         &[("i", "UNIQ_KEY\u{1}quiet\u{2}KEYS\u{1}k\u{2}")],
@@ -54,6 +55,7 @@ fn disk_space_is_freed_even_while_sends_are_rejected() {
     let timer = "UNIQ_KEY\u{1}timer\u{2}TIMER_DELAY_SEC\u{1}2592000\u{2}";
     send_message(&mut client, &[("i", timer)], b"in 30 days");
     let poison = send_message(&mut client, &[("b", "busy"), ("i", "")], b"poison");
+
     let offset = [
         ("consumerGroup", "billing"),
         ("topic", "orders"),
@@ -62,6 +64,7 @@ fn disk_space_is_freed_even_while_sends_are_rejected() {
     ];
     client.call(code::UPDATE_CONSUMER_OFFSET, &offset, b"");
     send_back(&mut client, &poison);
+
     for _ in 0..20 {
         send_message(&mut client, &[("b", "busy"), ("i", "")], &vec![7; 1 << 20]);
     }
@@ -74,6 +77,7 @@ fn disk_space_is_freed_even_while_sends_are_rejected() {
         text.replace("reserve_mb = 1\n", "reserve_mb = 999999999\n"),
     )
     .unwrap();
+
     queue.restart();
     queue
         .node
@@ -84,6 +88,7 @@ fn disk_space_is_freed_even_while_sends_are_rejected() {
         b"x",
     );
     assert_eq!(rejected.0.code, response::SERVICE_NOT_AVAILABLE);
+
     assert_eq!(queue.node.http("DELETE /mq/v1/topics/busy", "").0, 200);
     queue
         .node
@@ -102,6 +107,7 @@ fn disk_space_is_freed_even_while_sends_are_rejected() {
     queue.restart();
     let mut client = queue.connect();
     assert_eq!(pull_orders(&mut client), before);
+
     let by_offset = client.call(code::VIEW_MESSAGE_BY_ID, &[("offset", &quiet)], b"");
     assert_eq!(by_offset.1, before);
     let by_key = client.call(
@@ -111,6 +117,7 @@ fn disk_space_is_freed_even_while_sends_are_rejected() {
     );
     assert_eq!(by_key.1, before);
     assert!(queue.mq_cli(&["show", "timer"]).contains("in 30 days"));
+
     for (offset, decision) in [(&rolled_back, "12"), (&committed, "8")] {
         let end = [
             ("producerGroup", "p"),
@@ -119,11 +126,13 @@ fn disk_space_is_freed_even_while_sends_are_rejected() {
         ];
         assert_eq!(client.call(code::END_TRANSACTION, &end, b"").0.code, 0);
     }
+
     let (found, body) = client.call(code::PULL_MESSAGE, &pull_fields("1", "0"), b"");
     assert_eq!(found.fields.get("maxOffset"), Some("2"));
     let (message, _) = Message::read(&body).unwrap();
     assert_eq!(message.body, b"committed");
     assert_eq!(message.physical_offset.to_string(), committed);
+
     send_back(&mut client, &quiet);
     let (_, letters) = queue.node.http("GET /mq/v1/groups/billing/dead", "");
     assert!(letters.contains(r#""body":"poison""#) && letters.contains(r#""body":"quiet""#));

@@ -161,11 +161,13 @@ fn cluster_with_segments<'a>(
     let peers = hosts.clone().map(|host| host + ":8701").join(",");
     let member =
         move |index: usize| start_queue_node(root, &hosts[index], settings, &["--peers", &peers]);
+
     // The log gets its newest version only while all members are running.
     let [first, second, mut third] = [0, 1, 2].map(&member);
     for node in [&first, &second, &third] {
         node.wait_for_upgrade();
     }
+
     third.kill();
     send_numbered_messages(&first, 0..80);
     for node in [&first, &second] {
@@ -184,6 +186,7 @@ fn restore_and_start(root: &Path, backup: &str, settings: &[(&str, &str)]) -> No
         &format!("{host}:8701"),
         "--data",
     ]);
+
     let (code, _, error) = decode_output(restore.arg(root.join(&host)).output().unwrap());
     assert_eq!(code, 0, "{error}");
     let node = start_queue_node(root, &host, settings, &[]);
@@ -198,6 +201,7 @@ fn a_late_member_and_a_backup_receive_the_sealed_messages() {
     let third = start_third();
     third.wait_for_json("/raft/mq", |log| log["applied"].as_u64() > Some(80));
     assert_has_messages(&third, 80);
+
     let backup = root.path().join("backup").display().to_string();
     third.cli_ok(&["backup", &backup]);
     drop((others, third));
@@ -219,6 +223,7 @@ fn a_late_member_and_a_backup_receive_the_sealed_messages() {
         fs::read(&segment_files(&restored)[0]).unwrap(),
     );
     fs::remove_file(oldest).unwrap();
+
     let restored = start_queue_node(root.path(), &restored.host, &[], &[]);
     let mut client = connect_to_broker(&restored);
     restored.wait_for_ok("GET /readyz", "");
@@ -229,6 +234,7 @@ fn a_late_member_and_a_backup_receive_the_sealed_messages() {
         r#"diwan_mq_segment_errors_total{kind="missing"}"#,
         |count| count > 0.0,
     );
+
     fs::write(oldest, intact).unwrap();
     assert_has_messages(&restored, 4);
 }
@@ -266,6 +272,7 @@ fn segments_move_to_the_tier_and_sends_continue_while_it_is_down() {
         ("DIWAN__MQ__TIER_LOCAL_MB", "0"),
         ("DIWAN__MQ__TIER_GRACE_HOURS", "0"),
     ];
+
     let (nodes, start_third) = cluster_with_segments(root.path(), &settings);
     for node in &nodes {
         wait_for_metric(node, "diwan_mq_tiered_bytes", |bytes| {
@@ -273,6 +280,7 @@ fn segments_move_to_the_tier_and_sends_continue_while_it_is_down() {
         });
         wait_for_metric(node, "diwan_mq_segment_bytes", |bytes| bytes == 0.0);
     }
+
     let third = start_third();
     third.wait_for_json("/raft/mq", |log| log["applied"].as_u64() > Some(80));
     assert_has_messages(&third, 80);
@@ -289,6 +297,7 @@ fn segments_move_to_the_tier_and_sends_continue_while_it_is_down() {
     let leader = all.iter().find(|node| node.id == leader).unwrap();
     wait_for_metric(leader, "diwan_mq_tier_failing", |value| value == 1.0);
     assert!(all.iter().all(|node| segment_files(node).len() >= 2));
+
     send_signal(store, Signal::CONT);
     for node in all {
         wait_for_metric(node, "diwan_mq_segment_bytes", |bytes| bytes == 0.0);
@@ -301,6 +310,7 @@ fn segments_move_to_the_tier_and_sends_continue_while_it_is_down() {
     drop((nodes, third));
     let restored = restore_and_start(root.path(), &backup, &settings);
     assert_has_messages(&restored, 150);
+
     let objects = Bucket::open(tier.parse().unwrap()).unwrap();
     let count_objects = || objects.list("mq").map(Result::unwrap).count();
     assert!(count_objects() >= 4);
@@ -319,6 +329,7 @@ fn start_stalling_relay(is_upload: bool, bytes: u64) -> (String, mpsc::Receiver<
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let (stall, stalled) = mpsc::channel();
+
     thread::spawn(move || {
         for node in listener.incoming().flatten() {
             let server = TcpStream::connect(&server).unwrap();
@@ -350,6 +361,7 @@ fn a_kill_during_an_upload_or_its_verification_loses_nothing() {
         ];
         start_queue_node(root.path(), &host, &settings, &[])
     };
+
     for is_upload in [true, false] {
         let (endpoint, stalled) = start_stalling_relay(is_upload, 1 << 20);
         let mut node = start(&endpoint);
@@ -357,12 +369,14 @@ fn a_kill_during_an_upload_or_its_verification_loses_nothing() {
             node.wait_for_upgrade();
             send_numbered_messages(&node, 0..80);
         }
+
         let _connection = stalled.recv_timeout(6 * wait_timeout()).unwrap();
         let metrics = node.wait_for_ok("GET /metrics", "");
         assert_eq!(metric_value(&metrics, "diwan_mq_tiered_bytes"), 0.0);
         node.kill();
         assert!(!segment_files(&node).is_empty());
     }
+
     let node = start(&std::env::var("AWS_ENDPOINT").unwrap());
     wait_for_metric(&node, "diwan_mq_tiered_bytes", |bytes| {
         bytes > f64::from(30 << 20)

@@ -41,6 +41,7 @@ fn an_import_takes_its_namespace_and_policy_from_the_form() {
     let arguments = ["--config", config.to_str().unwrap()];
     let server = start_on_host(root.path(), &free_host(), &arguments);
     server.wait_for_roles();
+
     server.wait_for_ok("PUT /config/v1/users/ann", r#"{"password":"a long one"}"#);
     server.wait_for_ok(
         "PUT /config/v1/users/ann/grants/team/*",
@@ -53,6 +54,7 @@ fn an_import_takes_its_namespace_and_policy_from_the_form() {
         )
     };
     put("exported");
+
     let login = nacos_request(
         &server,
         "POST /nacos/v1/auth/login",
@@ -63,6 +65,7 @@ fn an_import_takes_its_namespace_and_policy_from_the_form() {
         "/nacos/v1/cs/configs?accessToken={}",
         login["accessToken"].as_str().unwrap()
     );
+
     let (_, file) = nacos_request(
         &server,
         &format!("GET {route}&exportV2=true&tenant=team"),
@@ -89,11 +92,13 @@ fn an_import_takes_its_namespace_and_policy_from_the_form() {
             String::from_utf8(value).unwrap()
         )
     };
+
     let team = |policy| [("namespace", "team"), ("policy", policy)];
     assert_eq!(import("", &team("ABORT")), "200 200 changed");
     assert_eq!(import("", &team("SKIP")), "200 200 changed");
     assert_eq!(import("", &team("MERGE")), "400 null changed");
     assert_eq!(import("", &team("OVERWRITE")), "200 200 exported");
+
     // The grant is checked for the namespace that is written or read.
     assert_eq!(
         import("&tenant=team", &[("namespace", "other")]),
@@ -116,12 +121,14 @@ fn the_context_path_applies_to_routes_body_limits_and_the_audit_log() {
     let arguments = ["--config", config.to_str().unwrap()];
     let server = start_on_host(root.path(), &free_host(), &arguments);
     server.wait_for_roles();
+
     let content = "x".repeat(3 << 20);
     let publish = "POST /platform/nacos/v1/cs/configs/?dataId=large&group=g";
     assert_eq!(
         nacos_request(&server, publish, format!("content={content}").as_bytes()).1,
         b"true"
     );
+
     for route in [
         "v1/cs/configs?dataId=large&group=g",
         "v1/ns/instance/list?serviceName=s",
@@ -131,6 +138,7 @@ fn the_context_path_applies_to_routes_body_limits_and_the_audit_log() {
             "200"
         );
     }
+
     assert!(server.cli_ok(&["audit"]).contains("dataId=large"));
     assert_eq!(
         nacos_request(&server, publish, b"type=json&content=[").0,

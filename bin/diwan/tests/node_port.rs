@@ -66,11 +66,13 @@ impl Namespace {
     fn start_node(&self, root: &Path, number: u8, config: &str, extra_arguments: &str) -> Node {
         let file = root.join(format!("{number}.toml"));
         fs::write(&file, config).unwrap();
+
         let roles = "--no-job --no-quota --no-mq --no-saga --no-tx --no-observe --no-db";
         let arguments = format!("{roles} --config {} {extra_arguments}", file.display());
         let arguments: Vec<&str> = arguments.split_whitespace().collect();
         let (program, data) = (diwan(), root.join(number.to_string()));
         let host = format!("10.77.0.{number}");
+
         let server = start_on_host_with(
             self.command(program.get_program()),
             &data,
@@ -129,6 +131,7 @@ fn only_members_and_listed_addresses_use_the_port() {
     let node = first.start_node(root.path(), 1, &config, "");
     node.wait_for_log("cluster.token_file", 1);
     first.put_config(root.path(), "secret");
+
     let _joined = second.start_node(root.path(), 2, LOGIN, "--join");
     first.wait_for_output("cluster add 10.77.0.2:8701", "");
     second.put_config(root.path(), "forwarded");
@@ -142,6 +145,7 @@ fn only_members_and_listed_addresses_use_the_port() {
         let (code, output) = host.diwan(command);
         assert!(code == 1 && output.contains("admin port"), "{output}");
     }
+
     second.wait_for_output(&peers, "10.77.0.2");
     // Without --peers, the command goes through the admin port of the local node.
     for (command, text) in [("remove-peer", "10.77.0.1"), ("add-peer", "10.77.0.2")] {
@@ -195,6 +199,7 @@ fn a_node_that_was_down_accepts_a_leader_that_joined_meanwhile() {
     fs::write(&hosts, "127.0.0.1 localhost\n10.77.0.4 late.test\n").unwrap();
     switch.run_script(&format!("mount --bind {} /etc/hosts", hosts.display()));
     let [first, second, third, late] = [1, 2, 3, 4].map(|number| switch.create_host(number));
+
     // The new nodes need snapshots, which they pull before they are members.
     let config = format!("{LOGIN}[raft]\nsnapshot_keep_entries = 0\n");
     let _first = first.start_node(root, 1, &config, "");

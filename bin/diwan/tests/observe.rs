@@ -68,6 +68,7 @@ fn start_trace_node(root: &Path, id: &str, peers: &str) -> (Node, String) {
         "[observe]\notlp_grpc = '{grpc}'\notlp_http = '{http}'\nzipkin = '{zipkin}'\njaeger = '{jaeger}'\nlookout = '{lookout}'\n"
     );
     fs::write(&config, text).unwrap();
+
     let arguments = [
         "--no-registry",
         "--no-tx",
@@ -119,6 +120,7 @@ fn failed_call_is_sampled_with_its_whole_trace() {
     options.wait = wait_timeout();
     Tracer::global().connect(options.clone()).unwrap();
     assert!(Tracer::global().connect(options).is_err());
+
     let bank = Server::builder("127.0.0.1:0").publish(BankServer::new(Vault));
     let bank = bank.start().unwrap();
     let client = |addr| format!("bolt://{addr}");
@@ -126,6 +128,7 @@ fn failed_call_is_sampled_with_its_whole_trace() {
     let shop = Server::builder("127.0.0.1:0").publish(ShopServer::new(Seller(seller.unwrap())));
     let shop = shop.start().unwrap();
     let shop = ShopClient::direct(&client(shop.local_addr()), ConsumerOptions::default()).unwrap();
+
     for amount in 1..=50 {
         let paid = block_on(shop.buy(amount)).unwrap();
         assert_eq!(paid, if amount == 13 { 0 } else { amount });
@@ -139,6 +142,7 @@ fn failed_call_is_sampled_with_its_whole_trace() {
         (1, &Value::from(2))
     );
     let trace = found[0]["trace"].as_str().unwrap();
+
     for (slow, is_found) in [
         ("--slow=1us", true),
         ("--slow 1us", true),
@@ -151,12 +155,14 @@ fn failed_call_is_sampled_with_its_whole_trace() {
         let (code, found, _) = node.cli(&words);
         assert_eq!((code, found.contains(trace)), (0, is_found), "{slow}");
     }
+
     let tail = ["trace", "tail", "--error", "--admin", &node.admin];
     let mut tail = diwan().args(tail).stdout(Stdio::piped()).spawn().unwrap();
     let first = BufReader::new(tail.stdout.take().unwrap()).lines().next();
     tail.kill().unwrap();
     tail.wait().unwrap();
     assert!(first.unwrap().unwrap().contains(trace));
+
     let (code, drawn, _) = node.cli(&["trace", "show", trace]);
     let names: Vec<&str> = drawn
         .lines()
@@ -172,6 +178,7 @@ fn failed_call_is_sampled_with_its_whole_trace() {
         "        ERROR bank-of-x pay: com.x.NoMoney: no money",
     ];
     assert_eq!((code, names), (0, expected.to_vec()), "{drawn}");
+
     let (_, all, _) = node.cli(&["trace", "find", "amount = 13", "--json"]);
     assert_eq!(serde_json::from_str::<Value>(&all).unwrap(), found);
     // A span is counted as sent once the node has responded.
@@ -188,6 +195,7 @@ fn failed_call_is_sampled_with_its_whole_trace() {
     );
     let (_, drawn, _) = node.cli(&["top", "--once"]);
     assert!(drawn.contains("bank-of-x"), "{drawn}");
+
     let metrics = Meter::global().text(Format::OpenMetrics, &[]);
     let labels = "{service=\"com.x.Bank:1.0\",method=\"pay\",protocol=\"bolt\"";
     let caller = "caller_app=\"bank-of-x\"";
@@ -236,6 +244,7 @@ fn start_proxy_without_upstream(
         }],
         "cluster_manager": { "clusters": [{ "name": "bank", "type": "SIMPLE", "hosts": [{ "address": unreachable }] }] },
     });
+
     let file = root.join("mosn.json");
     fs::write(&file, config.to_string()).unwrap();
     let mut mesh = diwan();
@@ -254,6 +263,7 @@ fn one_way_call_that_the_proxy_cannot_forward_is_traced() {
     node.wait_for_ready();
     let any = json!({ "headers": [{ "name": "service", "value": ".*" }] });
     let (mut mesh, listen) = start_proxy_without_upstream(root.path(), "bolt", &any, &otlp);
+
     let trace = "ef".repeat(16);
     let parent = format!("00-{trace}-{}-01", "cd".repeat(8));
     let counted = |text: &str| [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat();
@@ -285,6 +295,7 @@ fn one_way_call_that_the_proxy_cannot_forward_is_traced() {
         0,
         0,
     ];
+
     let mut caller = TcpStream::connect(listen).unwrap();
     caller.write_all(&[&head, &headers[..]].concat()).unwrap();
     let shown = wait_for_output(
@@ -306,6 +317,7 @@ fn proxy_exports_its_last_failures_before_it_exits() {
     node.wait_for_ready();
     let any = json!({ "prefix": "/" });
     let (mut mesh, listen) = start_proxy_without_upstream(root.path(), "Http1", &any, &otlp);
+
     let trace = "ab".repeat(16);
     let headers = format!(
         "Host: a\r\ntraceparent: 00-{trace}-{}-01\r\n",
@@ -319,6 +331,7 @@ fn proxy_exports_its_last_failures_before_it_exits() {
             502
         );
     }
+
     // `wait` closes the proxy's standard input, which stops it.
     assert!(mesh.wait().unwrap().success());
     let shown = wait_for_output(
@@ -326,6 +339,7 @@ fn proxy_exports_its_last_failures_before_it_exits() {
         &["trace", "show", &trace, "--json"],
         Value::is_object,
     );
+
     let [first, second] = &shown["spans"].as_array().unwrap()[..] else {
         panic!("{shown}");
     };
@@ -346,6 +360,7 @@ fn a_trace_of_100_000_spans_is_drawn() {
     let (node, otlp) = start_trace_node(root.path(), &id, &id);
     let trace = format!("{:032x}", 7);
     eventually("an accepted span", || send_span(&otlp, &trace));
+
     for first in (2..=SPANS).step_by(10_000) {
         let span = |number: usize| {
             format!(
@@ -362,6 +377,7 @@ fn a_trace_of_100_000_spans_is_drawn() {
         let (code, response) = raw_http_request(&otlp, "POST /v1/traces", headers, &body).unwrap();
         assert_eq!(code, 200, "{response}");
     }
+
     let (code, drawn, stderr) = node.cli(&["trace", "show", &trace]);
     assert_eq!((code, drawn.lines().count()), (0, SPANS + 1), "{stderr}");
 }
@@ -376,15 +392,18 @@ fn any_node_returns_the_traces_of_all_nodes() {
         .map(|id| start_trace_node(root.path(), id, &peers))
         .collect();
     nodes.iter().for_each(|(node, _)| node.wait_for_groups());
+
     for (index, (_, otlp)) in nodes.iter().enumerate() {
         let trace = format!("{:032x}", index + 1);
         eventually("an accepted span", || send_span(otlp, &trace));
     }
+
     for (node, _) in &nodes {
         wait_for_output(node, &["trace", "find", "--json"], |found| {
             found.as_array().is_some_and(|found| found.len() == 3)
         });
     }
+
     let (killed, _) = &mut nodes[1];
     killed.kill();
     let (_, _, note) = eventually_value(
@@ -405,6 +424,7 @@ fn acknowledged_spans_survive_kills() {
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
     let (mut node, otlp) = start_trace_node(root.path(), &id, &id);
+
     let (acknowledged, is_finished) = (Mutex::new(Vec::new()), AtomicBool::new(false));
     let send = |sender: u64| {
         for number in (1..).take_while(|_| !is_finished.load(Relaxed)) {
@@ -416,6 +436,7 @@ fn acknowledged_spans_survive_kills() {
             }
         }
     };
+
     std::thread::scope(|scope| {
         for sender in 1..=4 {
             scope.spawn(move || send(sender));
@@ -430,6 +451,7 @@ fn acknowledged_spans_survive_kills() {
         }
         is_finished.store(true, Relaxed);
     });
+
     let acknowledged = acknowledged.into_inner().unwrap();
     let first = &acknowledged[0];
     node.wait_for_ok(&format!("GET /observe/v1/traces/{first}"), "");

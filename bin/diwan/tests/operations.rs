@@ -23,17 +23,20 @@ fn node_on_a_loopback_host_opens_all_ports_and_can_be_renamed() {
         fs::metadata(&node.data).unwrap().permissions().mode() & 0o777,
         0o700
     );
+
     for port in [
         8091, 7091, 8792, 9600, 9603, 8848, 9848, 8080, 9876, 10911, 4317, 16686, 18730,
     ] {
         let address = format!("{}:{port}", node.host);
         std::net::TcpStream::connect(&address).unwrap_or_else(|error| panic!("{address}: {error}"));
     }
+
     let logged = node.log();
     assert!(
         !logged.contains("WARN") && !logged.contains("ERROR"),
         "{logged}"
     );
+
     assert_eq!(
         node.wait_for_ok("PUT /meta/owner", "Ann")
             .matches("true")
@@ -47,11 +50,13 @@ fn node_on_a_loopback_host_opens_all_ports_and_can_be_renamed() {
     let mut rejected = start_on_host_at(&data, &host, &[]);
     assert_eq!(rejected.wait_for_exit().code(), Some(4));
     assert!(rejected.log().contains("--rename"), "{}", rejected.log());
+
     let mut renamed = start_on_host_at(&data, &host, &["--rename"]);
     renamed.wait_for_roles();
     assert_eq!(renamed.wait_for_ok("GET /meta/owner", ""), "Ann");
     assert!(renamed.cli_ok(&["cluster", "status"]).contains(&renamed.id));
     assert_eq!(renamed.stop(), Some(0));
+
     let again = start_on_host_at(&data, &host, &["--rename"]);
     again.wait_for_roles();
     assert_eq!(again.wait_for_ok("GET /meta/owner", ""), "Ann");
@@ -68,6 +73,7 @@ fn probe_port_serves_only_health_and_metrics() {
     let text =
         format!("\u{feff}[probe]\r\nmetrics_token_file = {token:?}\r\nallow = ['127.0.0.0/8']\r\n");
     fs::write(&settings, text).unwrap();
+
     let (settings, probes) = (settings.display().to_string(), format!("{host}:8791"));
     let node = start_on_host(
         root.path(),
@@ -75,6 +81,7 @@ fn probe_port_serves_only_health_and_metrics() {
         &["--config", &settings, "--probe", &probes],
     );
     node.wait_for_roles();
+
     let probe = |request: &str, extra: &str| {
         let headers = format!("Host: diwan.example\r\n{extra}");
         raw_http_request(&probes, request, &headers, "").unwrap()
@@ -82,6 +89,7 @@ fn probe_port_serves_only_health_and_metrics() {
     for path in ["livez", "readyz", "startupz"] {
         assert_eq!(probe(&format!("GET /{path}"), "").0, 200, "{path}");
     }
+
     assert_eq!(probe("GET /metrics", "").0, 401);
     assert_eq!(
         probe("GET /metrics", "Authorization: Bearer 0123456789abcdeX\r\n").0,
@@ -89,6 +97,7 @@ fn probe_port_serves_only_health_and_metrics() {
     );
     let (code, metrics) = probe("GET /metrics", "Authorization: Bearer 0123456789abcdef\r\n");
     assert!(code == 200 && metrics.contains("diwan_raft_leading{group=\"tx\"} 1"));
+
     for request in [
         "GET /",
         "GET /raft",
@@ -99,6 +108,7 @@ fn probe_port_serves_only_health_and_metrics() {
         assert_eq!(probe(request, "").0, 404, "{request}");
     }
     assert_eq!(probe("POST /livez", "").0, 405);
+
     let shown = node.cli_ok(&["audit"]);
     assert!(!shown.contains("/meta/x"), "{shown}");
     node.wait_for_ok("PUT /meta/owner", "Ann");
@@ -110,12 +120,14 @@ fn certificates_are_read_again_when_their_files_change() {
     let root = tempfile::tempdir().unwrap();
     let hosts = [free_host(), free_host()];
     let certificates = root.path().join("certs").display().to_string();
+
     let generate_certificates = || {
         let command = ["cert", "dev", &hosts[0], &hosts[1], "--dir", &certificates];
         let (code, tables, err) = decode_output(diwan().args(command).output().unwrap());
         assert_eq!(code, 0, "{err}");
         tables
     };
+
     let tables = generate_certificates();
     let tables = tables.split("[tls]").skip(1);
     let nodes: Vec<Node> = hosts
@@ -134,6 +146,7 @@ fn certificates_are_read_again_when_their_files_change() {
             start_on_host(root.path(), host, &extra)
         })
         .collect();
+
     nodes[0].wait_for_roles();
     nodes[1].wait_for_ok("GET /livez", "");
     assert!(
@@ -178,6 +191,7 @@ fn write_expired_certificate(directory: &Path, host: &str) {
         .distinguished_name
         .push(DnType::CommonName, "Diwan development authority");
     let authority = Issuer::new(authority, KeyPair::from_pem(&read("ca.key")).unwrap());
+
     let mut params = CertificateParams::new(vec![host.to_owned()]).unwrap();
     params.not_before = rcgen::date_time_ymd(2020, 1, 1);
     params.not_after = rcgen::date_time_ymd(2021, 1, 1);
@@ -191,6 +205,7 @@ fn node_with_an_expired_or_wrong_certificate_joins_only_after_renewal() {
     let root = tempfile::tempdir().unwrap();
     let [host, other, stranger] = [(); 3].map(|()| free_host());
     let certificates = root.path().join("certs");
+
     let generate_certificates = |names: &[&str]| {
         let command = ["cert", "dev", "--dir", certificates.to_str().unwrap()];
         let (code, _, err) = decode_output(diwan().args(command).args(names).output().unwrap());
@@ -198,6 +213,7 @@ fn node_with_an_expired_or_wrong_certificate_joins_only_after_renewal() {
     };
     generate_certificates(&[&host, &other, &stranger]);
     write_expired_certificate(&certificates, &other);
+
     let start = |host: &str, extra: &[&str]| {
         let settings = root.path().join(format!("{host}.toml"));
         let file = |name: &str| certificates.join(name).display().to_string();
@@ -211,6 +227,7 @@ fn node_with_an_expired_or_wrong_certificate_joins_only_after_renewal() {
         let config = ["--config", settings.to_str().unwrap()];
         start_on_host(root.path(), host, &[extra, &config].concat())
     };
+
     let (first, second) = (start(&host, &[]), start(&other, &["--join"]));
     first.wait_for_roles();
     second.wait_for_log("certificate has expired", 1);
@@ -220,6 +237,7 @@ fn node_with_an_expired_or_wrong_certificate_joins_only_after_renewal() {
         assert!(first.log().contains(reason), "{reason}: {}", first.log());
     };
     assert_add_fails("certificate expired");
+
     let renew = |files: &dyn Fn()| {
         let message = "reloaded the certificate";
         let before = second.log().matches(message).count();
@@ -233,6 +251,7 @@ fn node_with_an_expired_or_wrong_certificate_joins_only_after_renewal() {
         }
     });
     assert_add_fails("certificate not valid for name");
+
     renew(&|| generate_certificates(&[&other]));
     first.cli_ok(&["cluster", "add", &second.id]);
     second.wait_for_roles();
@@ -245,6 +264,7 @@ fn node_waits_until_its_host_name_resolves() {
     let root = tempfile::tempdir().unwrap();
     let hosts = root.path().join("hosts");
     fs::write(&hosts, "127.0.0.1 localhost\n").unwrap();
+
     // Give the node its own hosts file and no DNS server.
     let inside = "mount --bind \"$0\" /etc/hosts && ip link set lo up && exec \"$@\"";
     let unshare = ["--user", "--map-root-user", "--mount", "--net", "sh", "-c"];
@@ -253,6 +273,7 @@ fn node_waits_until_its_host_name_resolves() {
         command.args(unshare).arg(inside).arg(&hosts).args(rest);
         command
     };
+
     let program = diwan().get_program().to_str().unwrap().to_owned();
     let data = root.path().join("data");
     let extra = ["--node", "late.test:8701"];
@@ -275,6 +296,7 @@ fn start_banner_lists_the_addresses_on_a_terminal() {
         data.display()
     );
     let shown = root.path().join("shown");
+
     let mut child = std::process::Command::new("script")
         .args(["-qfec", &command])
         .arg(&shown)
@@ -282,12 +304,14 @@ fn start_banner_lists_the_addresses_on_a_terminal() {
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
+
     let banner = eventually_value(
         || fs::read_to_string(&shown).unwrap_or_default(),
         |output| output.contains("Ctrl-C"),
     );
     send_signal(child.id(), Signal::TERM);
     let _ = child.wait();
+
     for line in [
         &format!("Diwan {host}:8701 is ready."),
         &format!("data     {}", data.display()),
@@ -311,6 +335,7 @@ fn ctrl_c_at_the_password_prompt_restores_the_terminal() {
     let script = script.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = script.spawn().unwrap();
     let (mut keys, mut screen) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
+
     screen.read_exact(&mut [0; "password: ".len()]).unwrap();
     keys.write_all(b"secret\x03").unwrap();
     let shown = std::io::read_to_string(screen).unwrap();

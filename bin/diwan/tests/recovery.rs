@@ -21,11 +21,13 @@ fn start_conflicting_clusters(root: &Path) -> [Node; 3] {
     nodes[0].wait_for_text(&format!("GET {ITEM}"), "old");
     let old_id = cluster_id(&nodes[0]);
     assert!(nodes.iter().all(|node| cluster_id(node) == old_id));
+
     nodes.iter_mut().for_each(Node::kill);
     for node in &mut nodes[1..] {
         fs::remove_dir_all(&node.data).unwrap();
         *node = start(&node.data, &node.host);
     }
+
     nodes[1..].iter().for_each(Node::wait_for_roles);
     assert!(nodes[1].log().contains("raft.begin_with_all"));
     put_config(&nodes[1], "new");
@@ -49,12 +51,14 @@ fn resolve_conflict(kept: &Node, left_out: &mut [Node], expected: &str) {
     let output = kept.cli_ok(&["cluster", "recover", "--accept-loss"]);
     kept.wait_for_roles();
     kept.wait_for_text(&format!("GET {ITEM}"), expected);
+
     for node in left_out {
         assert!(output.contains(&node.id), "{output}");
         assert_ne!(
             node.try_request("GET /readyz", "").map(|(code, _)| code),
             Some(200)
         );
+
         node.kill();
         fs::remove_dir_all(&node.data).unwrap();
         *node = start_on_host_at(&node.data, &node.host, &["--join"]);
@@ -64,6 +68,7 @@ fn resolve_conflict(kept: &Node, left_out: &mut [Node], expected: &str) {
         node.wait_for_text(&format!("GET {ITEM}"), expected);
         assert_eq!(cluster_id(node), cluster_id(kept));
     }
+
     let again = kept.cli_ok(&["cluster", "recover", "--accept-loss"]);
     assert!(!again.contains(" changed"), "{again}");
 }
@@ -88,6 +93,7 @@ fn the_younger_cluster_stays_stopped_until_an_operator_keeps_it() {
             "diwan_raft_cluster_conflict{group=\"config\"} 1",
         );
     }
+
     intact.kill();
     for node in [&mut first, &mut second] {
         node.stop();
@@ -98,6 +104,7 @@ fn the_younger_cluster_stays_stopped_until_an_operator_keeps_it() {
         .try_request(&format!("PUT {ITEM}"), r#"{"content":"lost"}"#)
         .unwrap();
     assert_ne!(code, 200, "{body}");
+
     intact = start_on_host_at(&intact.data, &intact.host, &[]);
     intact.wait_for_ok("GET /livez", "");
     resolve_conflict(&first, &mut [intact], "new");

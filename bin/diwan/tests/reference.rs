@@ -57,6 +57,7 @@ fn describe_command(command: &Value, path: &str, inherited: &[Value], page: &mut
         as_string(&command["about"])
     )
     .unwrap();
+
     let arguments = as_list(&command["arguments"]);
     let mut heading = "\n| Argument | Default | Description |\n|---|---|---|\n";
     for argument in arguments.iter().filter(|item| item["hidden"] == false) {
@@ -66,6 +67,7 @@ fn describe_command(command: &Value, path: &str, inherited: &[Value], page: &mut
         {
             continue;
         }
+
         let quoted = |key: &str| {
             Vec::from_iter(
                 as_list(&argument[key])
@@ -81,6 +83,7 @@ fn describe_command(command: &Value, path: &str, inherited: &[Value], page: &mut
         if !quoted("values").is_empty() {
             write!(help, ". One of {}", quoted("values")).unwrap();
         }
+
         let heading = std::mem::take(&mut heading);
         writeln!(
             page,
@@ -89,9 +92,11 @@ fn describe_command(command: &Value, path: &str, inherited: &[Value], page: &mut
         )
         .unwrap();
     }
+
     if let Some(help) = command["after_help"].as_str() {
         write!(page, "\n```text\n{help}\n```\n").unwrap();
     }
+
     for child in as_list(&command["commands"])
         .iter()
         .filter(|item| item["hidden"] == false)
@@ -126,6 +131,7 @@ fn the_settings_reference_is_current() {
     let (mut page, mut prefix, mut help) =
         (format!("\n## General\n\n{HEADING}"), String::new(), "");
     let printed = diwan_output(&["server", "--print-config"]);
+
     for line in printed.lines() {
         if let Some(text) = line.strip_prefix("# ") {
             help = text;
@@ -151,6 +157,7 @@ fn the_settings_reference_is_current() {
             .unwrap();
         }
     }
+
     let introduction = "These are the keys of `diwan server --config FILE`. The variable \
                         `DIWAN__TX__LISTEN` sets the key `tx.listen`.\n\
                         [The node](../server.md#settings) explains the order of precedence.";
@@ -162,6 +169,7 @@ fn the_route_reference_is_current() {
     let document = fs::read_to_string(repository_root().join("docs/openapi.json")).unwrap();
     let document: Value = serde_json::from_str(&document).unwrap();
     let mut areas = BTreeMap::<(bool, &str), String>::new();
+
     for (route, methods) in document["paths"].as_object().unwrap() {
         let role = route.split_once("/v1/").map(|(role, _)| &role[1..]);
         let rows = areas
@@ -187,6 +195,7 @@ fn the_route_reference_is_current() {
             writeln!(rows, "| `{method} {route}` | {summary} | {parameters} |").unwrap();
         }
     }
+
     let sections = areas.iter().map(|((_, area), rows)| {
         format!("\n## {area}\n\n| Route | Purpose | Parameters |\n|---|---|---|\n{rows}")
     });
@@ -228,6 +237,7 @@ fn the_metrics_reference_is_current() {
             rows.insert(name.to_owned(), (kind.to_owned(), help.to_owned()));
         }
     }
+
     let data = tempfile::tempdir().unwrap();
     let node = start_on_host(data.path(), &free_host(), &[]);
     node.wait_for_roles();
@@ -241,10 +251,12 @@ fn the_metrics_reference_is_current() {
             _ => {}
         }
     }
+
     let mut body = "\n| Metric | Type | Description |\n|---|---|---|\n".to_owned();
     for (name, (kind, help)) in rows {
         writeln!(body, "| `{name}` | {kind} | {help} |").unwrap();
     }
+
     let introduction = "A node serves these metrics at `/metrics`, on its admin port and on \
                         `probe.listen`. Some appear only\nwhen their feature is in use. The guides \
                         list the metrics of the [network proxy](../mesh.md#monitor-the-proxy),\nthe \

@@ -36,6 +36,7 @@ impl RegistryNode {
             "[registry]\nenabled = true\nlisten = \"{listen}\"\nsession_http = \"{session}\"\nmeta_http = \"{meta}\"\nmosn = \"{mosn}\"\n[tx]\nenabled = false\n[saga]\nenabled = false\n"
         );
         fs::write(&config, text + settings).unwrap();
+
         let mut arguments = vec!["--config", config.to_str().unwrap()];
         arguments.extend(peers);
         Self {
@@ -61,6 +62,7 @@ impl RegistryNode {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
+
         let mut child = command.spawn().unwrap();
         child
             .stdin
@@ -108,9 +110,11 @@ impl RegistryNode {
                     ..BaseRegister::default()
                 },
             });
+
             let class = publisher.class(Codec::Protobuf);
             let mut content = Vec::new();
             publisher.encode(Codec::Protobuf, &mut content);
+
             // A Bolt v1 request with a timeout of 3 s and no header.
             let mut frame = vec![1, 1, 0, 1, 1];
             frame.extend(u32::try_from(number).unwrap().to_be_bytes());
@@ -122,6 +126,7 @@ impl RegistryNode {
             frame.extend(class.as_bytes());
             frame.extend(content);
             stream.write_all(&frame).unwrap();
+
             let mut header = [0; 20];
             stream.read_exact(&mut header).unwrap();
             assert_eq!(header[10..12], [0, 0], "{header:?}");
@@ -156,6 +161,7 @@ fn try_request(addr: &str, request: &str, headers: &str, body: &str) -> Option<(
         body.len()
     )
     .ok()?;
+
     let mut header = String::new();
     stream.read_to_string(&mut header).ok()?;
     let (head, body) = header.split_once("\r\n\r\n")?;
@@ -197,6 +203,7 @@ fn single_registry_node_serves_queries_and_operator_commands() {
         },
     );
     assert_eq!(registry.cli_ok(&["services"]), "no services\n");
+
     let application = send_request(
         &registry.mosn,
         "POST /configs/application",
@@ -220,6 +227,7 @@ fn single_registry_node_serves_queries_and_operator_commands() {
         instances.contains(url) && instances.contains("connected"),
         "{instances}"
     );
+
     let subscribers = registry.cli_ok(&["subscribers", SERVICE_NAME]);
     assert!(subscribers.contains("global"), "{subscribers}");
     let history = eventually_value(
@@ -227,6 +235,7 @@ fn single_registry_node_serves_queries_and_operator_commands() {
         |history| history["nodes"][&registry.node.id][0]["acknowledged"] == 1,
     );
     assert!(history["nodes"][&registry.node.id][0]["acknowledged_ms"].is_u64());
+
     let (code, _, err) = registry.cli(&["instances", "com.x.Nobody"]);
     assert!(
         code == 1 && err.contains("service com.x.Nobody does not exist"),
@@ -252,6 +261,7 @@ fn single_registry_node_serves_queries_and_operator_commands() {
         ),
     );
     assert_eq!(all["SUB"][0]["scope"], "global");
+
     assert_eq!(
         get_json(session, "/digest/data/count"),
         "Subscriber count: 1, Publisher count: 1, Watcher count: 0"
@@ -272,6 +282,7 @@ fn single_registry_node_serves_queries_and_operator_commands() {
         ),
     );
     assert_eq!(found["data"].as_array().unwrap().len(), 1);
+
     let slots = get_json(meta, "/openapi/v1/slot/table");
     assert_eq!(slots["data"]["slots"].as_array().unwrap().len(), 256);
     let summary = get_json(meta, "/datum/api/summary/query");
@@ -301,6 +312,7 @@ fn single_registry_node_serves_queries_and_operator_commands() {
         || registry.cli_ok(&["switch", "status"]),
         |response| response == "closed: pushes go to 10.0.0.1 only\n",
     );
+
     let browser = "Origin: http://x.example\r\n";
     assert_eq!(
         send_request(meta, "GET /stopPushDataSwitch/close", browser, "").0,
@@ -328,6 +340,7 @@ fn single_registry_node_serves_queries_and_operator_commands() {
         send_request(meta, "POST /blacklist/update", JSON, good).0,
         200
     );
+
     for path in [
         "clientOff",
         "clientOpen",
@@ -341,6 +354,7 @@ fn single_registry_node_serves_queries_and_operator_commands() {
         );
         assert_eq!(send_request(session, &path, FORM, "ips=x").0, 400);
     }
+
     assert_eq!(
         registry.cli_ok(&["offline", "10.0.0.7"]),
         "offline: 10.0.0.7\n"
@@ -355,6 +369,7 @@ fn single_registry_node_serves_queries_and_operator_commands() {
         || registry.cli_ok(&["offline"]),
         |response| response == "no clients are offline\n",
     );
+
     for path in ["clientOff", "clientOpen", "reduce"] {
         let path = format!("POST /api/clientManager/persistence/{path}");
         let response = send_request(session, &path, FORM, "ips=10.0.0.9");
@@ -369,6 +384,7 @@ fn single_registry_node_serves_queries_and_operator_commands() {
             |response| response["success"] == true,
         );
     }
+
     let service = "dataId=com.x.Other&group=SOFA&instanceId=";
     for (path, listed) in [
         ("add", json!(["com.x.Other#@#DEFAULT_INSTANCE_ID#@#SOFA"])),
@@ -381,6 +397,7 @@ fn single_registry_node_serves_queries_and_operator_commands() {
             |response| response["data"] == listed,
         );
     }
+
     assert_eq!(
         registry.cli_ok(&["guard", "list"]),
         "no service is under shrink protection\n"
@@ -435,6 +452,7 @@ fn queries_and_commands_cover_all_three_nodes() {
     nodes
         .iter()
         .for_each(|registry| registry.node.wait_for_groups());
+
     let first = &nodes[0];
     eventually_value(
         || first.cli(&["nodes", "--json"]).1,
@@ -447,6 +465,7 @@ fn queries_and_commands_cover_all_three_nodes() {
             nodes.len() == 3 && nodes.iter().all(|node| node["serving"] == true)
         },
     );
+
     nodes[0].publish(1);
     nodes[1].publish(2);
     nodes[2].subscribe();
@@ -459,6 +478,7 @@ fn queries_and_commands_cover_all_three_nodes() {
         subscribers["nodes"][&ids[2]][0]["scope"], "global",
         "{subscribers}"
     );
+
     eventually_value(
         || first.cli(&["diff", &ids[1], &ids[2]]),
         |(code, response, _)| *code == 0 && response == "no difference\n",
@@ -468,6 +488,7 @@ fn queries_and_commands_cover_all_three_nodes() {
         code == 1 && err.contains("node 10.0.0.9:1 is not a member"),
         "{err}"
     );
+
     // Many instances disconnect from the second node. That node holds back their removal until a
     // release command is sent to the first node.
     drop(nodes[1].register_instances(12));
@@ -477,6 +498,7 @@ fn queries_and_commands_cover_all_three_nodes() {
     );
     assert!(held.contains(&ids[1]) && !held.contains(&ids[2]), "{held}");
     assert!(held.contains("many DEFAULT_GROUP         12"), "{held}");
+
     let released = first.cli_ok(&["guard", "release", "many"]);
     assert!(
         released.contains(&format!("{}: released", ids[1])),
@@ -491,6 +513,7 @@ fn queries_and_commands_cover_all_three_nodes() {
         || nodes[2].cli_ok(&["instances", "many"]),
         |response| response == "many DEFAULT_GROUP has no instances\n",
     );
+
     let table = first.cli_ok(&["nodes"]);
     assert_eq!(table.matches(&ids[2]).count(), 5, "{table}");
     let stable = eventually_value(
@@ -498,6 +521,7 @@ fn queries_and_commands_cover_all_three_nodes() {
         |response| response["data"]["slotTableStable"] == true,
     );
     assert_eq!(stable["data"]["nodes"].as_object().unwrap().len(), 3);
+
     // A setting changed through one node applies on all nodes.
     first.cli_ok(&["switch", "close"]);
     for other in &nodes {
@@ -506,12 +530,14 @@ fn queries_and_commands_cover_all_three_nodes() {
             |response| response == "closed: pushes are stopped\n",
         );
     }
+
     first.cli_ok(&["offline", "10.0.0.7"]);
     nodes[1].cli_ok(&["offline", "10.0.0.8"]);
     eventually_value(
         || nodes[2].cli_ok(&["offline"]),
         |response| response == "offline: 10.0.0.7, 10.0.0.8\n",
     );
+
     let response = send_request(
         &first.session,
         "POST /api/clientManager/zone/clientOff",
@@ -537,6 +563,7 @@ fn access_keys_are_replicated_and_enforced_on_all_nodes() {
         .for_each(|registry| registry.node.wait_for_groups());
     let mut other = nodes.remove(2);
     let first = &nodes[0];
+
     let put =
         r#"{"dataId":"registry.access.keys","instanceId":"9600","group":"CONFIG","data":"{}"}"#;
     assert_eq!(
@@ -547,6 +574,7 @@ fn access_keys_are_replicated_and_enforced_on_all_nodes() {
         send_request(&first.meta, "POST /persistentData/remove", JSON, put).0,
         403
     );
+
     eventually_value(|| other.cli(&["nodes"]).0, |code| *code == 0);
     let count =
         || other.cli_json(&["services", "--contains", "many"])["services"][0]["instances"].as_u64();
@@ -558,6 +586,7 @@ fn access_keys_are_replicated_and_enforced_on_all_nodes() {
         code == 1 && err.contains("must not be empty or contain whitespace"),
         "{err}"
     );
+
     let (code, out, err) = first.cli_with_input(&["keys", "add", "shop"], "0123456789abcdef\n");
     assert_eq!(
         (code, out.as_str()),
@@ -573,6 +602,7 @@ fn access_keys_are_replicated_and_enforced_on_all_nodes() {
         *instances == Some(0) || instances.is_none()
     });
     drop(before);
+
     let rejected = other.register_instances(1);
     assert_eq!(count().unwrap_or(0), 0);
     let (_, metrics) = other.node.http("GET /metrics", "");
@@ -591,12 +621,14 @@ fn access_keys_are_replicated_and_enforced_on_all_nodes() {
         code == 1 && err.contains("access key nobody does not exist"),
         "{err}"
     );
+
     other.node.kill();
     other.node.restart();
     eventually_value(
         || other.cli(&["keys", "list"]),
         |(code, response, _)| *code == 0 && response == "shop\n",
     );
+
     first.cli_ok(&["keys", "remove", "shop"]);
     eventually_value(
         || other.cli_ok(&["keys", "list"]),
@@ -623,11 +655,13 @@ fn push_switch_and_offline_list_apply_immediately_after_a_restart() {
         );
         registry
     };
+
     let registry = start();
     registry.node.wait_for_ready();
     registry.cli_ok(&["switch", "close"]);
     registry.cli_ok(&["offline", "10.0.0.7"]);
     registry.node.stop_with(Signal::KILL);
+
     let registry = start();
     assert_eq!(
         registry.cli_ok(&["switch", "status"]),
@@ -651,18 +685,22 @@ fn half_closed_connections_are_closed_and_their_instances_removed() {
             .and_then(|services| services.first()?["instances"].as_u64())
             .unwrap_or(0)
     };
+
     let connect = || TcpStream::connect(&registry.listen).map_err(|error| error.kind());
     drop(eventually_value(connect, Result::is_ok).unwrap());
     let mut half = TcpStream::connect(&registry.listen).unwrap();
     half.write_all(&[1, 1, 0, 1, 1, 0, 0]).unwrap();
+
     let mut stream = registry.register_instances(3);
     assert_eq!(eventually_value(count, |instances| *instances == 3), 3);
     stream.shutdown(Shutdown::Write).unwrap();
     // The node closes its side, and removes the instances after the grace period.
     assert_eq!(stream.read_to_end(&mut Vec::new()).unwrap(), 0);
     eventually_value(count, |instances| *instances == 0);
+
     half.shutdown(Shutdown::Write).unwrap();
     assert_eq!(half.read_to_end(&mut Vec::new()).unwrap(), 0);
+
     let unread = registry.register_instances(2);
     eventually_value(count, |instances| *instances == 2);
     unread.shutdown(Shutdown::Read).unwrap();

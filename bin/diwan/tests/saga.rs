@@ -104,6 +104,7 @@ fn spawn_saga_node(root: &Path, id: &str, peers: &str, settings: &str) -> SagaNo
     let config = root.join(format!("{id}.toml"));
     let text = format!("[saga]\nlisten = \"{listen}\"\n{settings}");
     fs::write(&config, text).unwrap();
+
     let extra = [
         "--no-registry",
         "--no-tx",
@@ -179,6 +180,7 @@ fn saga_definition(name: &str, participant: &str) -> String {
             .extend(extra.as_object().unwrap().clone());
         state
     };
+
     let undo = json!([{ "Exceptions": ["com.x.StepException"], "Next": "Undo" }]);
     json!({
         "Name": name,
@@ -212,6 +214,7 @@ fn saga_calls_its_participants_and_compensates_on_failure() {
     );
     let server = start_participant(&recorder);
     saga_node.define_saga("order", &server.local_addr().to_string());
+
     let bad = saga_definition("bad", "x").replace("\"Next\":\"B\"", "\"Next\":\"Nowhere\"");
     let (code, response) = saga_node
         .send_request("POST /saga/v1/machines", &bad)
@@ -229,6 +232,7 @@ fn saga_calls_its_participants_and_compensates_on_failure() {
         "{done}"
     );
     assert_eq!(recorder.calls(), ["S1 A", "S1 B"]);
+
     // Starting the same ID again returns the existing saga.
     let again = saga_node.start_saga("S1", "order", 10_000);
     assert_eq!(
@@ -249,6 +253,7 @@ fn saga_calls_its_participants_and_compensates_on_failure() {
             .is_some_and(|reason| !reason.is_empty()),
         "{undone}"
     );
+
     let (code, _) = saga_node.send_request("GET /saga/v1/sagas/S9", "").unwrap();
     assert_eq!(code, 404);
     let start = json!({ "id": "S3", "machine": "nothing" }).to_string();
@@ -280,6 +285,7 @@ fn stuck_saga_is_listed_and_resolved_by_an_operator() {
     saga_node.define_saga("order", &unreachable);
     let response = saga_node.start_saga("S1", "order", 10_000);
     assert_eq!(response["is_running"], false, "{response}");
+
     recorder
         .0
         .lock()
@@ -291,6 +297,7 @@ fn stuck_saga_is_listed_and_resolved_by_an_operator() {
     saga_node.define_saga("order", &server.local_addr().to_string());
     let response = saga_node.start_saga("S2", "order", 10_000);
     assert_eq!(response["status"], "UN", "{response}");
+
     let stuck = saga_node.wait_for_response(
         "GET /saga/v1/sagas?stuck=true&contains=S2",
         "",
@@ -301,6 +308,7 @@ fn stuck_saga_is_listed_and_resolved_by_an_operator() {
         },
     );
     assert!(stuck["sagas"][0]["recovers_ms"].is_u64(), "{stuck}");
+
     let diwan = |arguments: &[&str]| {
         let mut command = diwan();
         command
@@ -319,6 +327,7 @@ fn stuck_saga_is_listed_and_resolved_by_an_operator() {
     let (_, machines, _) = diwan(&["machines"]);
     assert!(machines.contains("order"), "{machines}");
     assert_eq!(diwan(&["skip", "S9"]).0, 1);
+
     // The participant is fixed, so the compensation can succeed.
     recorder.0.lock().unwrap().failures.clear();
     saga_node.wait_for_response("POST /saga/v1/sagas/S2/compensate", "", |code, _| {
@@ -339,6 +348,7 @@ fn finished_saga_is_archived_and_can_be_reloaded() {
     let server = start_participant(&recorder);
     saga_node.define_saga("order", &server.local_addr().to_string());
     assert_eq!(saga_node.start_saga("S1", "order", 10_000)["status"], "SU");
+
     let live_count = |saga_node: &SagaNode| {
         saga_node.send_request("GET /saga/v1/sagas", "").unwrap().1["living"].clone()
     };
@@ -365,6 +375,7 @@ fn finished_saga_is_archived_and_can_be_reloaded() {
         saga_node.node.restart();
         saga_node.node.wait_for_ready();
     }
+
     // Replaying the log restores the saga until it is archived again.
     saga_node.wait_for_response("GET /saga/v1/sagas", "", |_, response| {
         response["living"] == 0
@@ -379,9 +390,11 @@ fn finished_saga_is_archived_and_can_be_reloaded() {
             .unwrap()
             .contains("archive")
     );
+
     assert_eq!(decide("S1/reload")["id"], "S1");
     assert_eq!(live_count(&saga_node), 1);
     assert!(decide("S1/reload")["error"].is_string(), "it lives");
+
     assert_eq!(decide("S1/compensate")["id"], "S1");
     saga_node.wait_for_response("GET /saga/v1/sagas/S1", "", |_, response| {
         response["compensation_status"] == "SU"
@@ -398,6 +411,7 @@ fn saga_continues_after_its_node_is_killed() {
     );
     let server = start_participant(&recorder);
     saga_node.define_saga("order", &server.local_addr().to_string());
+
     recorder
         .0
         .lock()
@@ -407,6 +421,7 @@ fn saga_continues_after_its_node_is_killed() {
     let response = saga_node.start_saga("S1", "order", 0);
     assert_eq!(response["is_running"], true, "{response}");
     eventually("the first call", || !recorder.calls().is_empty());
+
     // Kill the node while a call is in flight. The call is repeated after the restart.
     saga_node.node.kill();
     saga_node.node.restart();
@@ -428,10 +443,12 @@ fn sagas_are_spread_over_logs() {
     );
     let server = start_participant(&recorder);
     saga_node.define_saga("order", &server.local_addr().to_string());
+
     for number in 0..24 {
         let done = saga_node.start_saga(&format!("S{number}"), "order", 10_000);
         assert_eq!(done["status"], "SU", "{done}");
     }
+
     recorder
         .0
         .lock()
@@ -445,6 +462,7 @@ fn sagas_are_spread_over_logs() {
             .send_request("POST /saga/v1/sagas", &start.to_string())
             .unwrap()
     };
+
     assert_eq!(keyed("K1").0, 200);
     let (code, response) = keyed("K2");
     assert!(
@@ -453,6 +471,7 @@ fn sagas_are_spread_over_logs() {
     );
     let (code, response) = keyed("S7");
     assert_eq!(code, 409, "{response}");
+
     for number in 24..36 {
         saga_node.start_saga(&format!("S{number}"), "order", 0);
     }
@@ -466,6 +485,7 @@ fn sagas_are_spread_over_logs() {
                 .is_some_and(|all| all.len() == 37 && all.iter().all(ended))
     });
     assert_eq!(all["living"], 37, "{all}");
+
     let compensated =
         saga_node.wait_for_response("POST /saga/v1/sagas/S30/compensate", "", |code, _| {
             code == 200
@@ -474,6 +494,7 @@ fn sagas_are_spread_over_logs() {
     saga_node.wait_for_response("GET /saga/v1/sagas/S30", "", |_, response| {
         response["compensation_status"] == "SU"
     });
+
     let metrics = saga_node.node.wait_for_ok("GET /metrics", "");
     for group in ["saga", "saga-1", "saga-2"] {
         let named = format!("=\"{group}\"");
@@ -510,6 +531,7 @@ fn a_busy_participant_fails_no_saga() {
     );
     let slow = ("A".to_owned(), Duration::from_millis(300));
     recorder.0.lock().unwrap().slow.extend([slow]);
+
     let options = ServerOptions {
         in_flight_max: 20,
         ..ServerOptions::default()
@@ -520,6 +542,7 @@ fn a_busy_participant_fails_no_saga() {
         .start()
         .unwrap();
     saga_node.define_saga("order", &server.local_addr().to_string());
+
     // Start the sagas from many threads, because one thread is too slow on a busy host.
     std::thread::scope(|scope| {
         for tens in 0..20 {
@@ -531,6 +554,7 @@ fn a_busy_participant_fails_no_saga() {
             });
         }
     });
+
     let count = |name: &str| {
         let calls = recorder.calls();
         calls.iter().filter(|calls| calls.ends_with(name)).count()
@@ -540,6 +564,7 @@ fn a_busy_participant_fails_no_saga() {
     });
     assert_eq!((count(" A"), count("undo A")), (200, 0));
     assert_eq!((count(" B"), count("undo B")), (200, 0));
+
     let (_, metrics) = saga_node.node.http("GET /metrics", "");
     let busy = metrics
         .lines()
@@ -562,12 +587,14 @@ fn every_node_starts_sagas() {
         .each_ref()
         .map(|id| spawn_saga_node(root.path(), id, &peers, &settings));
     saga_nodes.iter().for_each(SagaNode::wait_for_api);
+
     let recorder = RecordingParticipant::default();
     // Slow down the first step, so that no following entry informs the followers of the commit.
     let slow = ("A".to_owned(), Duration::from_millis(20));
     recorder.0.lock().unwrap().slow.extend([slow]);
     let server = start_participant(&recorder);
     saga_nodes[0].define_saga("order", &server.local_addr().to_string());
+
     for number in 0..60 {
         let id = format!("S{number}");
         let wait_ms = [0, 10_000][number % 2];
@@ -591,11 +618,13 @@ fn sagas_continue_after_two_nodes_were_paused_together() {
         .each_ref()
         .map(|id| spawn_saga_node(root.path(), id, &peers, ""));
     saga_nodes.iter().for_each(SagaNode::wait_for_api);
+
     let recorder = RecordingParticipant::default();
     let slow = ("A".to_owned(), Duration::from_millis(300));
     recorder.0.lock().unwrap().slow.extend([slow]);
     let server = start_participant(&recorder);
     saga_nodes[0].define_saga("order", &server.local_addr().to_string());
+
     let start = |saga_node: &SagaNode, id: &str| {
         let start = json!({ "id": id, "machine": "order", "params": { "id": id } });
         saga_node.send_request("POST /saga/v1/sagas", &start.to_string())
@@ -604,6 +633,7 @@ fn sagas_continue_after_two_nodes_were_paused_together() {
         let (code, response) = start(&saga_nodes[number % 3], &format!("S{number}")).unwrap();
         assert_eq!(code, 200, "{response}");
     }
+
     for frozen in &saga_nodes[..2] {
         frozen.node.signal(Signal::STOP);
     }
@@ -619,6 +649,7 @@ fn sagas_continue_after_two_nodes_were_paused_together() {
             }
         }
     });
+
     let started = Instant::now();
     let response = start(&saga_nodes[2], "late");
     // The start is either rejected or acknowledged only after a majority is back.
@@ -628,6 +659,7 @@ fn sagas_continue_after_two_nodes_were_paused_together() {
         "{:?}",
         started.elapsed()
     );
+
     start(&saga_nodes[2], "late");
     for id in (0..10)
         .map(|number| format!("S{number}"))
@@ -649,6 +681,7 @@ fn bean_names_resolve_to_services() {
     let recorder = RecordingParticipant::default();
     let server = start_participant(&recorder);
     let address = server.local_addr();
+
     let [id, listen, registry, session, meta] = std::array::from_fn(|_| free_address());
     let config = root.path().join("diwan.toml");
     let text = format!(
@@ -662,6 +695,7 @@ fn bean_names_resolve_to_services() {
         listen,
     };
     saga_node.node.wait_for_ready();
+
     let define = |name: &str, bean: &str, extensions: Value| {
         let url = "bolt://x/com.x.Steps:1.0";
         let mut machine: Value =
@@ -671,6 +705,7 @@ fn bean_names_resolve_to_services() {
             code == 200
         });
     };
+
     define("configured", "configured", Value::Null);
     define(
         "said",
@@ -683,6 +718,7 @@ fn bean_names_resolve_to_services() {
         let done = saga_node.start_saga(name, name, 10_000);
         assert_eq!(done["status"], "SU", "{done}");
     }
+
     let options = RegistryOptions::new(Servers::Ask(vec![session]));
     let registry = RegistryClient::start(options).unwrap();
     let _published = Server::builder("127.0.0.1:0")
@@ -695,6 +731,7 @@ fn bean_names_resolve_to_services() {
         .wait_for_text("GET /registry/v1/services", "com.x.Steps:1.0");
     let done = saga_node.start_saga("found", "found", 10_000);
     assert_eq!(done["status"], "SU", "{done}");
+
     let response = saga_node.start_saga("nobody", "nobody", 10_000);
     let error = response["trouble"].as_str().unwrap();
     assert!(
@@ -713,6 +750,7 @@ fn port_with_a_users_file_requires_a_login() {
     fs::set_permissions(&users, fs::Permissions::from_mode(0o600)).unwrap();
     let settings = format!("users_file = {users:?}\n");
     let saga_node = start_saga_node_with(root.path(), &settings);
+
     let list_sagas = |headers: &str| {
         raw_http_request(&saga_node.listen, "GET /saga/v1/sagas", headers, "").unwrap()
     };
@@ -747,6 +785,7 @@ fn definition_with_comments_is_accepted_and_runs() {
         .unwrap();
     assert_eq!(code, 200, "{response}");
     assert_eq!(saga_node.start_saga("S1", "order", 10_000)["status"], "SU");
+
     let (code, response) = saga_node
         .send_request("POST /saga/v1/machines", "{\"Name\": /* no end")
         .unwrap();
@@ -763,12 +802,14 @@ fn types_are_extracted_from_an_application_jar() {
         command.args(["saga", "types"]).args(arguments);
         decode_output(command.output().unwrap())
     };
+
     // In this Spring Boot archive, the facade is a nested jar.
     let jar = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/shop.jar");
     let (code, out, err) = types(&[jar]);
     assert_eq!(code, 0, "{err}");
     let document: Value = serde_json::from_str(&out).unwrap();
     let class = |name: &str| document["classes"][format!("com.shop.facade.{name}")].clone();
+
     assert_eq!(
         class("Types$Order")["fields"]["lines"],
         "java.util.List<com.shop.facade.Types$Line>"
@@ -793,6 +834,7 @@ fn types_are_extracted_from_an_application_jar() {
     let intact = fs::read(jar).unwrap();
     assert_eq!(types(&[broken]).0, 2);
     let mut rejected = 0;
+
     for offset in (0..intact.len()).step_by(intact.len() / 40) {
         let mut bytes = intact.clone();
         bytes[offset] ^= 0xff;
@@ -814,12 +856,14 @@ fn startup_error_with_logs(root: &Path, logs: usize) -> String {
     let config = root.join("diwan.toml");
     let text = format!("[saga]\nlisten = \"{}\"\nlogs = {logs}\n", free_address());
     fs::write(&config, text).unwrap();
+
     let data = fs::read_dir(root).unwrap().flatten();
     let data = data
         .map(|entry| entry.path())
         .find(|entry| entry.join("node").exists())
         .unwrap();
     let id = fs::read_to_string(data.join("node")).unwrap();
+
     let mut command = diwan();
     command.args([
         "server",
@@ -834,6 +878,7 @@ fn startup_error_with_logs(root: &Path, logs: usize) -> String {
         .arg("--data")
         .arg(&data);
     command.args(external_log_arguments(root));
+
     let (code, _, err) = decode_output(command.output().unwrap());
     assert_ne!(code, 0, "{err}");
     err

@@ -49,6 +49,7 @@ fn order_definition() -> Value {
         json!({ "Type": "ServiceTask", "ServiceType": kind, "ServiceName": name, "ServiceMethod": method,
             "Input": ["$.[item]", count], "Output": { "count": "$.#root" }, "Next": next })
     };
+
     let mut states = json!({
         "Dubbo": task("dubbo", "com.x.Stock:1.0:dubbo", "reserve", json!(1), Some("Triple")),
         "Triple": task("tri", "com.x.Stock:1.0:tri", "reserve", json!("$.[count]"), Some("Http")),
@@ -58,6 +59,7 @@ fn order_definition() -> Value {
         "Done": { "Type": "Succeed" },
         "Failed": { "Type": "Fail", "ErrorCode": "FAILED", "Message": "undone" },
     });
+
     states["Release"].as_object_mut().unwrap().remove("Next");
     states["Dubbo"]["CompensateState"] = json!("Release");
     states["Http"]["Catch"] = json!([{ "Exceptions": ["org.springframework.web.client.RestClientResponseException"], "Next": "Undo" }]);
@@ -75,12 +77,14 @@ async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_lo
         format!("[config]\nlogin = true\n[saga]\ndiscovery_login_file = {login:?}\n"),
     )
     .unwrap();
+
     let node = start_on_host(
         root.path(),
         &free_host(),
         &["--config", settings.to_str().unwrap()],
     );
     node.wait_for_roles();
+
     let arguments = [
         "config",
         "users",
@@ -107,6 +111,7 @@ async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_lo
     let mut options: NacosOptions = format!("nacos://{}", node.host).parse().unwrap();
     options.login = Some(("saga".into(), "a-long-password".into()));
     let nacos = NacosClient::start(options).unwrap();
+
     let calls = Arc::<Mutex<Vec<String>>>::default();
     let participant = |name: &'static str, group: &str| -> ServerBuilder {
         let service = Published::from(StockServer::new(Recorder(name, calls.clone())));
@@ -114,6 +119,7 @@ async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_lo
             .workers(1)
             .publish(service.unique_id(group))
     };
+
     let mut servers = Vec::new();
     for (name, binding) in [("dubbo", Binding::Dubbo), ("tri", Binding::Triple)] {
         let registry = DubboRegistry::nacos(
@@ -136,6 +142,7 @@ async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_lo
             .unwrap()
             .unwrap();
     }
+
     let web = participant("http", "")
         .bindings(&[Binding::Rest])
         .start()
@@ -165,6 +172,7 @@ async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_lo
         assert_eq!(code, 200, "{body}");
         serde_json::from_str(&body).unwrap()
     };
+
     let run = |item: &str| {
         let saga = post(
             "sagas",
@@ -172,6 +180,7 @@ async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_lo
         );
         (saga, std::mem::take(&mut *calls.lock().unwrap()))
     };
+
     post("machines", order_definition());
     let (saga, calls) = run("tea");
     assert_eq!(calls, ["dubbo tea 1", "tri tea 2", "http tea 3"], "{saga}");
@@ -180,6 +189,7 @@ async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_lo
         (&json!("SU"), &json!(4)),
         "{saga}"
     );
+
     let (saga, calls) = run("sold out");
     assert_eq!(
         calls[2..],

@@ -57,6 +57,7 @@ fn raft_commands_operate_a_three_node_cluster() {
     put_register(find_leader(&nodes), "owner", "Ann");
     assert_eq!(follower.http("GET /meta/owner", ""), (200, "Ann".into()));
     assert_eq!(follower.http("GET /meta/nobody", "").0, 404);
+
     let (code, error) = follower.http("PUT /meta/owner", "Bob");
     assert!(
         code == 421 && error.contains(&first) && error.contains("not committed"),
@@ -83,6 +84,7 @@ fn raft_commands_operate_a_three_node_cluster() {
             .contains("is already the leader")
     );
     assert!(nodes[0].cli_ok(&["raft", "transfer-leader"]).contains("->"));
+
     assert!(
         nodes[0]
             .cli_ok(&["raft", "snapshot"])
@@ -105,9 +107,11 @@ fn raft_commands_operate_a_three_node_cluster() {
         code == 503 && error.contains("not a member yet"),
         "{code} {error}"
     );
+
     let added = nodes[0].cli_ok(&["raft", "add-peer", &ids[3]]);
     assert!(added.contains(&format!("{}  added", ids[3])), "{added}");
     nodes[3].wait_for_ready();
+
     nodes[0].cli_ok(&["raft", "learners", "add", &ids[4]]);
     nodes[4].wait_for_ready();
     assert_eq!(nodes[4].http("GET /meta/owner", ""), (200, "Ann".into()));
@@ -115,6 +119,7 @@ fn raft_commands_operate_a_three_node_cluster() {
         nodes[0].cli_ok(&["raft", "learners", "list"]),
         format!("LEARNER\n{}\n", ids[4])
     );
+
     assert!(
         nodes[0]
             .cli_ok(&["raft", "learners", "remove", &ids[4]])
@@ -125,6 +130,7 @@ fn raft_commands_operate_a_three_node_cluster() {
             .cli_ok(&["raft", "learners", "reset", &ids[4]])
             .contains("added")
     );
+
     let promoted = nodes[0].cli_ok(&["raft", "learners", "promote", &ids[4]]);
     assert!(
         promoted.contains(&format!("{}  added", ids[4])),
@@ -155,6 +161,7 @@ fn raft_commands_operate_a_three_node_cluster() {
         removed.contains(&format!("{leaving}  removed")),
         "{removed}"
     );
+
     let changed = nodes[0].cli_ok(&[
         "raft",
         "change-peers",
@@ -181,6 +188,7 @@ fn raft_commands_operate_a_three_node_cluster() {
         leader_node.http("POST /raft/system/snapshot", ""),
         (200, r#"{"done":true}"#.into())
     );
+
     let (code, body) = leader_node.http("GET /raft/system/peers?alive=true", "");
     assert!(
         code == 200 && body.contains("\"learners\":[]"),
@@ -191,6 +199,7 @@ fn raft_commands_operate_a_three_node_cluster() {
         code == 421 && body.contains(&leader_node.id),
         "{code} {body}"
     );
+
     for (request, code) in [
         ("POST /raft/system/add-peer", 400),
         ("POST /raft/system/explode", 400),
@@ -200,6 +209,7 @@ fn raft_commands_operate_a_three_node_cluster() {
     ] {
         assert_eq!(leader_node.http(request, "").0, code, "{request}");
     }
+
     let foreign = format!(
         "Host: {}\r\nOrigin: http://example.com\r\n",
         leader_node.admin
@@ -251,6 +261,7 @@ fn raft_commands_operate_a_three_node_cluster() {
         logged.contains("shutting down: transferring leadership") && logged.contains("stopped"),
         "{logged}"
     );
+
     let successor = find_leader(&nodes);
     assert_eq!(successor.http("PUT /meta/owner", "Cid").0, 200);
     let rejoined = start_core_node(root.path(), &id, &["--peers", &peers]);
@@ -279,11 +290,13 @@ fn single_node_keeps_acknowledged_writes_and_stops_on_ctrl_c() {
     let node = start_core_node(root.path(), &id, &with);
     node.wait_for_ready();
     assert_eq!(node.http("PUT /meta/owner", "Ann").0, 200);
+
     let (code, _) = node.stop_with(Signal::KILL);
     assert_eq!(code, None);
     let node = start_core_node(root.path(), &id, &with);
     node.wait_for_ready();
     assert_eq!(node.http("GET /meta/owner", ""), (200, "Ann".into()));
+
     let (code, logged) = node.stop_with(Signal::INT);
     assert_eq!(code, Some(0), "{logged}");
     for line in logged.lines() {
@@ -300,16 +313,19 @@ fn nodes_with_a_token_and_tls_reject_unauthenticated_clients() {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
         path.display().to_string()
     };
+
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let ca = write("ca.pem", params.self_signed(&key).unwrap().pem());
     let issuer = Issuer::new(params, key);
+
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new(vec!["127.0.0.1".into()]).unwrap();
     let certificate = certificate.signed_by(&key, &issuer).unwrap();
     let certificate = write("node.pem", certificate.pem());
     let key = write("node.key", key.serialize_pem());
+
     let tls = format!("[tls]\ncertificate = {certificate:?}\nkey = {key:?}\nca = {ca:?}\n");
     let token = write("token", "0123456789abcdef0123456789abcdef\n".into());
     let other = write("other", "0123456789abcdef0123456789abcdeX\n".into());
@@ -334,6 +350,7 @@ fn nodes_with_a_token_and_tls_reject_unauthenticated_clients() {
     let members = nodes[0].cli_ok(&["raft", "peers", "--json", "--config", &config]);
     let members: serde_json::Value = serde_json::from_str(&members).unwrap();
     assert_eq!(members["members"][0]["alive"], true, "{members}");
+
     let untokened = |node: &Node| {
         let (_, metrics) = node.http("GET /metrics", "");
         !metrics.contains("diwan_node_untokened_total 0\n")
@@ -347,6 +364,7 @@ fn nodes_with_a_token_and_tls_reject_unauthenticated_clients() {
         assert!(code == 1 && error.contains(expected), "{code} {error}");
     }
     assert!(nodes.iter().all(untokened));
+
     let plain = nodes[0].cli(&["raft", "peers"]);
     assert_eq!(plain.0, 1, "{plain:?}");
     let (code, _, error) = nodes[0].cli(&["raft", "peers", "--config", &key]);
@@ -359,6 +377,7 @@ fn invalid_raft_commands_are_explained() {
     let id = free_address();
     let node = start_core_node(root.path(), &id, &[]);
     node.wait_for_ready();
+
     let unreachable = free_address();
     for (arguments, code, expected) in [
         (
@@ -396,6 +415,7 @@ fn invalid_raft_commands_are_explained() {
             "{arguments:?}: {actual_code} {error}"
         );
     }
+
     let output = diwan()
         .args(["raft", "status", "--admin", &unreachable])
         .output()
@@ -430,6 +450,7 @@ fn locked_or_foreign_data_directory_is_rejected() {
         let (code, _, err) = decode_output(output.unwrap());
         (code, err)
     };
+
     let assert_start_fails = |id: &str, data: &Path, code: i32, expected: &str| {
         let (actual_code, error) = try_start(id, data);
         assert!(
@@ -437,6 +458,7 @@ fn locked_or_foreign_data_directory_is_rejected() {
             "{code} {expected}: {actual_code} {error}"
         );
     };
+
     let node = start_core_node(root.path(), &id, &[]);
     node.wait_for_ready();
     assert_start_fails(&id, &data, 3, "is used by another process");
@@ -530,6 +552,7 @@ fn corrupt_data_is_rejected_and_the_file_is_named() {
         bytes[offset] ^= 1;
         fs::write(path, bytes).unwrap();
     };
+
     let assert_start_fails = |expected: &str| {
         let output = diwan()
             .args([
@@ -551,24 +574,29 @@ fn corrupt_data_is_rejected_and_the_file_is_named() {
             "{expected}: {code} {error}"
         );
     };
+
     let only_entry = |directory: &Path| {
         let mut entries = fs::read_dir(directory).unwrap();
         entries.next().unwrap().unwrap().path()
     };
+
     let snapshots = data.join("groups/system");
     let snapshot = only_entry(&snapshots).join("data");
     flip(&snapshot, 3);
     assert_start_fails("data has checksum");
     flip(&snapshot, 3);
+
     // The log starts after the snapshot, so the node cannot start without the snapshot.
     let set_aside = root.path().join("set aside");
     fs::rename(&snapshots, &set_aside).unwrap();
     assert_start_fails("group system");
     fs::rename(&set_aside, &snapshots).unwrap();
+
     let segment = data.join("wal/00000001.segment");
     flip(&segment, 8200);
     assert_start_fails("00000001.segment");
     flip(&segment, 8200);
+
     let node = start_core_node(root.path(), &id, &[]);
     node.wait_for_ready();
     assert_eq!(node.http("GET /meta/last", ""), (200, "x".into()));
@@ -592,9 +620,11 @@ fn node_keeps_running_after_its_stderr_is_closed() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
+
     let mut log = BufReader::new(child.stderr.take().unwrap());
     log.read_line(&mut String::new()).unwrap();
     drop(log);
+
     let ready = || raw_http_request(&admin, "GET /readyz", &format!("Host: {admin}\r\n"), "");
     eventually_value(ready, |response| matches!(response, Some((200, _))));
     // The node logs its shutdown although its output has no reader.
@@ -622,6 +652,7 @@ fn used_default_port_disables_the_role_but_explicit_port_fails_startup() {
     let _port_lock = lock_fixed_port(8091);
     // The bind may fail, but then the port is in use anyway.
     let _other = TcpListener::bind("127.0.0.1:8091");
+
     let node = start_node(
         root.path(),
         &free_address(),
@@ -630,6 +661,7 @@ fn used_default_port_disables_the_role_but_explicit_port_fails_startup() {
     node.wait_for_ready();
     let (code, log) = node.stop_with(Signal::TERM);
     assert!(code == Some(0) && log.contains("tx.listen"), "{log}");
+
     let config = root.path().join("diwan.toml");
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
     let used_address = other.local_addr().unwrap();
@@ -679,6 +711,7 @@ fn a_clean_start_and_restart_have_no_warning() {
         apollo,
         metrics,
     ] = std::array::from_fn(|_| free_address());
+
     let text = format!(
         "[registry]\nlisten = '{listen}'\nsession_http = '{session}'\nmeta_http = '{meta}'\n\
          [metrics]\nlisten = '{metrics}'\n\
@@ -687,6 +720,7 @@ fn a_clean_start_and_restart_have_no_warning() {
          [job]\nlisten = '{apollo}'\n"
     );
     fs::write(&config, text).unwrap();
+
     let id = free_address();
     for _ in 0..2 {
         let node = start_node(root.path(), &id, &["--config", config.to_str().unwrap()]);

@@ -15,12 +15,14 @@ fn node_uses_the_systemd_state_directory_and_notifies_readiness() {
     std::fs::create_dir_all(state.join("lost+found")).unwrap();
     let systemd = UnixDatagram::bind(&socket).unwrap();
     systemd.set_read_timeout(Some(wait_timeout())).unwrap();
+
     let mut node = diwan()
         .args(["server", "--host", &free_host()])
         .envs([("NOTIFY_SOCKET", &socket), ("STATE_DIRECTORY", &state)])
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
+
     let mut notification = [0; 7];
     while &notification != b"READY=1" && systemd.recv(&mut notification).is_ok() {}
     node.kill().unwrap();
@@ -41,6 +43,7 @@ fn check_config_shows_values_and_sources_without_secrets() {
         .env("DIWAN__TX__LISTEN", "127.0.0.1:18091")
         .current_dir(root.path())
         .output();
+
     let (code, out, err) = decode_output(checked.unwrap());
     assert_eq!(code, 0, "{err}");
     let listen = out.lines().find(|line| line.starts_with("tx.listen"));
@@ -90,6 +93,7 @@ fn read_only_data_directory_fails_startup_and_is_named() {
         ]);
         command
     };
+
     let server = ["server", "--host", &free_host(), "--data", data];
     let (code, _, err) = decode_output(
         read_only_command()

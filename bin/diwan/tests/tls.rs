@@ -132,15 +132,18 @@ pub fn issue_certificates(directory: &Path, host: &str, days: &str) {
 fn write_settings(root: &Path, host: &str, text: &str) -> PathBuf {
     let certs = root.join("certs");
     issue_certificates(&certs, host, "30");
+
     let token = root.join("token");
     fs::write(&token, "0123456789abcdef0123456789abcdef").unwrap();
     fs::set_permissions(&token, fs::Permissions::from_mode(0o600)).unwrap();
+
     let file = |extension| certs.join(format!("{host}.{extension}"));
     let certificate = format!("certificate = {:?}\nkey = {:?}", file("pem"), file("key"));
     let text = text
         .replace("\nCERTIFICATE", &format!("\n{certificate}"))
         .replace("= CA", &format!("= {:?}", certs.join("ca.pem")))
         .replace("= TOKEN", &format!("= {token:?}"));
+
     let path = root.join("diwan.toml");
     fs::write(&path, text).unwrap();
     path
@@ -205,6 +208,7 @@ impl TlsNode {
         let host = &self.server.host;
         let request = format!("GET {path} HTTP/1.0\r\nHost: {host}:{port}\r\n\r\n");
         let (mut stream, mut response) = (self.connect("127.0.0.1", port).await, String::new());
+
         if let Some(tls) = tls {
             let mut stream = tls.connect(stream).await.unwrap();
             stream.write_all(request.as_bytes()).await.unwrap();
@@ -243,10 +247,12 @@ async fn tls_and_plaintext_share_each_port_and_the_certificate_is_reloaded() {
     }
     let console = ("console.listen", 8443, Http);
     assert!(node.serves_tls(&old, console).await);
+
     let accepted = |transport| node.sum_metric(&["diwan_port_connections_total", transport]);
     assert_eq!(accepted("\"tls\""), 19.0);
     // The node's own trace exporter may also have connected by now.
     assert!(accepted("\"plaintext\"") >= 19.0);
+
     for (tls, scheme) in [(Some(&old), "https"), (None, "http")] {
         let services = node.get(tls, 8080, "/services/config").await;
         let url = format!("\"{scheme}://{}:8080/\"", node.server.host);
@@ -262,6 +268,7 @@ async fn tls_and_plaintext_share_each_port_and_the_certificate_is_reloaded() {
         let path = |directory| node.root.path().join(directory).join(&name);
         fs::rename(path("new"), path("certs")).unwrap();
     };
+
     replace("pem");
     node.server
         .wait_for_log("security.certificate, security.key", 1);
@@ -285,12 +292,14 @@ async fn tls_and_plaintext_share_each_port_and_the_certificate_is_reloaded() {
 async fn tls_only_rejects_plaintext_on_every_port_whose_clients_have_tls() {
     let node = TlsNode::start("[security]\nCERTIFICATE\ntls_only = true");
     let client = node.client("certs", None);
+
     // A client that stalls its handshake does not delay others, and is closed after the timeout.
     let mut stalled = Vec::new();
     for (port, bytes) in [(8848, &b""[..]), (9848, b"\x16\x03"), (10911, b"\x16\x03")] {
         stalled.push(node.connect("127.0.0.1", port).await);
         stalled.last_mut().unwrap().write_all(bytes).await.unwrap();
     }
+
     for port in TLS_PORTS {
         assert!(node.serves_tls(&client, port).await, "{port:?}");
         assert!(!node.serves_plaintext(port).await, "{port:?}");
@@ -298,16 +307,19 @@ async fn tls_only_rejects_plaintext_on_every_port_whose_clients_have_tls() {
     for port in MIXED_PORTS.into_iter().chain(PLAINTEXT_PORTS) {
         assert!(node.serves_plaintext(port).await, "{port:?}");
     }
+
     let response = node.get(None, 8848, "/nacos/").await;
     let explanation = "Content-Length: 38\r\nConnection: close\r\n\r\n";
     let (_, body) = response.split_once(explanation).unwrap();
     assert!(body.len() == 38 && body.contains("requires TLS"), "{body}");
+
     for mut stream in stalled {
         let closed = timeout(wait_timeout(), stream.read(&mut [0]))
             .await
             .unwrap();
         assert!(matches!(closed, Ok(0) | Err(_)));
     }
+
     node.wait_for_rejections("handshake", 3).await;
     // The node's own trace exporter has had time to connect, and it is not among the rejected.
     node.wait_for_rejections("plaintext", TLS_PORTS.len() + 1)
@@ -329,6 +341,7 @@ async fn client_certificates_are_required_except_on_the_listed_ports() {
     let trusted = node.client("certs", Some("certs"));
     let foreign = node.client("certs", Some("foreign"));
     let anonymous = node.client("certs", None);
+
     for port @ (key, ..) in TLS_PORTS {
         assert!(node.serves_tls(&trusted, port).await, "{port:?}");
         for client in [&foreign, &anonymous] {
@@ -344,6 +357,7 @@ async fn client_certificates_are_required_except_on_the_listed_ports() {
             "{port:?}"
         );
     }
+
     node.wait_for_rejections("handshake", 2 * (TLS_PORTS.len() - 1))
         .await;
 }
@@ -354,6 +368,7 @@ async fn an_optional_client_certificate_must_still_be_valid() {
         "[security]\nCERTIFICATE\nclient_ca = CA\nrequire_client_certificate = false",
     );
     issue_certificates(&node.root.path().join("foreign"), "other", "30");
+
     for (identity, is_served) in [
         (Some("certs"), true),
         (None, true),
@@ -382,6 +397,7 @@ fn a_node_with_a_tls_only_otlp_port_reports_its_own_traces_port() {
         .as_str()
         .unwrap();
     assert!(address.starts_with("127.0.0.1:"), "{address}");
+
     let span = r#"{"resourceSpans":[{"scopeSpans":[{"spans":[{"name":"own",
         "traceId":"0123456789abcdef0123456789abcdef","spanId":"0123456789abcdef"}]}]}]}"#;
     let headers = "Host: localhost\r\nContent-Type: application/json\r\n";
@@ -396,6 +412,7 @@ async fn allow_lists_apply_to_every_client_port() {
          [tx]\nallow = ['127.3.0.0/24']\n[quota]\nallow = ['10.0.0.0/8', '127.4.0.1']",
     );
     let sources = ["127.1.0.1", "127.2.0.1", "127.3.0.1", "127.4.0.1"];
+
     for port @ (key, ..) in all_ports() {
         let listed = match key.split_once('.').unwrap().0 {
             "registry" => sources[1],
@@ -410,6 +427,7 @@ async fn allow_lists_apply_to_every_client_port() {
                 "{source} {port:?}"
             );
         }
+
         for local_source in ["127.0.0.1", &node.server.host] {
             assert!(
                 node.serves_from(local_source, port).await,
@@ -417,6 +435,7 @@ async fn allow_lists_apply_to_every_client_port() {
             );
         }
     }
+
     node.wait_for_rejections("allow_list", 3 * all_ports().count())
         .await;
 }
@@ -435,11 +454,13 @@ fn check_config(text: &str) -> (i32, String) {
 fn strict_mode_lists_every_open_port_with_its_fix() {
     let outside = "host = '192.0.2.1'\nprobe.listen = '0.0.0.0:8791'\n";
     assert_eq!(check_config(outside).0, 0);
+
     let (code, error) = check_config(&format!(
         "{outside}security.strict = true\nsaga = {{ login = false, listen = '192.0.2.1:8792' }}\n\
          tx.allow = ['0.0.0.0/1', '128.0.0.0/1']"
     ));
     assert_eq!(code, 2, "{error}");
+
     let expected = [
         "node (192.0.2.1:8701): set cluster.token_file, or tls.certificate",
         "probe.listen (0.0.0.0:8791): set probe.metrics_token_file, or list the clients' networks in probe.allow",
@@ -455,6 +476,7 @@ fn strict_mode_lists_every_open_port_with_its_fix() {
         "observe.lookout ",
         "metrics.listen ",
     ];
+
     let lines: Vec<&str> = error.lines().skip(1).map(str::trim).collect();
     assert_eq!(lines.len(), expected.len(), "{error}");
     for (line, start) in lines.iter().zip(expected) {
@@ -469,6 +491,7 @@ fn strict_mode_changes_only_the_defaults() {
          [security]\nCERTIFICATE\nstrict = true\nallow = ['10.0.0.0/8']",
     );
     assert_eq!(code, 0, "{table}");
+
     for row in [
         "config.login true [security]",
         "tx.login true [security]",
@@ -551,6 +574,7 @@ fn the_check_command_reports_the_bound_ports() {
             statuses.map(Some),
             "{json}"
         );
+
         let moved = |key| key == "saga.listen" || key == "tx.listen";
         let others = all_ports().filter(|(key, ..)| !moved(*key));
         for port in others.map(|(_, port, _)| port).chain([8701, 8790]) {
@@ -560,10 +584,12 @@ fn the_check_command_reports_the_bound_ports() {
                 "{port}"
             );
         }
+
         let (text_code, text, _) = node.server.cli(&["security", "check"]);
         assert_eq!(code, text_code);
         (code, text)
     };
+
     let (code, text) = check("saga.login = true", ["unencrypted", "open"]);
     assert_eq!(code, 1);
     assert!(
@@ -574,6 +600,7 @@ fn the_check_command_reports_the_bound_ports() {
         text.contains("tx.listen: list the clients' networks in tx.allow"),
         "{text}"
     );
+
     let strict = "tx.allow = ['192.0.2.0/24']\n[security]\nCERTIFICATE\nstrict = true";
     let (code, text) = check(strict, ["protected", "restricted"]);
     assert!(code == 0 && text.contains("No port is exposed"), "{text}");

@@ -54,6 +54,7 @@ impl SeataClient {
                 self.input.drain(..bytes);
                 return Some(received);
             }
+
             let mut buffer = [0; 4096];
             match self.stream.read(&mut buffer).unwrap() {
                 0 => return None,
@@ -111,6 +112,7 @@ impl SeataClient {
             lock_key: lock_key.into(),
             application_data: "{}".into(),
         }));
+
         match response {
             Message::BranchRegisterResult { outcome, branch_id } if outcome.failure.is_none() => {
                 branch_id
@@ -141,6 +143,7 @@ fn start_coordinator(root: &Path) -> CoordinatorNode {
         format!("[tx]\nlisten = \"{listen}\"\nhttp = \"{http}\"\n"),
     )
     .unwrap();
+
     let arguments = [
         "--no-registry",
         "--no-saga",
@@ -192,6 +195,7 @@ fn operator_can_inspect_and_resolve_an_unfinished_transaction() {
         coordinator.wait_for_output(&["list"], |output| !output.is_empty()),
         "no transactions\n"
     );
+
     let id = client.begin("transfer");
     client.register_branch(&id, BranchType::At, "jdbc:db", "account:1,2");
     let open = coordinator.cli_ok(&["list"]);
@@ -199,11 +203,13 @@ fn operator_can_inspect_and_resolve_an_unfinished_transaction() {
         open.contains(&id) && open.contains("transfer") && open.contains("Begin"),
         "{open}"
     );
+
     let locks = coordinator.cli_json(&["locks", "--contains", "account"]);
     assert_eq!(
         (&locks["locked"], &locks["locks"][0]["xid"]),
         (&2.into(), &id.clone().into())
     );
+
     for (query, total) in [
         ("resource=db&table=ACCOUNT&key=2", 1),
         (&format!("xid={id}"), 2),
@@ -218,6 +224,7 @@ fn operator_can_inspect_and_resolve_an_unfinished_transaction() {
             "{query}: {list}"
         );
     }
+
     assert_eq!(
         coordinator.cli(&["retry", &id]).0,
         1,
@@ -229,6 +236,7 @@ fn operator_can_inspect_and_resolve_an_unfinished_transaction() {
         response,
         Message::GlobalRollbackResult(Outcome::SUCCESS, GlobalStatus::RollbackRetrying)
     );
+
     let stuck = coordinator.wait_for_output(&["list", "--stuck"], |output| output.contains(&id));
     assert!(
         stuck.contains("no resource manager for jdbc:db is connected"),
@@ -239,6 +247,7 @@ fn operator_can_inspect_and_resolve_an_unfinished_transaction() {
         shown.contains("account:1,2") && shown.contains("jdbc:db"),
         "{shown}"
     );
+
     assert_eq!(coordinator.status_after(&["forget", &id]), "Finished");
     assert_eq!(coordinator.cli_ok(&["locks"]), "no locks\n");
     let archived = coordinator.cli_ok(&["show", &id]);
@@ -246,6 +255,7 @@ fn operator_can_inspect_and_resolve_an_unfinished_transaction() {
         archived.contains("duration") && archived.contains("jdbc:db"),
         "{archived}"
     );
+
     let ended = coordinator.cli_ok(&["list", "--ended", "--status", "Finished"]);
     assert!(ended.contains(&id), "{ended}");
     let ended = coordinator.cli_ok(&["list", "--ended", "--status", "Committed"]);
@@ -255,6 +265,7 @@ fn operator_can_inspect_and_resolve_an_unfinished_transaction() {
         client.call(&Message::GlobalStatus(xid_request(&id))),
         Message::GlobalStatusResult(Outcome::SUCCESS, GlobalStatus::Finished)
     );
+
     let console_get = |path: &str| {
         let (code, body) = raw_http_request(&coordinator.console, path, "", "").unwrap();
         (code, serde_json::from_str::<Value>(&body).unwrap())
@@ -274,6 +285,7 @@ fn operator_can_inspect_and_resolve_an_unfinished_transaction() {
         .parse()
         .unwrap();
     assert_eq!(cluster["nodes"][0]["transaction"]["port"], port);
+
     let (_, metrics) = coordinator.node.http("GET /metrics", "");
     for line in [
         "diwan_tx_begun_total 1",
@@ -310,6 +322,7 @@ fn console_and_cli_can_stop_resume_and_delete_transactions() {
     ] {
         assert!(order(early, &query).0 >= 400, "it is not decided yet");
     }
+
     client.call(&Message::GlobalRollback(xid_request(&id)));
     for wrong in ["changeGlobalStatus", "startGlobalSession"] {
         assert_eq!(order(&format!("PUT globalSession/{wrong}"), &query).0, 400);
@@ -323,6 +336,7 @@ fn console_and_cli_can_stop_resume_and_delete_transactions() {
     let (code, _) = order("PUT globalSession/startGlobalSession", &query);
     assert_eq!(code, 200);
     assert_eq!(coordinator.status_after(&["stop", &id]), stopped.1);
+
     let branch_query = format!("{query}&branchId={branch}");
     assert_eq!(order("GET globalLock/check", &branch_query).0, 200);
     let (stop, start) = ("stopBranchSession", "startBranchSession");
@@ -330,6 +344,7 @@ fn console_and_cli_can_stop_resume_and_delete_transactions() {
         let output = order(&format!("PUT branchSession/{what}"), &branch_query);
         assert_eq!(output.0, code, "{what}");
     }
+
     let delete = "DELETE branchSession/deleteBranchSession";
     assert_eq!(order(delete, &format!("{query}&branchId=7")).0, 409);
     assert_eq!(order(delete, &branch_query), finished);
@@ -342,6 +357,7 @@ fn console_and_cli_can_stop_resume_and_delete_transactions() {
         order(delete, &format!("xid={id}&branchId={undecided}")).0,
         400
     );
+
     let free = "DELETE globalLock/delete";
     let row = |key| format!("xid={id}&resourceId=jdbc:db&tableName=account&pk={key}");
     assert_eq!(order(free, &row(2)).0, 200);
@@ -383,6 +399,7 @@ fn reconnecting_participant_gets_the_decision_after_a_node_kill() {
     client.register_resource_manager("inventory");
     let id = client.begin("order");
     let branch = client.register_branch(&id, BranchType::Tcc, "inventory", "");
+
     client.send(Kind::Request, 77, &Message::GlobalCommit(xid_request(&id)));
     let (kind, _, request) = client.receive().unwrap();
     assert!(
@@ -390,12 +407,14 @@ fn reconnecting_participant_gets_the_decision_after_a_node_kill() {
         "{request:?}"
     );
     assert_eq!(kind, Kind::Request);
+
     // Kill the coordinator between its decision and the branch's response.
     coordinator.node.kill();
     assert!(client.receive().is_none());
     coordinator.node.restart();
     let mut client = SeataClient::connect(&coordinator.listen);
     client.register_resource_manager("inventory");
+
     let (_, number, request) = client.receive().unwrap();
     let Message::BranchCommit(end) = request else {
         panic!("{request:?}");
@@ -404,6 +423,7 @@ fn reconnecting_participant_gets_the_decision_after_a_node_kill() {
         (&end.xid, end.branch_id, &*end.application_data),
         (&id, branch, "{}")
     );
+
     let ended = BranchEndResponse {
         outcome: Outcome::SUCCESS,
         xid: id.clone(),
@@ -412,6 +432,7 @@ fn reconnecting_participant_gets_the_decision_after_a_node_kill() {
     };
     client.send(Kind::Response, number, &Message::BranchCommitResult(ended));
     coordinator.wait_for_output(&["list"], |output| output == "no transactions\n");
+
     // Archive records that were not yet durable are recovered from the log.
     for _ in 0..2 {
         let archived =
@@ -433,6 +454,7 @@ fn invalid_frames_do_not_affect_other_clients() {
     let mut client = SeataClient::connect(&coordinator.listen);
     client.register_resource_manager("inventory");
     let id = client.begin("t");
+
     let mut faulty_client = SeataClient::connect(&coordinator.listen);
     // Send an unsolicited response, a response as a request, an unknown message type and an empty
     // merged request.
@@ -448,6 +470,7 @@ fn invalid_frames_do_not_affect_other_clients() {
         2,
         &Message::BranchReportResult(Outcome::SUCCESS),
     );
+
     let mut frame = Vec::new();
     write(
         &mut frame,
@@ -462,17 +485,20 @@ fn invalid_frames_do_not_affect_other_clients() {
         ids: Vec::new(),
     };
     assert_eq!(faulty_client.call(&empty), Message::MergeResult(Vec::new()));
+
     let unknown = faulty_client.call(&Message::GlobalCommit(xid_request("nonsense")));
     assert_eq!(
         unknown,
         Message::GlobalCommitResult(Outcome::SUCCESS, GlobalStatus::Finished)
     );
+
     // Bytes that are not a Seata frame close the connection.
     faulty_client
         .stream
         .write_all(b"GET / HTTP/1.1\r\n\r\n")
         .unwrap();
     assert!(faulty_client.receive().is_none());
+
     let response = client.call(&Message::GlobalCommit(xid_request(&id)));
     assert_eq!(
         response,

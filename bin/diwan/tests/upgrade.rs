@@ -125,6 +125,7 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
             scope.spawn(move || write_until_stopped(&admin, first, stop, acknowledged));
         }
         wait_for_progress(&acknowledged);
+
         // The first node is rolled back once. Each node returns after the others have compacted
         // their logs, so both releases load snapshots that the other one wrote.
         let steps = [
@@ -135,6 +136,7 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
             (0, diwan()),
             (2, diwan()),
         ];
+
         for (index, program) in steps {
             assert_eq!(nodes[index].stop(), Some(0), "{}", nodes[index].log());
             wait_for_progress(&acknowledged);
@@ -147,6 +149,7 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
             nodes[index].wait_for_roles();
             wait_for_progress(&acknowledged);
         }
+
         nodes.iter().for_each(Node::wait_for_upgrade);
         wait_for_progress(&acknowledged);
     });
@@ -195,6 +198,7 @@ fn passwords_keys_and_tokens_stay_valid_through_a_rolling_upgrade() {
             nodes[index].restart_with(diwan());
             nodes.wait_for_roles();
         }
+
         if upgraded == 1 && !release_supports_limit {
             // The other nodes would ignore the limit.
             nodes[0]
@@ -202,6 +206,7 @@ fn passwords_keys_and_tokens_stay_valid_through_a_rolling_upgrade() {
         } else if release_supports_limit || upgraded == nodes.len() {
             nodes[0].wait_for_ok("PUT /config/v1/users/bob", limit);
         }
+
         for node in nodes.iter() {
             node.wait_for_text("GET /config/v1/users", "\"shop\"");
             let log_in = "POST /nacos/v1/auth/login?username=ann&password=open-sesame";
@@ -215,6 +220,7 @@ fn passwords_keys_and_tokens_stay_valid_through_a_rolling_upgrade() {
             let session: Value = serde_json::from_str(&session).unwrap();
             tokens.push(session["accessToken"].as_str().unwrap().to_owned());
         }
+
         for host in nodes.iter().map(|node| &node.host) {
             for token in &tokens {
                 let read = format!(
@@ -228,6 +234,7 @@ fn passwords_keys_and_tokens_stay_valid_through_a_rolling_upgrade() {
                     "{upgraded} upgraded"
                 );
             }
+
             let path = "/configfiles/raw/shop/default/db.yaml";
             let signature = apollo_signature("shop", key["secret"].as_str().unwrap(), path, 0);
             let headers = signature

@@ -147,6 +147,7 @@ impl Authenticator {
                 "a user name must have 1 to {EXTERNAL_NAME_BYTES_MAX} bytes and no control characters"
             )));
         }
+
         let store = self
             .attached_store()
             .map_err(|error| StoreError(error.to_string()))?;
@@ -154,6 +155,7 @@ impl Authenticator {
         if users.secret.is_empty() || !users.is_upgraded() {
             store.change(UserChange::Secret(random_token())).await?;
         }
+
         Ok(token::issue_external(
             &store.users(),
             name,
@@ -214,18 +216,21 @@ impl Authenticator {
         if token.is_empty() {
             return Err(AuthError::Missing);
         }
+
         let (users, now) = (self.current_users()?, unix_seconds());
         let mut cache = lock_ignoring_poison(&self.inner.cache);
         if !Arc::ptr_eq(&cache.users, &users) || cache.tokens.len() >= CACHED_CREDENTIALS_MAX {
             cache.tokens.clear();
             cache.users = users;
         }
+
         if token.len() <= TOKEN_BYTES_MAX
             && let Some((principal, expires)) = cache.tokens.get(token)
             && *expires > now
         {
             return Ok(principal.clone());
         }
+
         let claims = token::verify_token(&cache.users, token, now)?;
         let principal = Principal::user(&claims.name, claims.user);
         let cached = (principal.clone(), claims.expires);
@@ -245,14 +250,17 @@ impl Authenticator {
         let new_key = || hmac::Key::new(hmac::HMAC_SHA256, &random_bytes::<32>());
         let key = self.inner.basic_key.get_or_init(new_key);
         let digest = hmac::sign(key, format!("{name}:{password}").as_bytes());
+
         let cached = lock_ignoring_poison(&self.inner.basic)
             .get(digest.as_ref())
             .cloned();
         if let Some(Ok(principal)) = cached.map(|token| self.token_holder(&token)) {
             return Ok(principal);
         }
+
         let token = self.log_in(name, password).await?;
         let principal = self.token_holder(&token)?;
+
         let mut basic = lock_ignoring_poison(&self.inner.basic);
         if basic.len() >= CACHED_CREDENTIALS_MAX {
             basic.clear();

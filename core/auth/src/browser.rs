@@ -44,6 +44,7 @@ impl BrowserPolicy {
         if self.loopback_only && !is_loopback(host) {
             return Err(ForeignRequest::Host);
         }
+
         let is_foreign = if self.serves_pages {
             // On a port that serves pages, GET changes nothing, and browsers send `Origin` with
             // every other method.
@@ -54,6 +55,7 @@ impl BrowserPolicy {
                 || headers.contains_key(header::REFERER)
                 || header_str(headers, "sec-fetch-site").is_some_and(|site| site != "none")
         };
+
         if is_foreign {
             return Err(ForeignRequest::Origin);
         }
@@ -140,6 +142,7 @@ mod tests {
         ] {
             let request = Request::get("/").header("host", host).header(name, value);
             let request = request.body(()).unwrap();
+
             for (serves_pages, expected) in [(true, with_pages), (false, without_pages)] {
                 let policy = BrowserPolicy {
                     serves_pages,

@@ -100,12 +100,14 @@ impl Login {
         if !self.is_enabled() {
             return Ok(random_token());
         }
+
         let Some(principal) = self.file.principal(name, password) else {
             return match &self.shared {
                 Some(shared) => shared.log_in(name, password).await,
                 None => Err(count_and_delay_failed_login().await),
             };
         };
+
         let token = random_token();
         let mut tokens = lock_ignoring_poison(&self.file_tokens);
         if tokens.len() >= FILE_TOKENS_MAX {
@@ -113,6 +115,7 @@ impl Login {
             let cutoff = oldest.max(Some(Instant::now()));
             tokens.retain(|_, (_, expires)| Some(*expires) > cutoff);
         }
+
         tokens.insert(
             token.clone(),
             (principal, Instant::now() + FILE_TOKEN_LIFETIME),
@@ -128,14 +131,17 @@ impl Login {
         if !self.is_enabled() {
             return Ok(Principal::unrestricted());
         }
+
         if let Some(encoded) = credentials_for_scheme(headers, "Basic") {
             return self.authenticate_basic(encoded).await;
         }
+
         // Seata's port also accepts a token without a scheme.
         let bare = || headers.get(header::AUTHORIZATION)?.to_str().ok();
         let token = bearer_token(headers)
             .or_else(bare)
             .ok_or(AuthError::Missing)?;
+
         let from_file = lock_ignoring_poison(&self.file_tokens).get(token).cloned();
         match (from_file, &self.shared) {
             (Some((principal, expires)), _) if expires > Instant::now() => Ok(principal),
@@ -180,6 +186,7 @@ impl Login {
                 return response;
             }
         };
+
         request.extensions_mut().insert(principal.clone());
         let mut response = match principal.require(role) {
             Ok(()) => next.run(request).await,
@@ -254,6 +261,7 @@ mod tests {
                 Ok("Aladdin")
             );
         }
+
         for wrong in ["Basic QWxhZGRpbjpvcGVu", "Basic ?", "Basic Og=="] {
             let (start, count) = (Instant::now(), crate::rejected_logins());
             assert_eq!(
@@ -263,6 +271,7 @@ mod tests {
             assert_eq!(start.elapsed(), Duration::from_secs(1));
             assert!(crate::rejected_logins() > count);
         }
+
         assert_eq!(
             authenticated_name(&Login::default(), "Basic ?")
                 .await
@@ -278,6 +287,7 @@ mod tests {
             "Bearer {}",
             login.log_in("Aladdin", "open sesame").await.unwrap()
         );
+
         assert_eq!(
             authenticated_name(&login, &token).await.as_deref(),
             Ok("Aladdin")
@@ -286,6 +296,7 @@ mod tests {
             authenticated_name(&login, "Bearer x").await,
             Err(AuthError::InvalidToken)
         );
+
         tokio::time::advance(FILE_TOKEN_LIFETIME).await;
         assert_eq!(
             authenticated_name(&login, &token).await,

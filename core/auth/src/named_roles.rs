@@ -56,6 +56,7 @@ impl Permission {
             [namespace] if namespace.ends_with('*') => [namespace, ANY, ANY],
             _ => return Err(InvalidPermission::Resource),
         };
+
         let has_kind = ["*", "config/", "config*", "naming/", "naming*"]
             .iter()
             .any(|prefix| item.starts_with(prefix));
@@ -63,6 +64,7 @@ impl Permission {
         if group.is_empty() || !has_kind || is_regex {
             return Err(InvalidPermission::Resource);
         }
+
         let namespace = if namespace == "public" { "" } else { namespace };
         Ok([namespace, group, item])
     }
@@ -124,6 +126,7 @@ mod tests {
             ("dev:PAY", "x", Config, "db.yaml"),
             ("", "PAY", Config, "db.yaml"),
         ];
+
         for (resource, expected) in [
             ("*", "yyyyyy"),
             ("*:*", "yyyyyy"),
@@ -151,6 +154,7 @@ mod tests {
                     if allows { 'y' } else { '-' }
                 }))
             };
+
             assert_eq!(permission(resource, "r").validate(), Ok(()), "{resource}");
             assert_eq!(allowed("r", false), expected, "{resource}");
             assert_eq!(allowed("rw", true), expected, "{resource}");

@@ -116,10 +116,12 @@ mod tests {
             .chain(["bob"])
             .map(|name| Box::pin(throttle.acquire(name)))
             .collect();
+
         let polled: Vec<_> = checks
             .iter_mut()
             .map(|check| check.as_mut().poll(&mut context))
             .collect();
+
         let started = (0..polled.len()).filter(|index| polled[*index].is_ready());
         assert_eq!(started.collect::<Vec<_>>(), [0, 1, 1_000]);
     }

@@ -257,6 +257,7 @@ impl Principal {
         let Some((_, user)) = self.0.as_deref() else {
             return true;
         };
+
         let by_role = |namespace: &str| match user.role() {
             None => false,
             Some(Role::Viewer) => {
@@ -264,6 +265,7 @@ impl Principal {
             }
             Some(Role::Operator | Role::Admin) => true,
         };
+
         let by_grant = |namespace: &str, group: &str| {
             user.grants.iter().any(|grant| {
                 grant.namespace == namespace
@@ -271,6 +273,7 @@ impl Principal {
                     && (grant.writes || !writes)
             })
         };
+
         match scope {
             Scope::Users => user.role() == Some(Role::Admin),
             Scope::Jobs(app) => by_role(JOBS_NAMESPACE) || by_grant(JOBS_NAMESPACE, app),
@@ -317,6 +320,7 @@ mod tests {
             let bank = Scope::Jobs("bank");
             (ann.read(bank).is_ok(), ann.write(bank).is_ok())
         };
+
         assert_eq!(access("@jobs", "bank", true), (true, true));
         assert_eq!(access("@jobs", "*", false), (true, false));
         assert_eq!(access("@jobs", "shop", true), (false, false));
@@ -331,6 +335,7 @@ mod tests {
                 ..Items::all(ItemKind::Config, namespace)
             })
         };
+
         let scopes = [
             group("dev", "a"),
             group("dev", "b"),
@@ -339,6 +344,7 @@ mod tests {
             Scope::Users,
         ];
         let grant = |group| json!([{ "namespace": "dev", "group": group, "writes": true }]);
+
         // For each scope: w = read and write, r = read only, - = no access.
         for (role, grants, namespaces, expected) in [
             (json!(null), json!([]), json!([]), "-----"),
@@ -353,6 +359,7 @@ mod tests {
             let user = json!({
                 "password": "", "is_admin": false, "role": role, "grants": grants, "namespaces": namespaces,
             });
+
             let principal = Principal::user("ann", serde_json::from_value(user.clone()).unwrap());
             let access =
                 scopes.map(
@@ -363,6 +370,7 @@ mod tests {
                         (Err(_), Ok(_)) => '?',
                     },
                 );
+
             assert_eq!(String::from_iter(access), expected, "{user}");
             let is_global = !role.is_null() && namespaces == json!([]);
             assert_eq!(principal.require(Role::Viewer).is_ok(), is_global, "{user}");

@@ -54,9 +54,11 @@ impl QueueKey {
             _ => Err(InvalidRight(word.to_owned())),
         });
         let rights: Vec<_> = rights.collect::<Result<_, _>>()?;
+
         if rights.is_empty() {
             return Err(InvalidRight(String::new()));
         }
+
         let mac = Hmac::new_from_slice(secret.as_bytes()).expect("HMAC accepts keys of any length");
         Ok(Self { mac, rights })
     }
@@ -92,6 +94,7 @@ mod tests {
     fn rights_apply_to_names_and_prefixes() {
         let ann = QueueKey::parse("secret send:orders-* group:billing").unwrap();
         let root = QueueKey::parse("other admin").unwrap();
+
         for (right, name, ann_may) in [
             (Right::Send, "orders-1", true),
             (Right::Send, "stock", false),
@@ -103,6 +106,7 @@ mod tests {
             assert_eq!(ann.has_right(right, name), ann_may, "{right:?} {name}");
             assert!(root.has_right(right, name));
         }
+
         for invalid in ["secret", "secret rule:x", "secret send"] {
             QueueKey::parse(invalid).unwrap_err();
         }

@@ -56,6 +56,7 @@ impl RegistryKeys {
                 return Err(KeyFileError::Duplicate(line));
             }
         }
+
         if secrets.is_empty() {
             return Err(KeyFileError::Empty);
         }
@@ -114,6 +115,7 @@ mod tests {
         ] {
             assert_eq!(RegistryKeys::parse(text).err(), Some(error), "{text:?}");
         }
+
         let keys =
             RegistryKeys::parse("\u{feff}one 0123456789abcdef\r\n\r\ntwo fedcba9876543210\r\n");
         assert_eq!(format!("{:?}", keys.unwrap()), r#"{"one", "two"}"#);

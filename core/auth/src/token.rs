@@ -134,6 +134,7 @@ pub(crate) fn verify_for_scope(
     } else {
         claims.expires
     };
+
     if expires <= now {
         return Err(AuthError::ExpiredToken);
     }
@@ -214,6 +215,7 @@ mod tests {
         let mut genuine = users_with_secret("ours");
         genuine.set_upgraded();
         let [revoked, valid] = [(); 2].map(|()| issue_token(&genuine, "ann", "hash", 0));
+
         let Claims {
             name, expires, id, ..
         } = verify_token(&genuine, &revoked, 0).unwrap();
@@ -223,6 +225,7 @@ mod tests {
             expires,
         };
         genuine.apply(logout, 0).unwrap();
+
         let guessed = users_with_secret("guessed");
         for (token, now, expected) in [
             (valid.clone(), TOKEN_SECONDS - 1, None),
@@ -270,6 +273,7 @@ mod tests {
         let mut users = users_with_secret("ours");
         let ordinary = issue_token(&users, "ann", "hash", 0);
         let mut holder = verify_for_scope(&users, &ordinary, Some("jobs"), 0).unwrap();
+
         let scoped = issue_scoped(&users, &holder, "jobs");
         let claims = verify_for_scope(&users, &scoped, Some("jobs"), YEAR).unwrap();
         assert_eq!(claims.name, "ann");

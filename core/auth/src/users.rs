@@ -307,15 +307,18 @@ impl Users {
                 if password.is_none() && !self.users.contains_key(&name) {
                     return Err(UnknownUser(name));
                 }
+
                 self.init_secret(secret);
                 let user = self.users.entry(name).or_default();
                 (user.is_admin, user.role) = (is_admin, role);
+
                 if let Some(password) = password {
                     user.password = password;
                 }
                 if let Some(namespaces) = namespaces {
                     user.namespaces = namespaces;
                 }
+
                 if user.role() != Some(Role::Viewer) {
                     user.namespaces.clear();
                 }
@@ -391,6 +394,7 @@ impl Users {
                 }
             }),
         }
+
         Ok(())
     }
 
@@ -415,6 +419,7 @@ impl Users {
             revoked.tokens.retain(|(expires, _)| *expires > cutoff);
             !revoked.tokens.is_empty()
         });
+
         let revoked = self.revoked.entry(name).or_default();
         revoked.tokens.insert(token);
         if revoked.tokens.len() > REVOKED_TOKENS_MAX
@@ -477,6 +482,7 @@ mod tests {
             users.apply(change, 0).unwrap();
             users.get("ann").unwrap().namespaces.len()
         };
+
         assert_eq!(put(Role::Viewer, Some(&["dev", "test"])), 2);
         assert_eq!(put(Role::Viewer, None), 2);
         assert_eq!(put(Role::Viewer, Some(&[])), 0);

@@ -147,10 +147,12 @@ fn resynchronize() -> u64 {
     let Some(origin_ticks) = origin.ticks else {
         return origin.epoch_ns + monotonic_ns().saturating_sub(origin.monotonic_ns);
     };
+
     let (monotonic_ns, ticks) = read_clock_and_counter();
     let elapsed_ns = monotonic_ns.saturating_sub(origin.monotonic_ns);
     let ns = origin.epoch_ns + elapsed_ns;
     let speed = ticks.and_then(|ticks| SPEED.measure(elapsed_ns, ticks.wrapping_sub(origin_ticks)));
+
     LAST.set(ClockReading {
         ns,
         ticks: ticks.unwrap_or_default(),
@@ -173,11 +175,13 @@ impl CounterSpeed {
         if elapsed_ns < CALIBRATION_NS {
             return None;
         }
+
         let current_speed = (elapsed_ns as f64 * 2_f64.powi(32) / ticks as f64) as u64;
         let first_speed = self.0.compare_exchange(0, current_speed, Relaxed, Relaxed);
         let first_speed = first_speed.err().unwrap_or(current_speed);
         let is_stable =
             current_speed > 0 && current_speed.abs_diff(first_speed) < first_speed / 256;
+
         if !is_stable {
             self.0.store(HAS_JUMPED, Relaxed);
         }
@@ -204,6 +208,7 @@ mod tests {
         let origin = clock_origin();
         let system = || origin.epoch_ns + monotonic_ns() - origin.monotonic_ns;
         let (mut last, mut by_counter) = (now_ns(), 0);
+
         while last < origin.epoch_ns + 3 * CALIBRATION_NS {
             let (before, now, after) = (system(), now_ns(), system());
             let is_between = now + 1_000 > before && now < after + 1_000;
@@ -214,6 +219,7 @@ mod tests {
             last = now;
             by_counter += u64::from(LAST.get().valid_ticks > 0);
         }
+
         assert_eq!(by_counter > 0, counter::is_trusted());
     }
 

@@ -30,6 +30,7 @@ impl ProcessorTime {
             .take(8)
             .map_while(|time| time.parse().ok())
             .collect();
+
         let idle = times.get(3)? + times.get(4).unwrap_or(&0);
         let total = times.iter().sum::<u64>();
         let busy = total - idle;

@@ -66,6 +66,7 @@ mod tests {
     fn quantiles_are_accurate_to_25_percent() {
         let mut times = Times::default();
         assert_eq!(times.within_us(0.99), None);
+
         for ms in 1..=100 {
             times.add(ms * 1_000_000);
         }
@@ -73,6 +74,7 @@ mod tests {
         assert!((50_000..=62_500).contains(&median), "{median}");
         let p99 = times.within_us(0.99).unwrap();
         assert!((99_000..=123_750).contains(&p99), "{p99}");
+
         let before = times.clone();
         times.add(5_000);
         assert_eq!(times.since(&before).within_us(1.0), Some(6));

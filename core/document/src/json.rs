@@ -8,6 +8,7 @@ pub(crate) fn parse_json(text: &str) -> Result<Node, SyntaxError> {
         line: 1,
         depth: 0,
     };
+
     let node = parser.parse_value()?;
     parser.skip_whitespace();
     match parser.peek() {
@@ -97,6 +98,7 @@ impl JsonParser<'_> {
         } else {
             "',' or ']'"
         };
+
         let byte = self.peek_token(expected)?;
         if byte == closing_bracket {
             self.offset += 1;
@@ -105,6 +107,7 @@ impl JsonParser<'_> {
         if is_first {
             return Ok(true);
         }
+
         if byte != b',' {
             return Err(self.unexpected_character(byte, expected));
         }
@@ -130,13 +133,16 @@ impl JsonParser<'_> {
             if byte != b'"' {
                 return Err(self.unexpected_character(byte, "a key in quotes"));
             }
+
             let line = self.line;
             let key = self.parse_string()?;
+
             let byte = self.peek_token("':'")?;
             if byte != b':' {
                 return Err(self.unexpected_character(byte, "':'"));
             }
             self.offset += 1;
+
             let node = self.parse_value()?;
             entries.push(Entry { key, line, node });
         }
@@ -150,6 +156,7 @@ impl JsonParser<'_> {
             ("false", Value::Bool(false)),
             ("null", Value::Null),
         ];
+
         for (literal, value) in literals {
             let after_literal = rest.strip_prefix(literal);
             if after_literal.is_some_and(|rest| !rest.starts_with(|c: char| c.is_alphanumeric())) {
@@ -174,11 +181,13 @@ impl JsonParser<'_> {
     fn parse_string(&mut self) -> Result<String, SyntaxError> {
         self.offset += 1;
         let mut text = String::new();
+
         loop {
             let rest = &self.text[self.offset..];
             let Some(plain_bytes) = rest.find(|c: char| c == '"' || c == '\\' || c < ' ') else {
                 return self.fail("the file ends inside a string");
             };
+
             text.push_str(&rest[..plain_bytes]);
             self.offset += plain_bytes + 1;
             match rest.as_bytes()[plain_bytes] {
@@ -197,6 +206,7 @@ impl JsonParser<'_> {
             return self.fail("the file ends inside a string");
         };
         self.offset += 1;
+
         Ok(match byte {
             b'"' | b'\\' | b'/' => char::from(byte),
             b'b' => '\u{8}',

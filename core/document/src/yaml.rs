@@ -22,6 +22,7 @@ pub(crate) fn parse_yaml(text: &str) -> Result<Node, SyntaxError> {
             ),
         });
     }
+
     if let Some(error) = builder.error {
         return Err(error);
     }
@@ -52,12 +53,14 @@ impl<'input> SpannedEventReceiver<'input> for TreeBuilder {
         if self.error.is_some() {
             return;
         }
+
         let line = span.start.line() as u32;
         let new_container = |value, anchor| OpenContainer {
             node: Node { line, value },
             anchor,
             key: None,
         };
+
         match event {
             Event::SequenceStart(anchor, _) => {
                 self.open_container(new_container(Value::List(Vec::new()), anchor))
@@ -123,13 +126,16 @@ impl TreeBuilder {
         if self.values > VALUES_MAX {
             return self.fail(node.line, "too many values");
         }
+
         if anchor > 0 {
             self.anchors.insert(anchor, node.clone());
         }
+
         let Some(open) = self.open.last_mut() else {
             self.root.get_or_insert(node);
             return;
         };
+
         match (&mut open.node.value, open.key.take()) {
             (Value::List(items), _) => items.push(node),
             (Value::Map(entries), Some((key, line))) => {

@@ -100,11 +100,13 @@ pub fn set_at_path<'a>(
 ) -> Result<(), SetError> {
     let mut path: Vec<&str> = path.collect();
     let key = path.pop().filter(|key| !key.is_empty());
+
     for name in path {
         let inner = table.entry(name).or_insert_with(|| Table::new().into());
         let not_a_table = || SetError::NotATable(name.to_owned());
         table = inner.as_table_mut().ok_or_else(not_a_table)?;
     }
+
     table.insert(key.ok_or(SetError::NoKey)?.to_owned(), value);
     Ok(())
 }

@@ -59,11 +59,13 @@ impl Receiver {
         if self.task.is_some() {
             return;
         }
+
         let mut buffer = lock_buffer(&self.buffer);
         let noop = &mut Context::from_waker(Waker::noop());
         if buffer.stream.is_end_stream() || buffer.poll_fill(noop).is_ready() {
             return;
         }
+
         buffer.has_task = true;
         // The task must not keep the stream open after the receiver has been dropped.
         let shared = Arc::downgrade(&self.buffer);
@@ -79,6 +81,7 @@ impl Receiver {
             }
             filled
         }));
+
         self.task = Some(task.abort_handle());
     }
 
@@ -93,6 +96,7 @@ impl Receiver {
             }
             None => ready!(buffer.stream.poll_data(cx)),
         };
+
         if let Some(Ok(chunk)) = &next {
             // An error means that the stream is closed, which a later poll reports.
             let _ = buffer.stream.flow_control().release_capacity(chunk.len());

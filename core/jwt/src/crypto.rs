@@ -32,6 +32,7 @@ impl signature::Verifier<Vec<u8>> for Verifier {
             }
             DecodingKeyKind::SecretOrDer(_) => false,
         };
+
         let verify_curve = |family, parameters: &'static dyn algorithms::VerificationAlgorithm| {
             let is_valid = |point| {
                 let key = algorithms::UnparsedPublicKey::new(parameters, point);
@@ -39,6 +40,7 @@ impl signature::Verifier<Vec<u8>> for Verifier {
             };
             key.family() == family && is_valid(key.as_bytes())
         };
+
         // The family check keeps a public key from being used as a shared secret.
         let verify_mac = |algorithm| {
             let is_valid = |secret| {
@@ -46,6 +48,7 @@ impl signature::Verifier<Vec<u8>> for Verifier {
             };
             key.family() == AlgorithmFamily::Hmac && is_valid(key.as_bytes())
         };
+
         let is_valid = match algorithm {
             Algorithm::RS256 => verify_rsa(&algorithms::RSA_PKCS1_2048_8192_SHA256),
             Algorithm::RS384 => verify_rsa(&algorithms::RSA_PKCS1_2048_8192_SHA384),

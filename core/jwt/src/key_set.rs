@@ -67,9 +67,11 @@ impl KeySet {
     ) -> Result<C, VerifyError> {
         // The call fails only if the provider is already installed.
         let _ = crate::crypto::RING.install_default();
+
         let header = jsonwebtoken::decode_header(token)?;
         let mut validation = Validation::new(header.alg);
         rules(&mut validation);
+
         let keys = self
             .keys
             .iter()
@@ -85,6 +87,7 @@ impl KeySet {
                 Err(error) => return Err(error.into()),
             }
         }
+
         Err(VerifyError::UnknownKey)
     }
 }

@@ -99,6 +99,7 @@ impl CallMeter {
             ],
             _ => &[service, method, protocol, ("caller_app", peer)],
         };
+
         let name = |suffix| format!("{}.{suffix}", side.metric_prefix());
         let size = |suffix, help| meter.histogram(&name(suffix), help, labels, &SIZE_BOUNDS);
         let sizes = (side == Side::Consumer).then(|| {
@@ -107,6 +108,7 @@ impl CallMeter {
                 size("response_size", "Size of responses in bytes"),
             ]
         });
+
         Self {
             rpc: Some(RpcMeter {
                 calls: meter.counter(&name("total_count"), "Calls", labels),
@@ -148,6 +150,7 @@ impl CallMeter {
                 rpc.failure_times.observe(record.took());
             }
         }
+
         match record.outcome {
             Outcome::Refused => return self.rejections.add(1),
             Outcome::Failed => self.failures.add(1),
@@ -214,6 +217,7 @@ mod tests {
     fn each_outcome_is_counted() {
         let meter = Meter::default();
         record_each_outcome(&CallMeter::of(&meter, Side::Mesh, "x.Teller:1.0", "pay"));
+
         let text = meter.text(Format::Text, &[]);
         let labels = "{service=\"x.Teller:1.0\",method=\"pay\"}";
         for (line, count) in [
@@ -235,10 +239,12 @@ mod tests {
             .into_iter()
             .for_each(record_each_outcome);
         consumer.sizes(819, 0);
+
         let text = meter.text(Format::Text, &[]);
         let base_labels = "{service=\"x.Teller:1.0\",method=\"pay\",protocol=\"bolt\"";
         let target = format!("{base_labels},target_app=\"bank\",invoke_type=\"sync\"}}");
         let caller = format!("{base_labels},caller_app=\"shop\"}}");
+
         for (name, labels, count) in [
             ("consumer_service_stats_total_count_total", &target, 3),
             (
@@ -265,6 +271,7 @@ mod tests {
         let [shop, bank] = ["shop", "bank"]
             .map(|caller| CallMeter::rpc(meter, Side::Provider, "x.Shown:1.0", "pay", caller));
         [&shop, &bank].into_iter().for_each(record_each_outcome);
+
         for (method, caller) in [("pay", "bank"), ("pay", "nobody"), ("unknown", "bank")] {
             let names = ["x.Shown:1.0", method];
             CallMeter::show(
@@ -275,6 +282,7 @@ mod tests {
                 &format!("{method}-{caller}"),
             );
         }
+
         let text = meter.text(Format::OpenMetrics, &[]);
         let exemplars = text.lines().filter(|line| line.contains("x.Shown"));
         let exemplars: Vec<&str> = exemplars

@@ -111,6 +111,7 @@ impl Distribution {
             .exemplars
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
+
         let mut snapshot = DistributionSnapshot::default();
         for bucket in 0..=self.bounds.len() {
             let counts = self.shards.iter();
@@ -121,6 +122,7 @@ impl Distribution {
             let bound = self.bounds.get(bucket).map(|bound| *bound as f64 / scale);
             snapshot.buckets.push((bound, snapshot.count, exemplar));
         }
+
         let sums = self.shards.iter().map(|shard| shard.sum.load(Relaxed));
         snapshot.sum = sums.fold(0, u64::wrapping_add) as f64 / scale;
         snapshot

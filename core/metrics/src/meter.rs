@@ -160,9 +160,11 @@ impl Meter {
     ) -> SeriesValue {
         let name = text::sanitize_name(name);
         let key = text::format_labels(labels);
+
         if let Some(existing) = self.find_series(&name, &key) {
             return existing;
         }
+
         let new = new();
         let mut families = self
             .0
@@ -173,6 +175,7 @@ impl Meter {
             self.0.overflowed.add(1);
             return new;
         }
+
         let family = families.entry(name.clone()).or_insert_with(|| Family {
             help: help.to_owned(),
             series: BTreeMap::new(),
@@ -183,6 +186,7 @@ impl Meter {
                     .collect::<Vec<_>>(),
             ),
         });
+
         if let Some(first) = family.series.values().next()
             && std::mem::discriminant(first) != std::mem::discriminant(&new)
         {
@@ -192,6 +196,7 @@ impl Meter {
             );
             return new;
         }
+
         let has_capacity = family.series.len() < self.0.series_max;
         let key = if has_capacity || family.series.contains_key(&key) {
             key
@@ -270,6 +275,7 @@ mod tests {
             .observe(7);
 
         let text = meter.text(Format::Text, &[("app", "shop")]);
+
         for line in [
             "# TYPE shop_orders_total counter",
             "shop_orders_total{app=\"shop\",region=\"no\\\"rth\"} 3",
@@ -284,6 +290,7 @@ mod tests {
         ] {
             assert!(text.lines().any(|actual| actual == line), "{line}: {text}");
         }
+
         let open_metrics = meter.text(Format::OpenMetrics, &[]);
         assert!(
             open_metrics.contains("# TYPE shop_orders counter\n"),
@@ -304,6 +311,7 @@ mod tests {
                 .counter("calls", "Calls", &[("customer", &customer)])
                 .add(1);
         }
+
         let text = meter.text(Format::Text, &[]);
         assert!(text.contains("calls_total{customer=\"2\"} 1\n"), "{text}");
         assert!(
@@ -314,6 +322,7 @@ mod tests {
             text.contains("diwan_meter_series_refused_total 7\n"),
             "{text}"
         );
+
         // A metric of another type with the same name does not affect the output.
         meter.gauge("calls", "Calls", &[]).set(1.0);
         assert_eq!(meter.text(Format::Text, &[]), text);

@@ -47,6 +47,7 @@ impl Readings {
             .iter()
             .map(|&(bound, at_most)| (Some(bound), at_most));
         let buckets = bounded.chain([(None, count)]);
+
         let snapshot = DistributionSnapshot {
             buckets: buckets.map(|(bound, count)| (bound, count, None)).collect(),
             count,
@@ -73,6 +74,7 @@ mod tests {
         let readings = meter.readings();
         readings.add_all("log_", [("bytes", "Bytes", 7), ("syncs_total", "Syncs", 3)]);
         readings.add_histogram("h", "Help", &[(0.0001, 1), (1.0, 3)], 4, 7.5);
+
         let text = readings.text(Format::Text, &[]);
         for part in [
             "# TYPE log_bytes gauge\nlog_bytes 7\n",
@@ -83,6 +85,7 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part}: {text}");
         }
+
         let open_metrics = readings.text(Format::OpenMetrics, &[]);
         assert!(
             open_metrics.contains("# TYPE log_syncs counter\n"),

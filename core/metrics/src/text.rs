@@ -50,6 +50,7 @@ pub(crate) fn sanitize_name(name: &str) -> String {
             _ => text.push('_'),
         }
     }
+
     if text.is_empty() {
         text.push('_');
     }
@@ -139,6 +140,7 @@ impl Text {
         value: impl Display,
     ) {
         self.0.push_str(name);
+
         let mut separator = '{';
         for labels in labels.into_iter().filter(|entry| !entry.is_empty()) {
             let _ = write!(self.0, "{separator}{labels}");
@@ -147,6 +149,7 @@ impl Text {
         if separator == ',' {
             self.0.push('}');
         }
+
         let _ = write!(self.0, " {value}");
     }
 
@@ -192,6 +195,7 @@ impl MeterWriter {
             Format::Text => suffix,
             Format::OpenMetrics => "",
         };
+
         let name = format!("{name}{suffix}");
         if !self.written.insert(name.clone()) {
             self.text.write_help(
@@ -200,6 +204,7 @@ impl MeterWriter {
             );
             return false;
         }
+
         let help = help.replace('\\', "\\\\").replace('\n', "\\n");
         let help = match self.format {
             Format::Text => help,
@@ -218,6 +223,7 @@ impl MeterWriter {
                 .flat_map(|series_label| series_label.split(','))
                 .any(|series_label| series_label.starts_with(key))
         };
+
         let common = self.common.iter().filter(|(key, _)| !has_label(key));
         let all_labels = common
             .map(|(_, label)| label.as_str())
@@ -228,6 +234,7 @@ impl MeterWriter {
     pub(crate) fn family(&mut self, name: &str, family: &Family) {
         let total = name.strip_suffix("_total").unwrap_or(name);
         let seconds = format!("{}_seconds", name.strip_suffix("_seconds").unwrap_or(name));
+
         let is_new = match family.series.values().next() {
             Some(SeriesValue::Counter(_)) => {
                 self.write_header(total, "_total", "counter", &family.help)
@@ -241,6 +248,7 @@ impl MeterWriter {
             }
             None => false,
         };
+
         for (labels, value) in family.series.iter().filter(|_| is_new) {
             match value {
                 SeriesValue::Counter(counter) => {
@@ -283,6 +291,7 @@ impl MeterWriter {
             }
             self.text.0.push('\n');
         }
+
         self.write_sample(&format!("{name}_sum"), &[labels], snapshot.sum);
         self.text.0.push('\n');
         self.write_sample(&format!("{name}_count"), &[labels], snapshot.count);

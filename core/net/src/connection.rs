@@ -242,6 +242,7 @@ impl Connection {
         {
             *waker = Some(cx.waker().clone());
         }
+
         if self.close_requested() {
             Some(Instruction::Close)
         } else if self.is_releasing() && self.releasable.get() {

@@ -55,6 +55,7 @@ impl Dialer {
                 format!("no connection within {connect_timeout:?}"),
             ))),
         };
+
         let stats = self.stats();
         match outcome {
             Ok(stream) => {
@@ -98,6 +99,7 @@ async fn open_stream(addr: &Address, tls: Option<&ClientTls>) -> Result<Stream, 
             TcpStream::from_std(into_tcp_stream(stream.into_std()?))?
         }
     };
+
     let Some(tls) = tls else {
         return Ok(Stream::Plain(stream));
     };

@@ -78,6 +78,7 @@ impl Driver {
         if matches!(reason, CloseReason::HandedOver) {
             return;
         }
+
         let stats = self.connection.stats();
         Stats::add(&stats.connections_closed, 1);
         match reason {
@@ -89,6 +90,7 @@ impl Driver {
             CloseReason::Heartbeat(_) => Stats::add(&stats.heartbeat_lost, 1),
             _ => {}
         }
+
         self.session.closed(reason);
     }
 
@@ -130,11 +132,13 @@ impl Driver {
         if self.lingering.is_some() {
             return self.poll_linger(cx, now);
         }
+
         for _ in 0..READS_PER_TURN {
             let session_deadline = match self.session.poll(cx, now) {
                 Ok(deadline) => deadline,
                 Err(reason) => return Poll::Ready(reason),
             };
+
             if self.connection.close_requested() {
                 // Requests that have already arrived still get a response.
                 for _ in 0..READS_PER_TURN {
@@ -145,6 +149,7 @@ impl Driver {
                 }
                 self.session.finish();
             }
+
             let flushed = match self.flush(cx, now) {
                 Ok(flushed) => flushed,
                 Err(reason) => return Poll::Ready(reason),
@@ -153,6 +158,7 @@ impl Driver {
                 self.lingering = Some((reason, now + LINGER_TIMEOUT));
                 return self.poll_linger(cx, now);
             }
+
             if flushed && self.can_be_released() && !self.session.is_at_work() {
                 if self.connection.in_flight() > 0 {
                     self.late_responses = self.session.leave_answers();
@@ -161,6 +167,7 @@ impl Driver {
                     return Poll::Ready(CloseReason::Released);
                 }
             }
+
             if let Some(memory) = &mut self.memory {
                 match memory.update(&mut self.inbox, now) {
                     Ok(None) => {}
@@ -174,6 +181,7 @@ impl Driver {
                     Err(reason) => return Poll::Ready(reason),
                 }
             }
+
             if self.peer_closed || !self.may_read() {
                 return self.poll_timeouts(cx, now, session_deadline);
             }
@@ -198,6 +206,8 @@ impl Driver {
                 }
             }
         }
+
+        // The read budget of this turn is used up, so yield to the worker's other connections.
         cx.waker().wake_by_ref();
         Poll::Pending
     }
@@ -207,6 +217,7 @@ impl Driver {
         let Some((_, until)) = self.lingering else {
             return Poll::Pending;
         };
+
         let closed = Pin::new(&mut self.stream).poll_shutdown(cx);
         let mut is_done = self.peer_closed || now >= until || matches!(closed, Poll::Ready(Err(_)));
         while !is_done {
@@ -217,6 +228,7 @@ impl Driver {
                 Poll::Ready(outcome) => is_done = outcome.is_err() || buffer.filled().is_empty(),
             }
         }
+
         if !is_done && self.wake_at(cx, now, until).is_pending() {
             return Poll::Pending;
         }
@@ -246,6 +258,7 @@ impl Driver {
         if outbox.is_empty() {
             return Ok(true);
         }
+
         let mut written = 0;
         let outcome = outbox.poll_write(&mut self.stream, cx, &mut written);
         if written > 0 {
@@ -253,6 +266,7 @@ impl Driver {
             Stats::add(&self.connection.stats().bytes_out, written as u64);
             self.session.written(outbox.bytes());
         }
+
         match outcome {
             Poll::Ready(Ok(())) => Ok(true),
             Poll::Ready(Err(error)) => Err(error.into()),
@@ -297,6 +311,7 @@ impl Driver {
         if now >= idle_at && !busy {
             return Poll::Ready(CloseReason::Idle(limits.idle_timeout));
         }
+
         // A handler that runs longer than the idle timeout is no reason to close, so check again
         // later.
         let mut wake_time = if busy && now >= idle_at {
@@ -304,6 +319,7 @@ impl Driver {
         } else {
             idle_at
         };
+
         if let Some(started_at) = self.frame_started_at {
             let allowed = limits.frame_timeout
                 + Duration::from_secs(self.inbox.frame_bytes() / FRAME_BYTES_PER_S_MIN);
@@ -312,12 +328,14 @@ impl Driver {
             }
             wake_time = wake_time.min(started_at + allowed);
         }
+
         if let Some(blocked) = self.write_blocked_at {
             if now >= blocked + limits.write_timeout {
                 return Poll::Ready(CloseReason::SlowReader(limits.write_timeout));
             }
             wake_time = wake_time.min(blocked + limits.write_timeout);
         }
+
         let progress = self.memory.as_ref().map_or(Ok(None), |memory| {
             memory.check_progress(&self.inbox, self.connection.last_read(), now)
         });
@@ -328,6 +346,7 @@ impl Driver {
         if let Some(deadline) = earliest_deadline(session_deadline, progress) {
             wake_time = wake_time.min(deadline);
         }
+
         if self.wake_at(cx, now, wake_time).is_ready() {
             cx.waker().wake_by_ref();
         }
@@ -363,6 +382,7 @@ impl Future for Driver {
         this.connection.begin_turn(cx.waker(), now);
         let outcome = this.poll_turn(cx, now);
         this.connection.end_turn();
+
         // Only a crash resets the connection. A regular close must deliver the last writes.
         let resets = outcome.is_pending() && this.connection.resets_on_crash.get();
         if resets != this.resets {
@@ -370,6 +390,7 @@ impl Future for Driver {
             // Setting the option fails only if the connection is already broken.
             let _ = this.stream.set_reset_on_close(resets);
         }
+
         if let Poll::Ready(reason) = &outcome {
             this.on_closed(reason);
         }

@@ -89,6 +89,7 @@ impl Inbox {
             self.feed_session(&scratch[dropped..count], session)?;
             return Poll::Ready(Ok(count));
         }
+
         // Copy a small partial frame into the shared buffer, in front of the new data, so that the
         // connection stores only those bytes.
         if self.wanted <= scratch.len() && self.filled < scratch.len() {
@@ -101,6 +102,7 @@ impl Inbox {
             }
             return Poll::Ready(Ok(count));
         }
+
         // A large frame has its own buffer, which grows by half, plus one read, as bytes arrive.
         let target_len = self
             .wanted
@@ -109,6 +111,7 @@ impl Inbox {
         if self.buffer.len() < target_len {
             self.buffer.resize(target_len, 0);
         }
+
         let count = ready!(poll_read_into(
             stream,
             cx,
@@ -127,6 +130,7 @@ impl Inbox {
         if input.is_empty() {
             return Ok(());
         }
+
         let Received {
             consumed,
             wanted,
@@ -139,6 +143,7 @@ impl Inbox {
             }
             outcome => outcome?,
         };
+
         let rest = &input[consumed..];
         self.wanted = wanted;
         self.skip = skip;

@@ -104,12 +104,14 @@ impl Outbox {
                 }
                 ready!(Pin::new(&mut *stream).poll_write_vectored(cx, &slices[..used]))?
             };
+
             if count == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             *written += count;
             self.advance(count);
         }
+
         Pin::new(stream).poll_flush(cx)
     }
 
@@ -123,6 +125,7 @@ impl Outbox {
             self.full_bytes -= first.len();
             self.full_chunks.pop_front();
         }
+
         if self.written == self.tail.len() {
             self.written = 0;
             recycle_buffer(std::mem::take(&mut self.tail));
@@ -175,6 +178,7 @@ mod tests {
             let mut outbox = Outbox::default();
             let mut expected = Vec::new();
             let mut cx = Context::from_waker(std::task::Waker::noop());
+
             for round in 0..20u32 {
                 let small = round.to_be_bytes();
                 outbox.buffer().extend_from_slice(&small);
@@ -190,6 +194,7 @@ mod tests {
                 let _ = outbox.poll_write(&mut stream, &mut cx, &mut 0);
                 assert_eq!(outbox.bytes(), expected.len() - stream.accepted.len());
             }
+
             while outbox.poll_write(&mut stream, &mut cx, &mut 0).is_pending() {}
             assert!(outbox.is_empty());
             assert!(stream.accepted == expected, "step {step}");

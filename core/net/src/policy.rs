@@ -155,11 +155,13 @@ impl PortPolicy {
         let Some(filter) = &self.0.filter else {
             return true;
         };
+
         let ip = remote.ip().to_canonical();
         let is_admitted = filter(ip)
             || ip == Ipv4Addr::LOCALHOST
             || ip == Ipv6Addr::LOCALHOST
             || local().is_some_and(|local| local.ip().to_canonical() == ip);
+
         if !is_admitted {
             let reason = "the address is not in the port's allow list";
             self.record_rejection(&self.0.counters.rejected_address, remote, &reason);
@@ -180,6 +182,7 @@ impl PortPolicy {
             Encryption::Optional(tls) => (tls, false),
             Encryption::Required(tls) => (tls, true),
         };
+
         let counters = &self.0.counters;
         let mut first_byte = [0];
         let failure = match timeout(handshake_timeout, stream.peek(&mut first_byte)).await {
@@ -212,6 +215,7 @@ impl PortPolicy {
             }
             Err(_) => "the client did not start a TLS handshake".to_owned(),
         };
+
         self.record_rejection(&counters.rejected_handshake, remote, &failure);
         None
     }

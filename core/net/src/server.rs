@@ -179,6 +179,7 @@ impl Server {
                 UNIX_PEER_ADDR
             }
         };
+
         let shared = Arc::new(SharedServerState {
             in_flight_max: options.in_flight_max,
             memory: options.admission.map(|admission| admission.memory),
@@ -195,6 +196,7 @@ impl Server {
                 listeners.push(listen(local_addr, true)?.into());
             }
         }
+
         let mut to_workers = Vec::new();
         for index in 0..workers.len() {
             let (sender, accepted) = mpsc::unbounded_channel();
@@ -208,6 +210,7 @@ impl Server {
                 drop(ended);
             });
         }
+
         for (index, listener) in listeners.into_iter().enumerate() {
             let acceptor = Acceptor {
                 fixed_worker: options.reuse_port.then_some(index),
@@ -222,6 +225,7 @@ impl Server {
             let phase = phase_receiver.clone();
             workers.spawn(index, move || acceptor.run(listener, phase));
         }
+
         let adopter = Acceptor {
             fixed_worker: None,
             to_workers,
@@ -232,6 +236,7 @@ impl Server {
             stats: shared.stats.clone(),
             policy: options.policy.clone(),
         };
+
         Ok(Self {
             adopter,
             binding: options.policy.register(local_addr),
@@ -294,6 +299,7 @@ impl Server {
             ..
         } = self;
         drop(adopter);
+
         // This cannot fail: `release` consumes the server, so it runs only once.
         let _ = shared.released.set(destination);
         let deadline = Instant::now() + timeout;
@@ -328,6 +334,7 @@ pub fn listen(addr: SocketAddr, reuse_port: bool) -> io::Result<std::net::TcpLis
     socket.set_reuse_port(reuse_port)?;
     #[cfg(not(target_os = "linux"))]
     let _ = reuse_port;
+
     socket.set_nonblocking(true)?;
     socket.bind(&addr.into())?;
     socket.listen(BACKLOG)?;
@@ -401,6 +408,7 @@ impl Acceptor {
             Ok(listener) => listener,
             Err(error) => return tracing::error!(%error, "cannot listen"),
         };
+
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
@@ -430,10 +438,12 @@ impl Acceptor {
             tracing::warn!(%remote, limit = self.connections_max, "connection rejected: the server has reached its connection limit");
             return;
         }
+
         let slot = self.pool.and_then(|pool| pool.admit(remote));
         if self.pool.is_some() && slot.is_none() {
             return Stats::add(&self.stats.connections_refused, 1);
         }
+
         let (index, load) = match self.fixed_worker {
             Some(index) => (index, self.workers.load_guard(index)),
             None => self.workers.least_loaded(),

@@ -73,6 +73,7 @@ impl ServerWorker {
                 }
             };
             let Some(next) = next else { break };
+
             let server_worker = self.clone();
             self.live_connections.set(self.live_connections.get() + 1);
             tokio::task::spawn_local(async move {
@@ -82,6 +83,7 @@ impl ServerWorker {
                     .set(server_worker.live_connections.get() - 1);
             });
         }
+
         let phase = *phase.borrow();
         let deadline = match phase {
             ServerPhase::Draining { deadline } => deadline,
@@ -126,9 +128,11 @@ impl ServerWorker {
                     Err(TryRecvError::Disconnected) => break true,
                 }
             };
+
             if acceptors_stopped && self.live_connections.get() == 0 {
                 return;
             }
+
             let now = Instant::now();
             // A client that is asked to reconnect must reach the new process, so nothing is
             // released until every acceptor of this server has stopped.
@@ -136,6 +140,7 @@ impl ServerWorker {
                 sleep(Duration::from_millis(1)).await;
                 continue;
             }
+
             for connection in self.connections.borrow().iter().filter_map(Weak::upgrade) {
                 connection.release();
                 let quiet =
@@ -144,6 +149,7 @@ impl ServerWorker {
                     connection.close(CloseReason::Drained);
                 }
             }
+
             if now >= deadline + ABANDON_GRACE_PERIOD {
                 return;
             }
@@ -162,6 +168,7 @@ impl ServerWorker {
                     connection.close(CloseReason::Drained);
                 }
             }
+
             if now >= deadline + ABANDON_GRACE_PERIOD {
                 let connections = self.live_connections.get();
                 return tracing::warn!(
@@ -186,6 +193,7 @@ impl ServerWorker {
             is_transferred,
             guards: _guards,
         } = accepted;
+
         let stats = &self.shared.stats;
         Stats::add(&stats.connections_opened, 1);
         let reason = match self.prepare_stream(stream, remote, is_transferred).await {
@@ -206,6 +214,7 @@ impl ServerWorker {
                 if let Some(responses) = responses {
                     tokio::task::spawn_local(write_late_responses(connection.clone(), responses));
                 }
+
                 let session = Box::new(ProtocolSniffer {
                     server_worker: self.clone(),
                     connection: connection.clone(),
@@ -215,6 +224,7 @@ impl ServerWorker {
                 drive_connection(driver, &unread).await
             }
         };
+
         match reason {
             CloseReason::Peer
             | CloseReason::Drained
@@ -236,12 +246,14 @@ impl ServerWorker {
         stream.set_nonblocking(true)?;
         let stream = TcpStream::from_std(stream)?;
         set_nodelay(&stream)?;
+
         let policy = &self.options.policy;
         if !is_transferred && !matches!(policy.encryption(), Encryption::Off) {
             // The policy counts and logs the connections that it rejects.
             let negotiated = policy.negotiate(stream, remote, self.options.handshake_timeout);
             return negotiated.await.ok_or(CloseReason::Peer);
         }
+
         let Some(tls) = self.options.tls.as_ref().filter(|_| !is_transferred) else {
             return Ok(Stream::Plain(stream));
         };
@@ -267,6 +279,7 @@ impl ServerWorker {
                 };
             }
         }
+
         match timeout(self.options.handshake_timeout, tls.accept(stream)).await {
             Ok(Ok(stream)) => Ok(Stream::Tls(Box::new(stream.into()))),
             Ok(Err(error)) => Err(CloseReason::Tls(error.to_string())),
@@ -316,6 +329,7 @@ pub(crate) async fn drive_connection(mut driver: Driver, unread: &[u8]) -> Close
             reason
         }
     };
+
     match reason {
         CloseReason::HandedOver => {
             let reason = match driver.hand_over() {
@@ -351,6 +365,7 @@ impl Session for ProtocolSniffer {
         if let Some(session) = &mut self.session {
             return session.receive(input);
         }
+
         let mut undecided = false;
         for (protocol, worker) in &self.server_worker.protocols {
             match protocol.recognize(input) {
@@ -362,6 +377,7 @@ impl Session for ProtocolSniffer {
                 Recognition::No => {}
             }
         }
+
         if undecided && input.len() < RECOGNITION_BYTES_MAX {
             return Ok(Received {
                 consumed: 0,

@@ -55,6 +55,7 @@ impl Socket {
         let Stream::Plain(stream) = self.stream else {
             return CloseReason::Drained;
         };
+
         match (self.connection.shared.released.get(), stream.into_std()) {
             (Some(destination), Ok(stream)) => {
                 // If the receiver is gone, the connection is simply closed.
@@ -78,6 +79,7 @@ impl Socket {
         let (Stream::Plain(stream), Stream::Plain(other)) = (self.stream, other.stream) else {
             return CloseReason::Drained;
         };
+
         let destination = self.connection.shared.released.get();
         match (destination, stream.into_std(), other.into_std()) {
             (Some(destination), Ok(stream), Ok(other)) => {
@@ -146,6 +148,7 @@ impl AsyncRead for Socket {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let before = buf.filled().len();
+
         if this.read < this.unread.len() {
             let rest = &this.unread[this.read..];
             let count = rest.len().min(buf.remaining());
@@ -156,6 +159,7 @@ impl AsyncRead for Socket {
             }
             return Poll::Ready(Ok(()));
         }
+
         ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
         let count = buf.filled().len() - before;
         if count > 0 {

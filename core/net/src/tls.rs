@@ -87,6 +87,7 @@ impl ServerTls {
         let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(config_error)?;
+
         let builder = match client_ca {
             None => builder.with_no_client_auth(),
             Some(path) => {
@@ -99,6 +100,7 @@ impl ServerTls {
                 )
             }
         };
+
         let config = builder
             .with_single_cert(load_certificates(chain)?, load_private_key(key)?)
             .map_err(config_error)?;
@@ -132,6 +134,7 @@ impl ServerTls {
         let mut resolver = SniCertificateResolver::default();
         let mut alpn = Vec::new();
         let mut ca = None;
+
         for (name, pem) in certificates {
             let key = certified_key(&pem)?;
             resolver.first.get_or_insert_with(|| key.clone());
@@ -141,6 +144,7 @@ impl ServerTls {
             alpn = if alpn.is_empty() { pem.alpn } else { alpn };
             ca = ca.or(pem.ca);
         }
+
         let builder = ServerConfig::builder_with_provider(Arc::new(curves.provider()))
             .with_safe_default_protocol_versions()
             .map_err(config_error)?
@@ -393,12 +397,14 @@ impl ClientTls {
             .with_safe_default_protocol_versions()
             .map_err(config_error)?
             .with_root_certificates(load_root_store(ca)?);
+
         let config = match identity {
             None => builder.with_no_client_auth(),
             Some((chain, key)) => builder
                 .with_client_auth_cert(load_certificates(chain)?, load_private_key(key)?)
                 .map_err(config_error)?,
         };
+
         let server_name = ServerName::try_from(server_name.to_owned())
             .map_err(|_| TlsError::ServerName(server_name.to_owned()))?;
         Ok(Self {
@@ -433,6 +439,7 @@ impl ClientTls {
         let builder = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
             .map_err(config_error)?;
+
         let builder = if verify {
             let ca = pem.ca.as_deref();
             let ca = ca.ok_or_else(|| config_error("servers cannot be verified without a CA"))?;
@@ -443,6 +450,7 @@ impl ClientTls {
                 .dangerous()
                 .with_custom_certificate_verifier(verifier)
         };
+
         let mut config = match (&pem.chain, &pem.key) {
             (Some(chain), Some(key)) => {
                 let key = PrivateKeyDer::from_pem_slice(without_bom(key)).map_err(config_error)?;
@@ -453,6 +461,7 @@ impl ClientTls {
             _ => builder.with_no_client_auth(),
         };
         config.alpn_protocols.clone_from(&pem.alpn);
+
         let server_name = ServerName::try_from(server_name.to_owned())
             .map_err(|_| TlsError::ServerName(server_name.to_owned()))?;
         Ok(Self {

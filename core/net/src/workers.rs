@@ -126,6 +126,7 @@ impl Worker {
             .enable_io()
             .enable_time()
             .build()?;
+
         thread::Builder::new()
             .name(name)
             .stack_size(STACK_BYTES)
@@ -138,6 +139,7 @@ impl Worker {
                 });
                 runtime.block_on(local);
             })?;
+
         Ok(Self {
             spawn,
             connections: Arc::default(),

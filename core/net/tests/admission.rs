@@ -101,6 +101,7 @@ async fn a_large_frame_waits_for_memory_while_small_ones_pass() {
     let admission = leaked_admission(10);
     let server = start_server(admission);
     let held = [2 * MIB, MIB].map(|bytes| admission.memory.try_reserve(bytes).unwrap());
+
     let mut large = RawClient::connect(server.local_addr()).await;
     let waiting = tokio::spawn(async move {
         let mut frame = Vec::new();
@@ -108,6 +109,7 @@ async fn a_large_frame_waits_for_memory_while_small_ones_pass() {
         large.send(&frame).await;
         large.receive().await.unwrap().2.len()
     });
+
     assert!(
         RawClient::connect(server.local_addr())
             .await
@@ -116,6 +118,7 @@ async fn a_large_frame_waits_for_memory_while_small_ones_pass() {
     );
     sleep(Duration::from_millis(100)).await;
     assert!(!waiting.is_finished());
+
     drop(held);
     assert_eq!(waiting.await.unwrap(), MIB);
     eventually_value_async(async || admission.memory.used(), |used| *used == 0).await;
@@ -127,10 +130,12 @@ async fn large_requests_leave_room_for_small_ones_and_wait_for_a_bounded_time() 
     let largest = budget.try_reserve(1 << 30).unwrap();
     let _second = budget.try_reserve(MIB).unwrap();
     assert!(budget.try_reserve(1_000).is_ok());
+
     let started = Instant::now();
     assert_eq!(budget.reserve(MIB).await.unwrap_err().limit, 16 * MIB);
     assert_eq!(started.elapsed().as_secs(), 5);
     assert_eq!(budget.rejected()[0], ("memory", 1));
+
     let release = async {
         sleep(Duration::from_secs(1)).await;
         drop(largest);
@@ -166,6 +171,7 @@ async fn a_slow_sender_loses_its_reservation() {
                 bytes = 1;
             }
         });
+
         let started = Instant::now();
         let error = read_body(&mut body, 4 * MIB, budget).await.unwrap_err();
         assert_eq!(
@@ -182,22 +188,26 @@ async fn grpc_stream_reserves_memory_only_while_a_message_is_in_use() {
     let (sender, body) = channel_body(None);
     let mut reader = GrpcReader::new(body, 10, budget);
     let send = |bytes: &'static [u8]| sender.send(bytes.into()).unwrap();
+
     send(b"\0\0\0");
     assert!(
         timeout(Duration::from_secs(3_600), reader.next())
             .await
             .is_err()
     );
+
     send(b"\0\x02a");
     assert!(
         timeout(Duration::from_secs(1), reader.next())
             .await
             .is_err()
     );
+
     send(b"b\x01\0\0\0\0\0\0\0\0\x0b");
     let first = reader.next().await.unwrap().unwrap();
     assert_eq!((&*first.bytes, budget.used()), (&b"ab"[..], 8));
     drop(first);
+
     assert!(reader.next().await.unwrap().unwrap().is_compressed);
     assert_eq!(
         reader.next().await.unwrap_err(),

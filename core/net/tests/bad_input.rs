@@ -49,6 +49,7 @@ async fn truncated_frames_do_not_affect_other_connections() {
 async fn framing_error_closes_the_connection_after_earlier_responses() {
     let server = start_bolt_server(ServerOptions::default(), SessionOptions::default());
     let mut bystander = RawClient::connect(server.local_addr()).await;
+
     for garbage in [
         &b"\x01\x09"[..],
         b"\x01\x01\0\x01\x01\0\0\0\x05\x01\0\0\0\0\xff\xff\0\0\0\0\0\0",
@@ -60,6 +61,7 @@ async fn framing_error_closes_the_connection_after_earlier_responses() {
         assert_eq!(raw.receive().await, Some((5, 0, b"first".to_vec())));
         assert_eq!(raw.receive().await, None);
     }
+
     assert_eq!(counter_value(&server, "framing_lost"), 3);
     assert!(bystander.is_alive().await);
 }
@@ -76,9 +78,11 @@ async fn a_wrong_crc_closes_the_connection() {
     let mut writer = FrameWriter::begin(&mut frame, head, b"echo");
     writer.content().extend_from_slice(b"intact");
     writer.finish().unwrap();
+
     let mut raw = RawClient::connect(server.local_addr()).await;
     raw.send(&frame).await;
     assert_eq!(raw.receive().await, Some((5, 0, b"intact".to_vec())));
+
     *frame.last_mut().unwrap() ^= 1;
     raw.send(&frame).await;
     assert_eq!(raw.receive().await, None);
@@ -102,6 +106,7 @@ async fn oversized_frame_is_rejected_and_skipped() {
     };
     let server = start_bolt_server(ServerOptions::default(), session);
     let mut raw = RawClient::connect(server.local_addr()).await;
+
     for bytes in [1001, 5_000_000] {
         raw.send(&request_frame("echo", &vec![1; bytes])).await;
         assert_eq!(
@@ -110,6 +115,7 @@ async fn oversized_frame_is_rejected_and_skipped() {
         );
         assert!(raw.is_alive().await, "after {bytes}");
     }
+
     assert_eq!(counter_value(&server, "frames_too_large"), 2);
 }
 
@@ -142,6 +148,7 @@ async fn oversized_response_fails_only_its_call() {
         },
     )
     .unwrap();
+
     let error = call_action(client.peer(), "echo", &[0; 2000])
         .await
         .unwrap_err();
@@ -166,6 +173,7 @@ async fn half_open_connections_do_not_block_other_clients() {
     let server = start_bolt_server(options, SessionOptions::default());
     let mut bystander = RawClient::connect(server.local_addr()).await;
     assert!(bystander.is_alive().await);
+
     let mut half_open = Vec::new();
     for index in 0..1000 {
         let mut raw = RawClient::connect(server.local_addr()).await;
@@ -175,6 +183,7 @@ async fn half_open_connections_do_not_block_other_clients() {
         half_open.push(raw);
     }
     assert!(bystander.is_alive().await);
+
     // A connection beyond the limit is closed immediately.
     let mut rejected = RawClient::connect(server.local_addr()).await;
     assert_eq!(rejected.receive().await, None);
@@ -189,6 +198,7 @@ async fn slow_frame_closes_its_connection_after_the_timeout() {
     let mut bystander = RawClient::connect(server.local_addr()).await;
     let mut raw = RawClient::connect(server.local_addr()).await;
     assert!(raw.is_alive().await);
+
     let frame_bytes = request_frame("echo", &[0; 100]);
     let trickle = async {
         for byte in &frame_bytes[..60] {
@@ -197,6 +207,7 @@ async fn slow_frame_closes_its_connection_after_the_timeout() {
         }
         raw.receive().await
     };
+
     assert_eq!(trickle.await, None);
     assert_eq!(counter_value(&server, "frame_slow"), 1);
     assert!(bystander.is_alive().await);
@@ -232,6 +243,7 @@ async fn slow_reader_is_disconnected_with_bounded_memory() {
     options.limits.write_timeout = Duration::from_millis(200);
     options.limits.outbox_bytes_max = 1 << 20;
     let server = start_bolt_server(options, SessionOptions::default());
+
     let mut greedy = RawClient::connect(server.local_addr()).await;
     let frame = request_frame("echo", &[7; 60_000]);
     let flood = async {
@@ -241,6 +253,7 @@ async fn slow_reader_is_disconnected_with_bounded_memory() {
         }
     };
     flood.await;
+
     let mut bystander = RawClient::connect(server.local_addr()).await;
     assert!(bystander.is_alive().await);
     assert_eq!(counter_value(&server, "reader_slow"), 1);
@@ -261,6 +274,7 @@ async fn requests_beyond_the_in_flight_limits_get_a_busy_response() {
     options.limits.in_flight_max = 2;
     let server = start_bolt_server(options, SessionOptions::default());
     let busy = Status::ServerThreadPoolBusy.code();
+
     let mut first = RawClient::connect(server.local_addr()).await;
     let three = [
         request_frame("later", b"60000"),
@@ -274,6 +288,7 @@ async fn requests_beyond_the_in_flight_limits_get_a_busy_response() {
         Some((5, busy, vec![])),
         "the connection's limit"
     );
+
     let mut second = RawClient::connect(server.local_addr()).await;
     second
         .send(
@@ -289,6 +304,7 @@ async fn requests_beyond_the_in_flight_limits_get_a_busy_response() {
         Some((5, busy, vec![])),
         "the server's limit"
     );
+
     assert_eq!(counter_value(&server, "requests_busy"), 2);
 }
 
@@ -306,6 +322,7 @@ async fn oneway_gets_no_response_and_unknown_command_gets_an_error() {
             .finish()
             .unwrap();
     }
+
     let head = Head {
         command: diwan_bolt::Command::Other(99),
         ..Head::request(10, 1, 0)
@@ -313,6 +330,7 @@ async fn oneway_gets_no_response_and_unknown_command_gets_an_error() {
     FrameWriter::begin(&mut out, head, b"echo")
         .finish()
         .unwrap();
+
     FrameWriter::begin(&mut out, Head::heartbeat(11, 1), b"")
         .finish()
         .unwrap();
@@ -324,6 +342,7 @@ async fn oneway_gets_no_response_and_unknown_command_gets_an_error() {
     )
     .finish()
     .unwrap();
+
     raw.send(&out).await;
     assert_eq!(
         raw.receive().await,
@@ -368,6 +387,7 @@ impl Session for LineSession {
                 skip: 0,
             });
         };
+
         self.0.write(|outbox| {
             let mut writer = FrameWriter::begin(
                 outbox.buffer(),
@@ -377,6 +397,7 @@ impl Session for LineSession {
             writer.content().extend_from_slice(&input[..end]);
             writer.finish().unwrap();
         });
+
         Ok(Received {
             consumed: end + 1,
             wanted: 0,

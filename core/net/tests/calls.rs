@@ -25,6 +25,7 @@ async fn out_of_order_responses_match_their_requests() {
     let server = start_server();
     let client = connect_client(server.local_addr());
     let peer = client.peer();
+
     let mut calls = Vec::new();
     for index in 0..200usize {
         let wait = (200 - index).to_string();
@@ -41,6 +42,7 @@ async fn out_of_order_responses_match_their_requests() {
             )
         }));
     }
+
     for task in calls {
         let (sent, received) = task.await.unwrap();
         assert_eq!(received, Ok(sent.into_bytes()));
@@ -80,6 +82,7 @@ async fn call_times_out_and_its_late_response_is_ignored() {
     let client = connect_client(server.local_addr());
     let addr = server.local_addr();
     let timeout = Duration::from_millis(20);
+
     assert_eq!(
         call_within(client.peer(), "later", b"60", timeout).await,
         Err(CallError::Timeout { addr, timeout })
@@ -88,6 +91,7 @@ async fn call_times_out_and_its_late_response_is_ignored() {
         call_action(client.peer(), "later", b"100").await,
         Ok(b"100".to_vec())
     );
+
     let counters = client.stats().snapshot();
     assert!(counters.contains(&("calls_timed_out", 1)), "{counters:?}");
     assert!(counters.contains(&("responses_unknown", 1)), "{counters:?}");
@@ -116,6 +120,7 @@ async fn the_server_calls_its_client_on_the_same_connection() {
         ..ClientOptions::default()
     };
     let client = Client::connect(server.local_addr(), options).unwrap();
+
     for _ in 0..3 {
         assert_eq!(
             call_action(client.peer(), "call me back", b"").await,
@@ -140,6 +145,7 @@ async fn calls_beyond_the_limit_fail_immediately() {
         },
     )
     .unwrap();
+
     let slow: Vec<_> = (0..2)
         .map(|_| {
             client.peer().call(Duration::from_secs(9), |out, id| {
@@ -148,6 +154,7 @@ async fn calls_beyond_the_limit_fail_immediately() {
             })
         })
         .collect();
+
     let rejected = call_action(client.peer(), "echo", b"").await;
     assert_eq!(
         rejected,
@@ -156,6 +163,7 @@ async fn calls_beyond_the_limit_fail_immediately() {
             limit: 2
         })
     );
+
     drop(slow);
     assert_eq!(
         call_action(client.peer(), "echo", b"x").await,
@@ -180,6 +188,7 @@ async fn client_reconnects_after_a_server_restart() {
         event_receiver.recv().await,
         Some(ClientEvent::Connected(_))
     ));
+
     first.stop(Duration::from_millis(100)).await;
     assert!(matches!(
         event_receiver.recv().await,
@@ -189,6 +198,7 @@ async fn client_reconnects_after_a_server_restart() {
         event_receiver.recv().await,
         Some(ClientEvent::ConnectFailed(..))
     ));
+
     let rejected = call_action(client.peer(), "echo", b"x").await.unwrap_err();
     assert!(rejected.was_not_sent(), "{rejected}");
 
@@ -251,6 +261,7 @@ async fn heartbeats_keep_idle_connections_and_detect_a_dead_server() {
         heartbeat_timeout: Duration::from_millis(20),
         ..ClientOptions::default()
     };
+
     let with_heartbeats = Client::connect(server.local_addr(), client_options(30)).unwrap();
     let (closed, mut event_receiver) = mpsc::unbounded_channel();
     let without_heartbeats = Client::connect(
@@ -304,6 +315,7 @@ async fn heartbeats_keep_idle_connections_and_detect_a_dead_server() {
 async fn stopping_server_finishes_in_flight_calls_and_rejects_new_ones() {
     let server = start_server();
     let client = connect_client(server.local_addr());
+
     let in_flight_call = tokio::spawn({
         let peer = client.peer().clone();
         async move { call_action(&peer, "later", b"150").await }
@@ -311,8 +323,10 @@ async fn stopping_server_finishes_in_flight_calls_and_rejects_new_ones() {
     while server.in_flight() == 0 {
         tokio::task::yield_now().await;
     }
+
     let stats = server.stats().clone();
     let stopped = tokio::spawn(server.stop(Duration::from_secs(20)));
+
     // The new call is rejected with a status instead of a closed connection, after the in-flight
     // call completes.
     let rejected = loop {
@@ -326,6 +340,7 @@ async fn stopping_server_finishes_in_flight_calls_and_rejects_new_ones() {
             other => break other,
         }
     };
+
     assert_eq!(rejected, diwan_bolt::Kind::Response { status: 4 });
     assert_eq!(in_flight_call.await.unwrap(), Ok(b"150".to_vec()));
     stopped.await.unwrap();
@@ -364,6 +379,7 @@ async fn calls_to_a_peer_that_does_not_read_fail_before_memory_runs_out() {
     let mut options = ClientOptions::default();
     options.limits.outbox_bytes_max = 1 << 20;
     let client = Client::connect(silent.local_addr().unwrap(), options).unwrap();
+
     let mut calls = Vec::new();
     for _ in 0..200 {
         calls.push(client.peer().call(Duration::from_secs(2), |out, id| {
@@ -371,6 +387,7 @@ async fn calls_to_a_peer_that_does_not_read_fail_before_memory_runs_out() {
             Ok(())
         }));
     }
+
     let mut rejected = 0;
     for call in calls {
         if let Err(CallError::SendBufferFull { bytes, .. }) = call.await {

@@ -26,6 +26,7 @@ impl Opening for EchoHandshake {
                 return Err(format!("no echo of {sent_word}"));
             }
         }
+
         let word = self.0.get(self.1);
         self.1 += 1;
         Ok(word.map(|word| {
@@ -103,6 +104,7 @@ async fn handshake_without_a_response_times_out() {
         opening: Some(Arc::new(|| Box::new(EchoHandshake(vec!["friend"], 0)))),
         ..ClientOptions::default()
     };
+
     let client = Client::connect(listener.local_addr().unwrap(), options).unwrap();
     let error = call_action(client.peer(), "echo", b"x").await.unwrap_err();
     assert!(
@@ -129,6 +131,7 @@ async fn stop_does_not_wait_for_busy_connections_that_may_end_any_time() {
     let server = start_server_with(ServerOptions::default(), vec![protocol]);
     let client = Client::connect(server.local_addr(), ClientOptions::default()).unwrap();
     assert!(call_action(client.peer(), "begin", b"").await.is_ok());
+
     let is_done = Arc::new(AtomicBool::new(false));
     let sender_task = {
         let is_done = is_done.clone();
@@ -142,6 +145,7 @@ async fn stop_does_not_wait_for_busy_connections_that_may_end_any_time() {
             }
         })
     };
+
     // The stop must finish long before the drain timeout.
     let stopped = server.stop(Duration::from_secs(600));
     tokio::time::timeout(Duration::from_secs(30), stopped)

@@ -20,6 +20,7 @@ impl TestCa {
     fn new(name: &str) -> Self {
         let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
         std::fs::create_dir_all(&directory).unwrap();
+
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -28,6 +29,7 @@ impl TestCa {
             params.self_signed(&key).unwrap().pem(),
         )
         .unwrap();
+
         Self {
             directory,
             issuer: Issuer::new(params, key),
@@ -45,6 +47,7 @@ impl TestCa {
             .unwrap()
             .signed_by(&key, &self.issuer)
             .unwrap();
+
         let (chain_file, key_file) = (
             self.file_path(&format!("{name}.pem")),
             self.file_path(&format!("{name}.key")),
@@ -84,6 +87,7 @@ async fn tls_serves_calls_and_rejects_plaintext_and_untrusted_certificates() {
     let trusted_ca = TestCa::new("tls");
     let other_ca = TestCa::new("tls-other");
     let server = start_tls_server(&trusted_ca, false);
+
     let trusting =
         ClientTls::from_files(&trusted_ca.file_path("ca.pem"), "localhost", None).unwrap();
     let big = vec![9; 3_000_000];
@@ -93,6 +97,7 @@ async fn tls_serves_calls_and_rejects_plaintext_and_untrusted_certificates() {
 
     let plain = call_action(connect_client(&server, None).peer(), "echo", b"x").await;
     assert!(plain.is_err(), "{plain:?}");
+
     let untrusting =
         ClientTls::from_files(&other_ca.file_path("ca.pem"), "localhost", None).unwrap();
     let error = call_action(
@@ -106,6 +111,7 @@ async fn tls_serves_calls_and_rejects_plaintext_and_untrusted_certificates() {
         error.to_string().contains("invalid peer certificate"),
         "{error}"
     );
+
     let misnamed =
         ClientTls::from_files(&trusted_ca.file_path("ca.pem"), "elsewhere", None).unwrap();
     let error = call_action(connect_client(&server, Some(misnamed)).peer(), "echo", b"x")
@@ -120,6 +126,7 @@ async fn mutual_tls_requires_a_certificate_from_the_trusted_ca() {
     let other_ca = TestCa::new("mtls-other");
     let server = start_tls_server(&trusted_ca, true);
     let ca = trusted_ca.file_path("ca.pem");
+
     let (chain, key) = trusted_ca.issue_certificate("a-client");
     let valid_identity = ClientTls::from_files(&ca, "localhost", Some((&chain, &key))).unwrap();
     assert_eq!(
@@ -143,6 +150,7 @@ async fn mutual_tls_requires_a_certificate_from_the_trusted_ca() {
         .await
         .is_err()
     );
+
     let no_identity = ClientTls::from_files(&ca, "localhost", None).unwrap();
     assert!(
         call_action(
@@ -162,6 +170,7 @@ fn errors_name_the_unusable_file() {
         .unwrap_err()
         .to_string();
     assert!(error.starts_with("no/such/file.pem: "), "{error}");
+
     let empty = Path::new(env!("CARGO_TARGET_TMPDIR")).join("empty.pem");
     std::fs::write(&empty, "").unwrap();
     let error = ClientTls::from_files(&empty, "localhost", None)
@@ -184,6 +193,7 @@ async fn a_plaintext_client_may_be_idle_before_its_first_request_if_tls_is_optio
         ..ServerOptions::default()
     };
     let server = support::start_bolt_server(options, SessionOptions::default());
+
     let mut raw = RawClient::connect(server.local_addr()).await;
     tokio::time::sleep(10 * handshake_timeout).await;
     assert!(raw.is_alive().await);

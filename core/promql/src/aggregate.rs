@@ -55,6 +55,7 @@ fn keep_extremes(rows: &mut [Row], counts: &[usize], is_descending: bool) {
             }
         }
     }
+
     let first_value = |row: &Row| row.values[0].get().unwrap_or(f64::NAN);
     rows.sort_by(|left, right| {
         compare_nan_last(first_value(left), first_value(right), is_descending)
@@ -111,6 +112,7 @@ impl Evaluator<'_> {
                     vec![Accumulator::default(); steps.count],
                 ))
             };
+
             let (_, drops_name, states) =
                 groups.entry(group_labels(&row.labels, aggregation), new_group)?;
             *drops_name |= row.drops_name;
@@ -121,6 +123,7 @@ impl Evaluator<'_> {
             }
             Ok(())
         })?;
+
         for (labels, drops_name, states) in groups.into_values() {
             let row = Row::new(labels, states.iter().map(|state| reduction.finish(state)));
             sink(Row { drops_name, ..row })?;
@@ -152,6 +155,7 @@ impl Evaluator<'_> {
     ) -> Result<(), QueryError> {
         let quantiles = self.eval_scalar(quantile, steps)?;
         self.annotate(Annotation::for_quantiles(&quantiles));
+
         let mut values = Vec::new();
         for (labels, rows) in self.collect_groups(aggregation, steps)? {
             let results = quantiles.iter().enumerate().map(|(step, quantile)| {
@@ -179,9 +183,11 @@ impl Evaluator<'_> {
         if label.is_empty() {
             return Err(QueryError::Invalid(format!("invalid label name {label:?}")));
         }
+
         let modifier = aggregation.modifier.as_ref();
         let is_omitted = matches!(modifier, Some(LabelModifier::Exclude(names)) if names.labels.iter().any(|item| item == label));
         let mut groups = Groups::default();
+
         self.eval_vector(&aggregation.expr, steps, &mut |row| {
             let group = group_labels(&row.labels, aggregation);
             for (step, slot) in row.values.iter().enumerate() {
@@ -190,6 +196,7 @@ impl Evaluator<'_> {
                 if !is_omitted {
                     labels.set(label, format_value(value));
                 }
+
                 let counts = groups.entry(labels, |labels| {
                     self.reserve_values(steps.count)?;
                     Ok(Row::new(
@@ -202,6 +209,7 @@ impl Evaluator<'_> {
             }
             Ok(())
         })?;
+
         groups.into_values().into_iter().try_for_each(sink)
     }
 }

@@ -24,6 +24,7 @@ impl BinaryOperator {
         } else {
             Self::Filter
         };
+
         Ok(match binary.op.id() {
             token::T_ADD => Self::Arithmetic(|left, right| left + right),
             token::T_SUB => Self::Arithmetic(|left, right| left - right),
@@ -85,6 +86,7 @@ fn result_labels(
         !(is_arithmetic && is_metadata(name))
             && modifier.is_none_or(|item| item.is_include() == is_listed(item))
     });
+
     for name in included.unwrap_or_default() {
         labels.set(&**name, one_side.get(name));
     }
@@ -131,6 +133,7 @@ impl Evaluator<'_> {
                         .try_for_each(sink);
                 }
             };
+
         let (operator, scalar) = (
             BinaryOperator::from_expr(binary)?,
             self.eval_scalar(scalar, steps)?,
@@ -159,6 +162,7 @@ impl Evaluator<'_> {
         let marked = marks.entry(key, |_| {
             self.reserve_values(count / 8).map(|()| vec![false; count])
         })?;
+
         let mut overlaps = false;
         for (is_marked, slot) in marked.iter_mut().zip(&row.values) {
             overlaps |= *is_marked && slot.is_set();
@@ -179,15 +183,18 @@ impl Evaluator<'_> {
         } else {
             (&binary.rhs, &binary.lhs)
         };
+
         let (mut present, mut union) = (Groups::default(), Vec::new());
         let mut keep = |row| {
             union.push(row);
             self.reserve_values(steps.count)
         };
+
         self.eval_vector(deciding, steps, &mut |row| {
             self.mark_steps(&mut present, match_signature(&row.labels, binary), &row)?;
             if is_or { keep(row) } else { Ok(()) }
         })?;
+
         let wants_match = binary.op.id() == token::T_LAND;
         self.eval_vector(filtered, steps, &mut |row| {
             let marks = present.get(&match_signature(&row.labels, binary));
@@ -195,6 +202,7 @@ impl Evaluator<'_> {
             let row = row.map(|step, value| is_kept(step).then_some(value));
             if is_or { keep(row) } else { sink(row) }
         })?;
+
         merge_rows(union)?.into_iter().try_for_each(sink)
     }
 
@@ -213,6 +221,7 @@ impl Evaluator<'_> {
                 .entry(match_signature(&row.labels, binary), |_| Ok(Vec::new()))?
                 .push(row);
         }
+
         for rows in groups.values().iter().filter(|rows| rows.len() > 1) {
             self.check_cancelled()?;
             for step in 0..rows[0].values.len() {
@@ -231,6 +240,7 @@ impl Evaluator<'_> {
                 }
             }
         }
+
         Ok(groups)
     }
 
@@ -240,6 +250,7 @@ impl Evaluator<'_> {
             self.collect_rows(&binary.lhs, steps)?,
             self.collect_rows(&binary.rhs, steps)?,
         );
+
         let cardinality = binary.modifier.as_ref().map(|modifier| &modifier.card);
         let included = cardinality
             .and_then(|item| item.labels())
@@ -250,6 +261,7 @@ impl Evaluator<'_> {
         } else {
             (left, right, "right")
         };
+
         let one_side = self.group_unique_side(binary, one_side, &many_side, side)?;
         let (mut matched, mut results) = (Groups::default(), Vec::new());
         for row in &many_side {
@@ -265,6 +277,7 @@ impl Evaluator<'_> {
                 if !paired.has_values() {
                     continue;
                 }
+
                 let (key, error) = match included {
                     Some(_) => (&paired.labels, QueryError::AmbiguousGrouping),
                     None => (&signature, QueryError::ImplicitManyToOne),
@@ -272,6 +285,7 @@ impl Evaluator<'_> {
                 if self.mark_steps(&mut matched, key.clone(), &paired)? {
                     return Err(error);
                 }
+
                 self.reserve_values(steps.count)?;
                 results.push(paired.map(|step, value| {
                     let other = other.values[step].get()?;
@@ -284,6 +298,7 @@ impl Evaluator<'_> {
                 }));
             }
         }
+
         merge_rows(results)
     }
 }

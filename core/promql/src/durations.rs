@@ -42,9 +42,11 @@ fn literal_seconds(text: &str) -> Option<f64> {
         ("s", 1e3),
         ("ms", 1.0),
     ];
+
     if let Ok(seconds) = text.parse::<f64>() {
         return seconds.is_finite().then_some(seconds);
     }
+
     let (mut rest, mut units, mut ms) = (text, UNITS.iter(), 0.0);
     loop {
         let (number, tail) =
@@ -129,6 +131,7 @@ impl DurationCalculator<'_> {
         if let Some(seconds) = literal_seconds(word) {
             return Some(seconds);
         }
+
         self.take_symbol("(")?;
         let value = match &*word.to_ascii_lowercase() {
             "" => self.parse_sum()?,
@@ -188,6 +191,7 @@ pub(crate) fn resolve_durations(
     let (mut rest, mut is_in_brackets, mut follows_operand) = (query, false, false);
     while let Some(token) = split_tokens(rest).next() {
         rest = &rest[token.len()..];
+
         // A metric can be called `offset`.
         let is_offset = follows_operand && token.eq_ignore_ascii_case("offset");
         is_in_brackets = token == "[" || is_in_brackets && token != "]";
@@ -195,6 +199,7 @@ pub(crate) fn resolve_durations(
             follows_operand = token
                 .ends_with(|character| is_word_character(character) || ")]}".contains(character));
         }
+
         let mut calculator = DurationCalculator {
             rest,
             timing: timing.unwrap_or_default(),
@@ -206,6 +211,7 @@ pub(crate) fn resolve_durations(
             "[" | ":" if is_in_brackets => calculator.parse_sum(),
             _ => None,
         };
+
         let Some(mut seconds) = seconds else {
             text.push_str(token);
             continue;
@@ -213,6 +219,7 @@ pub(crate) fn resolve_durations(
         if calculator.uses_timing && timing.is_none() {
             (seconds, uses_timing) = (1.0, true);
         }
+
         // The addition absorbs the rounding error of a value such as 1.001.
         let ms = (seconds * 1e3 + 1e-6_f64.copysign(seconds)).trunc();
         if ms.is_nan() || ms.abs() > TIME_MS_MAX as f64 {
@@ -227,6 +234,7 @@ pub(crate) fn resolve_durations(
             let (days, ms) = (ms.abs() as u64 / DAY_MS, ms.abs() as u64 % DAY_MS);
             let _ = write!(text, "{token} {sign}{days}d{ms}ms ");
         }
+
         (rest, follows_operand) = (calculator.rest, true);
     }
     Ok(ResolvedQuery { text, uses_timing })

@@ -91,6 +91,7 @@ fn absent_labels(expr: &Expr) -> Result<Labels, QueryError> {
         Expr::MatrixSelector(matrix) => Matcher::from_selector(&matrix.vs)?,
         _ => Vec::new(),
     };
+
     let (mut labels, mut fixed) = (Labels::default(), Vec::new());
     for matcher in matchers.iter().filter(|item| item.name() != METRIC_NAME) {
         let value = Some(matcher.value())
@@ -126,10 +127,12 @@ impl Evaluator<'_> {
             .map(|item| strip_parentheses(item))
             .collect();
         let scalar = |expr| self.eval_scalar(expr, steps);
+
         let mut map = |expr, change: &dyn Fn(usize, f64) -> Option<f64>| {
             self.eval_vector(expr, steps, &mut |row| sink(row.map(change).without_name()))
         };
         let is_range = |expr: &Expr| expr.value_type() == ValueType::Matrix;
+
         match (name, elementwise_function(name), &arguments[..]) {
             (_, Some(function), [vector]) => map(vector, &|_, value| Some(function(value))),
             (_, Some(function), []) => sink(Row::new(
@@ -233,11 +236,13 @@ impl Evaluator<'_> {
             }
             Ok(())
         };
+
         if argument.value_type() == ValueType::Matrix {
             self.eval_over_time("present_over_time", (argument, None), steps, sink)?;
         } else {
             self.eval_vector(argument, steps, sink)?;
         }
+
         let values = is_present.into_iter().map(|item| (!item).then_some(1.0));
         Ok(Row::new(absent_labels(argument)?, values))
     }
@@ -254,6 +259,7 @@ impl Evaluator<'_> {
                 "sort is ineffective for range queries since results are always ordered by labels",
             ));
         }
+
         let value = |row: &Row| row.values[0].get().unwrap_or(f64::NAN);
         rows.sort_by(|left, right| compare_nan_last(value(left), value(right), is_descending));
         Ok(rows)
@@ -275,6 +281,7 @@ impl Evaluator<'_> {
                 "too few arguments in call to {name:?}"
             )));
         };
+
         check_label_name(destination, "destination", name)?;
         let replacement = if let ("label_replace", [source, pattern]) = (name, sources) {
             let reason = || format!("invalid regular expression in label_replace(): {pattern}");
@@ -288,6 +295,7 @@ impl Evaluator<'_> {
                 .try_for_each(|item| check_label_name(item, "source", name))?;
             None
         };
+
         let mut rows = self.collect_rows(vector, steps)?;
         for row in &mut rows {
             // Nested calls can multiply the length of a value, so reserve an upper bound first.
@@ -312,6 +320,7 @@ impl Evaluator<'_> {
                 )?;
                 value = parts.join(template);
             }
+
             row.labels.set(*destination, value);
             row.drops_name &= *destination != METRIC_NAME;
         }

@@ -40,10 +40,12 @@ fn bucket_quantile(quantile: f64, buckets: &[Bucket]) -> f64 {
     let Some(highest) = finite.last().filter(|_| last_bucket.count != 0.0) else {
         return f64::NAN;
     };
+
     let rank = quantile * last_bucket.count;
     let Some(index) = finite.iter().position(|bucket| bucket.count >= rank) else {
         return highest.upper_bound;
     };
+
     let bucket = finite[index];
     let (start, below) = match index.checked_sub(1) {
         Some(previous) => (finite[previous].upper_bound, finite[previous].count),
@@ -57,6 +59,7 @@ fn bucket_quantile(quantile: f64, buckets: &[Bucket]) -> f64 {
 fn estimate_rank(value: f64, buckets: &[Bucket], total: f64) -> f64 {
     let is_signed = buckets[0].upper_bound <= 0.0;
     let (mut start, mut below) = (if is_signed { f64::NEG_INFINITY } else { 0.0 }, 0.0);
+
     for bucket in buckets {
         if value <= start {
             return below;
@@ -122,6 +125,7 @@ impl Evaluator<'_> {
         if let [quantiles] = &scalars[..] {
             self.annotate(Annotation::for_quantiles(quantiles));
         }
+
         let mut histograms = Groups::default();
         for Row { labels, values, .. } in self.collect_rows(vector, steps)? {
             let text = labels.get(UPPER_BOUND_LABEL);
@@ -131,10 +135,12 @@ impl Evaluator<'_> {
                 self.annotate(Annotation::warning(&with_metric_name(&message, &labels)));
                 continue;
             };
+
             let key = labels.filtered(|name| name != UPPER_BOUND_LABEL);
             let (_, series) = histograms.entry(key, |key| Ok((key.clone(), Vec::new())))?;
             series.push((upper_bound, values));
         }
+
         let mut buckets = Vec::new();
         for (labels, mut series) in histograms.into_values() {
             series.sort_by(|left, right| left.0.total_cmp(&right.0));
@@ -156,6 +162,7 @@ impl Evaluator<'_> {
                     _ => f64::NAN,
                 })
             };
+
             let row = Row::new(labels, (0..steps.count).map(value));
             if was_forced {
                 let message = "input to histogram_quantile needed to be fixed for monotonicity";

@@ -70,6 +70,7 @@ impl Reduction {
     pub(crate) fn add(self, state: &mut Accumulator, value: f64) {
         state.count += 1.0;
         let (count, main) = (state.count, &mut state.main);
+
         match self {
             Self::Sum => main.add(value),
             Self::Avg => {

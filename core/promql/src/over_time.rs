@@ -32,6 +32,7 @@ fn extrapolated_change(window: Window<'_>, is_counter: bool) -> Option<f64> {
     let [first, .., last] = window.samples else {
         return None;
     };
+
     let mut change = last.value - first.value;
     if is_counter {
         let resets = window
@@ -40,6 +41,7 @@ fn extrapolated_change(window: Window<'_>, is_counter: bool) -> Option<f64> {
             .filter(|item| item[1].value < item[0].value);
         change = resets.fold(change, |change, pair| change + pair[0].value);
     }
+
     let sampled = ms_to_seconds(last.time_ms - first.time_ms);
     let interval = sampled / (window.samples.len() - 1) as f64;
     // A larger gap means that the series starts or ends inside the window.
@@ -50,6 +52,7 @@ fn extrapolated_change(window: Window<'_>, is_counter: bool) -> Option<f64> {
             gap
         }
     };
+
     let mut before = covered(ms_to_seconds(first.time_ms - window.start_ms));
     if is_counter && change > 0.0 && first.value >= 0.0 {
         // A counter is never negative, so it cannot have started earlier than this.
@@ -91,6 +94,7 @@ fn linear_regression(samples: &[Sample], origin_ms: i64) -> Option<(f64, f64)> {
     if first.value.is_finite() && samples.iter().all(|item| item.value == first.value) {
         return Some((0.0, first.value));
     }
+
     let mut sums = [CompensatedSum::default(); 4];
     for sample in samples {
         let (x, y) = (ms_to_seconds(sample.time_ms - origin_ms), sample.value);
@@ -98,6 +102,7 @@ fn linear_regression(samples: &[Sample], origin_ms: i64) -> Option<(f64, f64)> {
             sum.add(term);
         }
     }
+
     let ([x, y, xy, xx], count) = (sums.map(CompensatedSum::total), samples.len() as f64);
     let slope = (xy - x * y / count) / (xx - x * x / count);
     Some((slope, y / count - slope * x / count))
@@ -167,6 +172,7 @@ impl Evaluator<'_> {
             .transpose()?;
         let scalar = scalar.unwrap_or_default();
         let keeps_name = matches!(name, "first_over_time" | "last_over_time");
+
         // The name of the last metric that was examined for remarks.
         let mut examined = None;
         self.eval_ranges(range, steps, &mut |row| {
@@ -180,11 +186,13 @@ impl Evaluator<'_> {
                 let argument = scalar.get(step).copied().unwrap_or_default();
                 values.push(function(window, steps.time_ms(step), argument).into());
             }
+
             let row = Row {
                 labels: row.labels.clone(),
                 drops_name: row.drops_name || !keeps_name,
                 values,
             };
+
             let metric = row.labels.get(METRIC_NAME);
             if examined.as_deref() != Some(metric) && row.has_values() {
                 examined = Some(metric.to_owned());

@@ -162,6 +162,7 @@ fn check_supported(expr: &Expr, depth: usize) -> Result<(), QueryError> {
         let reason = format!("the query is nested more than {DEPTH_MAX} levels deep");
         return Err(QueryError::Invalid(reason));
     }
+
     let feature = match expr {
         Expr::Call(call) if call.func.experimental => {
             format!("the experimental function {}", call.func.name)
@@ -209,6 +210,7 @@ fn rows_to_series(mut rows: Vec<Row>, steps: Steps) -> Result<Vec<Series>, Query
             row.labels = row.labels.filtered(|name| !is_metadata(name));
         }
     }
+
     let series = |row: Row| {
         let values = steps.times_ms().zip(row.values);
         let samples =
@@ -280,6 +282,7 @@ impl Query {
             interval_ms: 1,
             count: 1,
         };
+
         let expr = self.resolved_expr(QueryTiming::default())?;
         let evaluator = Evaluator::new(storage, options, steps);
         let value = match expr.value_type() {
@@ -309,6 +312,7 @@ impl Query {
         [start_ms, end_ms, step_ms]
             .into_iter()
             .try_for_each(check_time)?;
+
         let invalid = |reason: &str| Err(QueryError::Invalid(reason.to_owned()));
         if end_ms < start_ms {
             return invalid("end timestamp must not be before start time");
@@ -320,6 +324,7 @@ impl Query {
                  query resolution (?step=XX)",
             );
         }
+
         let steps = Steps {
             first_ms: start_ms,
             interval_ms: step_ms,
@@ -329,6 +334,7 @@ impl Query {
             step: step_ms as f64 / 1e3,
             range: (end_ms - start_ms) as f64 / 1e3,
         })?;
+
         let evaluator = Evaluator::new(storage, options, steps).ending_at(end_ms);
         let rows = match expr.value_type() {
             ValueType::Scalar => {
@@ -340,6 +346,7 @@ impl Query {
                 return invalid("a range query needs a scalar or an instant vector");
             }
         };
+
         Ok(evaluator.into_outcome(sorted_matrix(rows_to_series(rows, steps)?)))
     }
 }

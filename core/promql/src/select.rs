@@ -84,11 +84,13 @@ impl Evaluator<'_> {
                 Err(before) => -clamped_millis(before.duration()),
             },
         });
+
         let offset_ms = match offset {
             Some(Offset::Pos(duration)) => clamped_millis(*duration),
             Some(Offset::Neg(duration)) => -clamped_millis(*duration),
             None => 0,
         };
+
         let ends = Steps {
             first_ms: fixed_ms.unwrap_or(steps.first_ms) - offset_ms,
             interval_ms: fixed_ms.map_or(steps.interval_ms, |_| 0),
@@ -129,6 +131,7 @@ impl Evaluator<'_> {
             (&selector.offset, &selector.at),
             self.options.lookback_ms,
         );
+
         self.read_series(selector, windows, &mut |labels, samples| {
             let newest = windows
                 .for_samples(samples)
@@ -150,12 +153,14 @@ impl Evaluator<'_> {
             Expr::Subquery(subquery) => return self.eval_subquery(subquery, steps, sink),
             other => return Err(type_mismatch("a range vector", other)),
         };
+
         let selector = &matrix.vs;
         let windows = self.windows_for(
             steps,
             (&selector.offset, &selector.at),
             clamped_millis(matrix.range),
         );
+
         let mut current = Vec::new();
         self.read_series(selector, windows, &mut |labels, samples| {
             let samples = if samples.iter().any(Sample::is_stale) {
@@ -186,6 +191,7 @@ impl Evaluator<'_> {
             (&subquery.offset, &subquery.at),
             clamped_millis(subquery.range),
         );
+
         let interval_ms = subquery
             .step
             .map_or(self.options.subquery_step_ms, clamped_millis)
@@ -195,6 +201,7 @@ impl Evaluator<'_> {
         let Ok(count @ 1..) = usize::try_from(last - first + 1) else {
             return Ok(());
         };
+
         // One row and its samples exist at a time.
         self.reserve_values(count.saturating_mul(3))?;
         let inner = Steps {
@@ -202,6 +209,7 @@ impl Evaluator<'_> {
             interval_ms,
             count,
         };
+
         let mut samples = Vec::new();
         self.eval_vector(&subquery.expr, inner, &mut |row| {
             samples.clear();

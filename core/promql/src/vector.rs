@@ -154,6 +154,7 @@ pub(crate) fn merge_rows(rows: Vec<Row>) -> Result<Vec<Row>, QueryError> {
             }
         }
     }
+
     Ok(merged.into_values().into_iter().flatten().collect())
 }
 

@@ -54,9 +54,11 @@ fn a_sum_needs_memory_only_for_its_result() {
         range_query_error("sum(2 * abs(rate(x[1m])))", options),
         None
     );
+
     let doubled = (0..40).fold("x".to_owned(), |inner, _| {
         format!("label_join({inner}, 'le', '', 'le', 'le')")
     });
+
     for text in [
         "x",
         "topk(1, x)",
@@ -69,6 +71,7 @@ fn a_sum_needs_memory_only_for_its_result() {
             "{text}"
         );
     }
+
     let options = Options {
         values_max: 1_000_000,
         ..options
@@ -89,6 +92,7 @@ fn query_fails_at_the_sample_limit_or_on_cancellation() {
         range_query_error("sum(x)", options),
         Some(QueryError::TooManySamples(9_999))
     );
+
     let options = Options {
         is_cancelled: &|| true,
         ..Options::default()
@@ -123,6 +127,7 @@ fn arbitrary_expression() -> impl Strategy<Value = String> {
     let modifier = "( offset -?(1s|999999999y))?( @ (0|50|1e15|-1e15|end\\(\\)))?";
     let selector = format!(r"x\{{le=~'[0-3]'\}}{modifier}");
     let leaf = prop::string::string_regex(&selector).unwrap();
+
     leaf.prop_recursive(4, 12, 2, move |inner| {
         let templates = prop::sample::select(vec![
             "topk(N, A)",

@@ -29,6 +29,7 @@ impl Storage for MemoryStorage {
         if self.unsupported.iter().any(is_selected) {
             self.was_unsupported_selected.set(true);
         }
+
         for (labels, samples) in self.series.iter().filter(|(item, _)| is_selected(item)) {
             let first = samples.partition_point(|item| item.time_ms < first_ms);
             let after = samples.partition_point(|item| item.time_ms <= last_ms);

@@ -40,8 +40,10 @@ fn split_series(line: &str) -> (Labels, &str) {
         }
         item.is_whitespace() && !is_in_braces
     });
+
     let (series, values) = line.split_at(end.unwrap_or(line.len()));
     let series = series.trim_end_matches("@st");
+
     // The extra matcher makes `{}` a valid selector.
     let selector = match series.split_once('{') {
         Some((name, rest)) => format!("{name}{{_extra_=\"1\",{rest}"),
@@ -50,6 +52,7 @@ fn split_series(line: &str) -> (Labels, &str) {
     let Ok(Expr::VectorSelector(selector)) = parser::parse(&selector) else {
         panic!("invalid series: {line}");
     };
+
     let matchers = selector.matchers.matchers.into_iter();
     let mut labels: Labels = matchers.map(|item| (item.name, item.value)).collect();
     labels.set("_extra_", "");
@@ -81,6 +84,7 @@ fn expand_samples(values: &str, first_ms: i64, step_ms: i64) -> Vec<Sample> {
             }
         }
     }
+
     let timed = (0..).map(|step| first_ms + step * step_ms).zip(expanded);
     timed
         .filter_map(|(time_ms, value)| value.map(|value| Sample { time_ms, value }))
@@ -95,9 +99,11 @@ fn load_series(memory: &mut MemoryStorage, command: &str, lines: &[&str]) {
             memory.unsupported.insert(labels);
             continue;
         }
+
         let series = memory.series.entry(labels.clone()).or_default();
         series.extend(expand_samples(values, 0, duration_ms(step.trim())));
         series.sort_by_key(|sample| sample.time_ms);
+
         // This command also derives a native histogram from the buckets.
         let name = labels
             .get(METRIC_NAME)
@@ -151,6 +157,7 @@ fn check_outcome(
         .filter_map(|item| item.strip_prefix("expect "))
         .collect();
     let expected = |kind: &str| expectations.iter().find_map(|item| item.strip_prefix(kind));
+
     let QueryOutcome { value, annotations } = match (outcome, expected("fail")) {
         (Ok(outcome), None) => outcome,
         // The parser library words its own errors.
@@ -164,6 +171,7 @@ fn check_outcome(
         }
         (outcome, _) => return Err(format!("{outcome:?}")),
     };
+
     let warns = annotations
         .iter()
         .any(|item| matches!(item, Annotation::Warning(_)));
@@ -180,9 +188,11 @@ fn check_outcome(
             return Err(format!("expected {kind}: {annotations:?}"));
         }
     }
+
     if let Some(text) = expected("range vector ") {
         times = parse_range(text).0;
     }
+
     let mut rows = lines.iter().filter(|line| !line.starts_with("expect "));
     let is_right = match &value {
         Value::String(text) => {
@@ -206,6 +216,7 @@ fn check_outcome(
             series_match(&found, &wanted)
         }
     };
+
     if is_right {
         Ok(())
     } else {
@@ -222,15 +233,18 @@ fn run_eval(memory: &MemoryStorage, command: &str, lines: &[&str]) -> Option<Res
             .map(|(item, text)| ((duration_ms(item), duration_ms(item), 0), text))?,
         None => parse_range(command.strip_prefix("range ").expect(command)),
     };
+
     let query = Query::parse(text);
     let outcome = query.clone().and_then(|query| match times {
         (time_ms, _, 0) => query.eval_instant(memory, time_ms, options),
         _ => query.eval_range(memory, times, options),
     });
+
     if memory.was_unsupported_selected.take() || matches!(outcome, Err(QueryError::Unsupported(_)))
     {
         return None;
     }
+
     // An instant query must agree with the middle step of a range query.
     if let (
         Ok(QueryOutcome {
@@ -261,6 +275,7 @@ fn run_eval(memory: &MemoryStorage, command: &str, lines: &[&str]) -> Option<Res
             return Some(Err(format!("as a range query: {matrix:?}")));
         }
     }
+
     Some(check_outcome(outcome, lines, times))
 }
 
@@ -279,6 +294,7 @@ fn run_script(script: &str) -> ScriptReport {
             .iter()
             .any(|item| line.starts_with(item))
     };
+
     // `eval_fail` is the older form of `expect fail`.
     let script = String::from_iter(script.lines().map(
         |line| match line.strip_prefix("eval_fail") {
@@ -291,6 +307,7 @@ fn run_script(script: &str) -> ScriptReport {
         .map(str::trim)
         .filter(|item| !item.is_empty() && !item.starts_with('#'))
         .peekable();
+
     while let Some(command) = lines.next() {
         let body = Vec::from_iter(std::iter::from_fn(|| {
             lines.next_if(|item| !is_command(item))
@@ -334,6 +351,7 @@ fn prometheus_conformance_scripts_pass() {
             reports.insert(name, run_script(&std::fs::read_to_string(path).unwrap()));
         }
     }
+
     for (name, report) in &reports {
         let ScriptReport {
             passed,
@@ -346,5 +364,6 @@ fn prometheus_conformance_scripts_pass() {
         );
         failures.iter().for_each(|failure| println!("  {failure}"));
     }
+
     assert!(reports.values().all(|report| report.failures.is_empty()));
 }

@@ -40,6 +40,7 @@ pub fn render_chart(lines: &[ChartLine], (first_ms, last_ms): (u64, u64)) -> Str
         let values = points.iter().map(|(_, value)| *value);
         values.clone().reduce(f64::min).zip(values.reduce(f64::max))
     };
+
     let (low, high) = range(&Vec::from_iter(drawn.iter().flat_map(finite))).unwrap_or((0.0, 1.0));
     let margin = if low == high {
         low.abs().max(1.0) / 2.0
@@ -47,6 +48,7 @@ pub fn render_chart(lines: &[ChartLine], (first_ms, last_ms): (u64, u64)) -> Str
         0.0
     };
     let (low, high) = (low - margin, high + margin);
+
     let (mut plot, mut legend) = ([[' '; CHART_COLUMNS]; ROWS], String::new());
     let cell = |fraction: f64, count: usize| {
         ((fraction * (count - 1) as f64).round() as usize).min(count - 1)
@@ -58,6 +60,7 @@ pub fn render_chart(lines: &[ChartLine], (first_ms, last_ms): (u64, u64)) -> Str
                 / last_ms.saturating_sub(first_ms).max(1) as f64;
             plot[cell((high - value) / (high - low), ROWS)][cell(elapsed, CHART_COLUMNS)] = mark;
         }
+
         let _ = write!(legend, "{mark} {}", replace_control_chars(&line.0));
         let _ = match range(&points).zip(points.last()) {
             Some(((min, max), (_, last))) => writeln!(
@@ -70,6 +73,7 @@ pub fn render_chart(lines: &[ChartLine], (first_ms, last_ms): (u64, u64)) -> Str
             None => writeln!(legend, "  no finite value"),
         };
     }
+
     let mut text = String::new();
     for (index, row) in plot.iter().enumerate() {
         let value = high - (high - low) * index as f64 / (ROWS - 1) as f64;
@@ -80,6 +84,7 @@ pub fn render_chart(lines: &[ChartLine], (first_ms, last_ms): (u64, u64)) -> Str
             String::from_iter(row).trim_end()
         );
     }
+
     let (first, last) = (format_time(first_ms), format_time(last_ms));
     let width = CHART_COLUMNS.saturating_sub(first.len());
     let _ = write!(
@@ -89,6 +94,7 @@ pub fn render_chart(lines: &[ChartLine], (first_ms, last_ms): (u64, u64)) -> Str
         "-".repeat(CHART_COLUMNS),
         ""
     );
+
     if lines.len() > drawn.len() {
         let _ = writeln!(
             text,
@@ -109,6 +115,7 @@ mod tests {
             "up\x1b".to_owned(),
             vec![(0, 0.0), (500, f64::NAN), (1_000, 22_000.0)],
         );
+
         let text = render_chart(&[rising, ("empty".to_owned(), Vec::new())], (0, 1_000));
         let rows = Vec::from_iter(text.lines());
         assert_eq!(rows[0], format!("       22k |{:>CHART_COLUMNS$}", "*"));

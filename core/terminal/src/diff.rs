@@ -9,6 +9,7 @@ pub fn line_diff(old: &str, new: &str) -> String {
     let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
     // After the deadline the result is still correct, but it may not be minimal.
     let deadline = Some(std::time::Instant::now() + std::time::Duration::from_secs(2));
+
     let mut text = String::new();
     for change in similar::capture_diff_slices_deadline(Algorithm::Myers, &old, &new, deadline) {
         if change.tag() == DiffTag::Equal {

@@ -38,6 +38,7 @@ pub fn read_exact_text(file: &Path) -> Result<String, InputError> {
         std::fs::read(file)
     };
     let bytes = bytes.map_err(|error| InputError::Io(display_name(file), error))?;
+
     String::from_utf8(bytes).map_err(|error| {
         let (bytes, valid) = (error.as_bytes(), error.utf8_error().valid_up_to());
         if matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
@@ -94,9 +95,11 @@ pub fn read_password(prompt: &str) -> io::Result<String> {
                 .remove(LocalModes::ECHO | LocalModes::ISIG);
             hidden.local_modes.insert(LocalModes::ECHONL);
             tcsetattr(&input, OptionalActions::Now, &hidden)?;
+
             let _ = write!(io::stderr(), "{prompt}: ");
             let line = input.lock().fill_buf().map(<[u8]>::to_vec);
             tcsetattr(&input, OptionalActions::Now, &original)?;
+
             let text = String::from_utf8(line?).map_err(io::Error::other)?;
             if text.ends_with(char::from(interrupt)) {
                 return Err(io::Error::other("interrupted"));
@@ -104,6 +107,7 @@ pub fn read_password(prompt: &str) -> io::Result<String> {
             text
         }
     };
+
     let text = text.trim_start_matches(BOM).trim_end_matches(['\r', '\n']);
     Ok(text.to_owned())
 }

@@ -8,6 +8,7 @@ use crate::replace_control_chars;
 /// characters in cells are replaced.
 pub fn format_table(heading: &[&str], rows: &[Vec<String>]) -> String {
     let is_number = |text: &str| text == "-" || text.parse::<f64>().is_ok();
+
     let columns: Vec<(usize, bool)> = heading
         .iter()
         .enumerate()
@@ -21,6 +22,7 @@ pub fn format_table(heading: &[&str], rows: &[Vec<String>]) -> String {
             (width.max(name.width()), is_numeric)
         })
         .collect();
+
     let mut out = String::new();
     let heading = heading.iter().map(|name| (*name).to_owned()).collect();
     for row in std::iter::once(&heading).chain(rows) {
@@ -40,6 +42,7 @@ pub fn format_table(heading: &[&str], rows: &[Vec<String>]) -> String {
         out.push_str(cells.join("  ").trim_end());
         out.push('\n');
     }
+
     out
 }
 

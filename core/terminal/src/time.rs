@@ -53,6 +53,7 @@ fn parse_time_at(text: &str, now: Timestamp, zone: TimeZone) -> Result<u64, Time
     if let Ok(ms) = text.parse() {
         return Ok(ms);
     }
+
     let duration = |text| parse_duration(text, Duration::from_millis(1)).or(Err(TimeError::Time));
     let time = if text == "now" {
         Ok(now)
@@ -67,6 +68,7 @@ fn parse_time_at(text: &str, now: Timestamp, zone: TimeZone) -> Result<u64, Time
     } else {
         now.checked_sub(duration(text.strip_suffix("ago").unwrap_or(text))?)
     };
+
     let ms = time.or(Err(TimeError::Time))?.as_millisecond();
     u64::try_from(ms).or(Err(TimeError::BeforeEpoch))
 }
@@ -129,6 +131,7 @@ mod tests {
             assert_eq!(parse_millis(text), Ok(ms), "{text}");
             assert_eq!(parse_millis(&format_duration(ms)), Ok(ms));
         }
+
         let minute = Duration::from_secs(60);
         assert_eq!(parse_duration("2", minute), Ok(2 * minute));
         for text in ["", "-5s", "5x", "1 month", "s", "18446744073709551615"] {
@@ -144,6 +147,7 @@ mod tests {
     fn absolute_local_and_relative_times_are_parsed() {
         let now = "2026-12-20T18:00:00Z".parse().unwrap();
         let parse = |text| parse_time_at(text, now, TimeZone::get("Asia/Shanghai").unwrap());
+
         for (text, expected) in [
             ("now", "2026-12-20T18:00:00Z"),
             ("2026-12-01T01:02:03Z", "2026-12-01T01:02:03Z"),
@@ -163,6 +167,7 @@ mod tests {
                 "{text}"
             );
         }
+
         assert_eq!(parse("1969-01-01"), Err(TimeError::BeforeEpoch));
         for text in ["", "ago", "yesterday", "2026-13-01"] {
             assert_eq!(parse(text), Err(TimeError::Time), "{text}");

@@ -95,10 +95,12 @@ impl<T> Wheel<T> {
                 free
             }
         };
+
         let entry = &mut self.entries[index as usize];
         entry.due_tick = due_tick;
         entry.value = Some(value);
         let generation = entry.generation;
+
         self.link(index);
         self.len += 1;
         TimerKey { index, generation }
@@ -174,10 +176,12 @@ impl<T> Wheel<T> {
             self.occupied[level as usize] |= 1 << slot;
             level as usize * SLOTS + slot as usize
         };
+
         let next = std::mem::replace(&mut self.heads[list], index);
         if next != NONE {
             self.entries[next as usize].previous = index;
         }
+
         let entry = &mut self.entries[index as usize];
         entry.list = list as u32;
         entry.previous = NONE;
@@ -191,6 +195,7 @@ impl<T> Wheel<T> {
             next,
             ..
         } = self.entries[index as usize];
+
         if next != NONE {
             self.entries[next as usize].previous = previous;
         }
@@ -198,6 +203,7 @@ impl<T> Wheel<T> {
             self.entries[previous as usize].next = next;
             return;
         }
+
         let list = list as usize;
         self.heads[list] = next;
         if next == NONE && list != OVERDUE {

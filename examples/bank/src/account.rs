@@ -242,6 +242,7 @@ impl Accounts for AccountService {
             };
             (entry.transfer.as_str(), side)
         });
+
         let entries = self
             .ledger
             .entries(after, usize::try_from(limit).unwrap_or(0).min(10_000))?;
@@ -314,6 +315,7 @@ pub fn run(options: &AccountOptions) -> Result<(), Box<dyn std::error::Error>> {
     if options.lifeline {
         exit_with_parent();
     }
+
     install_guard_rules(options.guard)?;
     diwan::trace::Tracer::global().connect_by_environment("bank-account")?;
     let ledger = Ledger::open(
@@ -321,6 +323,7 @@ pub fn run(options: &AccountOptions) -> Result<(), Box<dyn std::error::Error>> {
         options.accounts.range(),
         options.opening_cents,
     )?;
+
     let unique_id = options.accounts.unique_id();
     let service = Arc::new(AccountService {
         ledger: ledger.clone(),
@@ -331,6 +334,7 @@ pub fn run(options: &AccountOptions) -> Result<(), Box<dyn std::error::Error>> {
         let branches = register_participant(&options.coordinator, &ledger, &unique_id)?;
         server = server.publish(Published::from(branches).unique_id(&unique_id));
     }
+
     let server = server
         .register(
             &start_registry_client("bank-account", &options.registry)?,
@@ -338,6 +342,7 @@ pub fn run(options: &AccountOptions) -> Result<(), Box<dyn std::error::Error>> {
         )
         .start()?;
     println!("listening on {}", server.local_addr());
+
     crate::build_runtime()?.block_on(async {
         crate::wait_for_stop_signal().await;
         server.stop(Duration::from_secs(20)).await;

@@ -94,6 +94,7 @@ pub(crate) fn apply_fenced(
         transaction,
         to_write: None,
     };
+
     let transfer = entry.transfer.clone();
     // This runs on the ledger's writer thread, and the futures are always ready.
     let entered = match block_on(enter(&mut row, key, operation)) {
@@ -104,6 +105,7 @@ pub(crate) fn apply_fenced(
         }
         Err(FenceError::Contended) => return Err(LedgerError::UnderWay(transfer)),
     };
+
     if entered == Entered::Do {
         let step = match (operation, entry.side) {
             (Operation::Try | Operation::Act, side) => {
@@ -124,6 +126,7 @@ pub(crate) fn apply_fenced(
             ledger::apply_step(transaction, &step)?;
         }
     }
+
     row.write(key)
 }
 
@@ -185,6 +188,7 @@ mod tests {
             debit(Operation::Try).await,
             rejected(Rejection::TriedBefore)
         );
+
         for _ in 0..2 {
             assert_eq!(debit(Operation::Commit).await, Ok(()));
             assert_eq!(balance_and_hold(&ledger), (700, 0));
@@ -193,6 +197,7 @@ mod tests {
             debit(Operation::Rollback).await,
             rejected(Rejection::CommittedBefore)
         );
+
         // Another transaction for the same transfer finds that it is already booked.
         let again = ledger
             .apply(branch_step(2, Operation::Try, Side::Debit, 300))
@@ -256,6 +261,7 @@ mod tests {
         assert_eq!(credit(2, Operation::Try, 5).await, Ok(()));
         assert_eq!(credit(2, Operation::Commit, 5).await, Ok(()));
         assert_eq!(balance_and_hold(&ledger), (1005, 0));
+
         let too_much = credit(3, Operation::Try, i64::MAX).await;
         assert_eq!(too_much, Err(LedgerError::Conflict("t1".into())));
         let untried = credit(4, Operation::Commit, 5).await;

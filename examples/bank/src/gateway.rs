@@ -162,10 +162,12 @@ pub fn run(options: &GatewayOptions) -> Result<(), Box<dyn std::error::Error>> {
     if options.lifeline {
         exit_with_parent();
     }
+
     diwan::trace::Tracer::global().connect_by_environment("bank-gateway")?;
     if let Some(node) = options.guard {
         diwan::guard::Guard::global().connect(node.to_string(), "bank-gateway")?;
     }
+
     let mut accounts = Vec::new();
     let registry = start_registry_client("bank-gateway", &options.registry)?;
     for shard in &options.accounts {
@@ -182,6 +184,7 @@ pub fn run(options: &GatewayOptions) -> Result<(), Box<dyn std::error::Error>> {
             },
         });
     }
+
     let executor = match options.sagas {
         Some(sagas) => TransferExecutor::Sagas(SagaClient::new(sagas)),
         None => TransferExecutor::Transactions(TccExecutor::start(
@@ -191,6 +194,7 @@ pub fn run(options: &GatewayOptions) -> Result<(), Box<dyn std::error::Error>> {
             &options.accounts,
         )?),
     };
+
     let runtime = crate::build_runtime()?;
     let notices = match options.notices {
         Some(names) => Some(runtime.block_on(Notices::start(names, options.sagas))?),
@@ -203,11 +207,13 @@ pub fn run(options: &GatewayOptions) -> Result<(), Box<dyn std::error::Error>> {
         notices,
         wait_max: Duration::from_millis(options.patience_ms),
     });
+
     let router = Router::new()
         .route("/transfers", post(handle_transfer))
         .route("/accounts/{account}", get(handle_get_account))
         .layer(diwan::trace::TraceLayer)
         .with_state(gateway.clone());
+
     runtime.block_on(async {
         if let Some(service) = options.config {
             tokio::spawn(gateway.limit.clone().follow_changes(service));
@@ -215,6 +221,7 @@ pub fn run(options: &GatewayOptions) -> Result<(), Box<dyn std::error::Error>> {
         if let TransferExecutor::Sagas(sagas) = &gateway.executor {
             sagas.register_definitions(&options.accounts).await;
         }
+
         let listener = TcpListener::bind(&options.addr).await?;
         println!("listening on {}", listener.local_addr()?);
         axum::serve(listener, router)
@@ -248,6 +255,7 @@ async fn handle_transfer(
                     to,
                     amount,
                 };
+
                 let limit_rejection = gateway.limit.rejection_reason(amount);
                 // The future is large, so box it to avoid copying it between functions.
                 let execution = Box::pin(gateway.executor.execute(
@@ -270,6 +278,7 @@ async fn handle_transfer(
             (_, None) => TransferOutcome::Rejected(format!("account {to} does not exist")),
         },
     };
+
     let (code, status, reason) = match outcome {
         TransferOutcome::Done => (StatusCode::OK, "done", None),
         TransferOutcome::Rejected(reason) => {
@@ -298,6 +307,7 @@ async fn handle_get_account(
             format!("account {name} does not exist\n"),
         )
     };
+
     let accounts = gateway.shard_for(&name).ok_or_else(not_found)?;
     match accounts.client.view(name.clone()).await {
         Ok(view) => Ok(Json(AccountResponse {

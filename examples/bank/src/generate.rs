@@ -28,6 +28,7 @@ pub fn generate_transfers_file(seed: u64) -> Vec<u8> {
         "invoice 77",
         "\"so \"\"urgent\"\"\"",
     ];
+
     for number in 1..=LINES {
         let id = format!("T{number:06}");
         let from = account_name(random.pareto_account());
@@ -37,9 +38,11 @@ pub fn generate_transfers_file(seed: u64) -> Vec<u8> {
                 break to;
             }
         };
+
         let amount = Cents(1 + random.below(20_000) as i64);
         let memo = memos[random.below(memos.len() as u32) as usize];
         let line = format!("{id},{from},{to},{amount},CNY,{memo}");
+
         if random.below(50) == 0 {
             write_invalid_line(
                 &mut random,
@@ -53,6 +56,7 @@ pub fn generate_transfers_file(seed: u64) -> Vec<u8> {
         }
         file.push(b'\n');
     }
+
     file
 }
 
@@ -65,6 +69,7 @@ fn write_invalid_line(
 ) {
     let mut text = String::new();
     let earlier = format!("T{:06}", 1 + random.below(5));
+
     let outcome = match random.below(16) {
         0 => Ok(()),
         1 => write!(text, "{id},{from},{to},{amount}"),
@@ -87,6 +92,7 @@ fn write_invalid_line(
             Ok(())
         }
     };
+
     // Writing to a string cannot fail.
     let _ = outcome;
     file.extend_from_slice(text.as_bytes());
@@ -134,11 +140,13 @@ mod tests {
     fn about_two_percent_of_lines_cover_every_input_error() {
         let lines = read_lines(TRANSFERS_CSV);
         assert_eq!(lines.len(), LINES as usize);
+
         let bad: Vec<_> = lines
             .iter()
             .filter_map(|line| line.content.as_ref().err())
             .collect();
         assert!((150..250).contains(&bad.len()), "{}", bad.len());
+
         let reasons: BTreeSet<&str> = bad
             .iter()
             .map(|bad| bad.reason.split(", in line").next().unwrap_or_default())

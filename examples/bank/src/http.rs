@@ -86,6 +86,7 @@ impl JsonClient {
         {
             request = request.header(name, value);
         }
+
         let response = self.client.send(&self.origin, request, body.into(), LIMITS);
         let response = response.await?;
         Ok((response.status(), response.into_body()))

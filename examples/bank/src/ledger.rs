@@ -177,6 +177,7 @@ impl Ledger {
         opening_cents: i64,
     ) -> Result<Self, LedgerError> {
         let database = store_result(Database::create(path))?;
+
         let opening = store_result(database.begin_write())?;
         {
             let mut table = store_result(opening.open_table(ACCOUNTS))?;
@@ -192,6 +193,7 @@ impl Ledger {
             store_result(opening.open_table(fence::FENCE_TABLE))?;
         }
         store_result(opening.commit())?;
+
         let database = Arc::new(database);
         let (steps, to_apply) = mpsc::channel();
         let writer = database.clone();
@@ -330,6 +332,7 @@ pub(crate) fn apply_step(transaction: &WriteTransaction, step: &Step) -> Result<
     let mut entries = store_result(transaction.open_table(ENTRIES))?;
     let mut holds = store_result(transaction.open_table(HOLDS))?;
     let mut cancelled = store_result(transaction.open_table(CANCELLED))?;
+
     match step {
         Step::Branch {
             key,
@@ -371,6 +374,7 @@ pub(crate) fn apply_step(transaction: &WriteTransaction, step: &Step) -> Result<
                 Some(false) => return Err(LedgerError::Conflict(transfer.clone())),
                 None => {}
             }
+
             let (balance, held) = read_amounts(&accounts, account)?;
             let held = reserve_funds(account, balance, held, *cents)?;
             store_result(accounts.insert(account.as_str(), (balance, held)))?;
@@ -401,9 +405,11 @@ pub(crate) fn apply_step(transaction: &WriteTransaction, step: &Step) -> Result<
                     Err(LedgerError::Conflict(transfer.clone()))
                 };
             }
+
             if *side == Side::Debit && store_result(cancelled.get(transfer.as_str()))?.is_some() {
                 return Err(LedgerError::Cancelled(transfer.clone()));
             }
+
             let (balance, held) = read_amounts(&accounts, account)?;
             let after = match side {
                 Side::Credit if *cents <= 0 => return Err(LedgerError::Amount(*cents)),
@@ -429,10 +435,12 @@ pub(crate) fn apply_step(transaction: &WriteTransaction, step: &Step) -> Result<
                     }
                 }
             };
+
             store_result(accounts.insert(account.as_str(), after))?;
             store_result(entries.insert(key, (account.as_str(), *cents)))?;
         }
     }
+
     Ok(())
 }
 
@@ -448,6 +456,7 @@ pub(crate) fn check_try_allowed(
         account,
         cents,
     } = entry;
+
     let content = (account.as_str(), *cents);
     let entries = store_result(transaction.open_table(ENTRIES))?;
     if let Some(booked) = store_result(entries.get((transfer.as_str(), *side as u8)))? {
@@ -457,6 +466,7 @@ pub(crate) fn check_try_allowed(
             LedgerError::Conflict(transfer.clone())
         });
     }
+
     let accounts = store_result(transaction.open_table(ACCOUNTS))?;
     let (balance, _) = read_amounts(&accounts, account)?;
     match side {
@@ -491,6 +501,7 @@ fn reserve_funds(account: &str, balance: i64, held: i64, cents: i64) -> Result<i
     if cents <= 0 {
         return Err(LedgerError::Amount(cents));
     }
+
     let available = balance - held;
     if available < cents {
         return Err(LedgerError::InsufficientFunds {
@@ -536,11 +547,13 @@ mod tests {
             transfer: transfer.into(),
         };
         let debit = |transfer| book_step(transfer, Side::Debit, "A0001", 300);
+
         ledger.apply(debit("t1")).await.unwrap();
         for _ in 0..2 {
             ledger.apply(cancel("t1")).await.unwrap();
             assert_eq!(balance_and_hold(&ledger, "A0001"), (1000, 0));
         }
+
         // Cancel a transfer whose debit has not arrived.
         ledger.apply(cancel("t2")).await.unwrap();
         for transfer in ["t1", "t2"] {
@@ -559,6 +572,7 @@ mod tests {
             ledger.apply(hold_step("t1", "A0001", 300)).await.unwrap();
             assert_eq!(balance_and_hold(&ledger, "A0001"), (1000, 300));
         }
+
         for _ in 0..3 {
             ledger
                 .apply(book_step("t1", Side::Debit, "A0001", 300))
@@ -572,6 +586,7 @@ mod tests {
             assert_eq!(balance_and_hold(&ledger, "A0001"), (700, 0));
             assert_eq!(balance_and_hold(&ledger, "A0002"), (1300, 0));
         }
+
         let entries = ledger.entries(None, 10).unwrap();
         assert_eq!(entries.len(), 2);
         assert_eq!(
@@ -589,6 +604,7 @@ mod tests {
             .apply(book_step("t0", Side::Credit, "A0002", 1))
             .await
             .unwrap();
+
         let before = ledger.balances().unwrap();
         let conflict = |id: &str| LedgerError::Conflict(id.into());
         for (step, error) in [
@@ -628,6 +644,7 @@ mod tests {
             assert_eq!(ledger.apply(step).await, Err(error));
             assert_eq!(ledger.balances().unwrap(), before);
         }
+
         ledger
             .apply(Step::Release {
                 transfer: "t1".into(),
@@ -654,6 +671,7 @@ mod tests {
         for step in steps {
             step.await.unwrap();
         }
+
         drop(ledger);
         // Retry until the writer thread has closed the file.
         let reopened = loop {

@@ -62,6 +62,7 @@ impl TransferLimit {
                     continue;
                 }
             }
+
             loop {
                 let poll_path = format!(
                     "/notifications/v2?appId=bank&cluster=default&ip=127.0.0.1&notifications=\

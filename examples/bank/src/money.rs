@@ -43,12 +43,14 @@ impl Cents {
         let (units, decimals) = digits.split_once('.').unwrap_or((digits, "0"));
         let is_number =
             |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+
         if !is_number(units) || !is_number(decimals) {
             return Err(MoneyError::NotANumber);
         }
         if decimals.len() > 2 {
             return Err(MoneyError::Decimals);
         }
+
         let units: i64 = units.parse().map_err(|_| MoneyError::TooLarge)?;
         let hundredths: i64 = format!("{decimals:0<2}")
             .parse()
@@ -56,6 +58,7 @@ impl Cents {
         let cents = units
             .checked_mul(100)
             .and_then(|cents| cents.checked_add(hundredths));
+
         match cents {
             None => Err(MoneyError::TooLarge),
             Some(0) => Err(MoneyError::NotPositive),
@@ -118,6 +121,7 @@ mod tests {
             ("99999999999999999999", Err(MoneyError::TooLarge)),
             ("92233720368547758.08", Err(MoneyError::TooLarge)),
         ];
+
         for (text, expected) in cases {
             assert_eq!(
                 Cents::parse_positive(text).map(|cents| cents.0),

@@ -59,6 +59,7 @@ impl Notices {
             send_timeout: WAIT_TIMEOUT,
             ..MqOptions::new([name_server.to_string()])
         };
+
         let check = move |message: ReceivedMessage| {
             let (decided, sagas) = (decided.clone(), sagas.clone());
             async move { check_transaction(&decided, sagas.as_deref(), &message).await }
@@ -74,6 +75,7 @@ impl Notices {
         execution: impl Future<Output = TransferOutcome>,
     ) -> TransferOutcome {
         let text = notification_body(transfer);
+
         // A transfer that is retried after an unknown outcome already has a half message.
         if !self.pending.lock().contains_key(&text) {
             let message = Message::new(TOPIC, text.clone()).key(&transfer.id);
@@ -86,12 +88,14 @@ impl Notices {
                 }
             }
         }
+
         let outcome = execution.await;
         let decision = match outcome {
             TransferOutcome::Done => Decision::Commit,
             TransferOutcome::Rejected(_) => Decision::Rollback,
             TransferOutcome::Unknown(_) => return outcome,
         };
+
         let pending = self
             .pending
             .lock()
@@ -109,6 +113,7 @@ impl Notices {
                 }
             });
         }
+
         outcome
     }
 }
@@ -124,6 +129,7 @@ async fn check_transaction(
         Some(Notice::Open(_)) => return Decision::Unknown,
         None => {}
     }
+
     // The gateway has restarted since it sent the message, so look up the saga.
     let id = message.keys().next().unwrap_or_default();
     let ended = match sagas {

@@ -143,12 +143,14 @@ impl SagaClient {
         wait_max: Duration,
     ) -> TransferOutcome {
         let deadline = Instant::now() + wait_max;
+
         let start = json!({
             "id": transfer.id,
             "machine": definition_name(from, to),
             "params": { "id": transfer.id, "from": transfer.from, "to": transfer.to, "cents": transfer.amount.0 },
             "wait_ms": WAIT_MS,
         });
+
         loop {
             let reason = match self.post("/saga/v1/sagas", &start).await {
                 Ok(response) => match to_outcome(response) {
@@ -157,6 +159,7 @@ impl SagaClient {
                 },
                 Err(error) => error.to_string(),
             };
+
             if Instant::now() > deadline {
                 return TransferOutcome::Unknown(reason);
             }
@@ -171,10 +174,12 @@ fn to_outcome(response: SagaResponse) -> Result<TransferOutcome, String> {
     if let Some(reason) = response.error {
         return Err(reason);
     }
+
     let trouble = response.trouble.unwrap_or_default();
     if response.is_running {
         return Err("the saga is still running".into());
     }
+
     match (
         response.status.as_str(),
         response.compensation_status.as_deref(),
@@ -202,6 +207,7 @@ fn saga_definition(from: Shard, to: Shard) -> Value {
     let service = |shard: Shard| format!("com.diwan.bank.Accounts:1.0:{}", shard.unique_id());
     let catch_rules =
         json!([{ "Exceptions": ["com.diwan.bank.AccountException"], "Next": "Refused" }]);
+
     json!({
         "Name": definition_name(from, to),
         "Comment": "Debit, then credit. The debit is reversed unless the credit may have been applied",

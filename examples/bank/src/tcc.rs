@@ -79,6 +79,7 @@ impl BookSide {
             account: booking.account,
             cents: booking.cents,
         };
+
         let step = Step::Branch {
             key,
             operation,
@@ -232,6 +233,7 @@ impl TccExecutor {
             };
             participants.push((*shard, client));
         }
+
         Ok(Self {
             client: TxClient::start(TxOptions::new("bank-gateway", coordinators))?,
             participants,
@@ -277,6 +279,7 @@ impl TccExecutor {
             to: target,
             amount,
         } = transfer;
+
         let (from, to) = (self.client_for(from)?, self.client_for(to)?);
         let work = async {
             from.try_debit(id.clone(), source.clone(), amount.0).await?;
@@ -297,6 +300,7 @@ impl TccExecutor {
         wait_max: Duration,
     ) -> TransferOutcome {
         let deadline = Instant::now() + wait_max;
+
         loop {
             let reason = match self.attempt_transfer(transfer, from, to).await {
                 Ok(()) => return TransferOutcome::Done,
@@ -311,6 +315,7 @@ impl TccExecutor {
                 },
                 Err(WorkError::Trouble(reason)) => reason,
             };
+
             if Instant::now() > deadline {
                 self.lock_unknown_transfers().insert(transfer.id.clone());
                 return TransferOutcome::Unknown(reason);

@@ -40,18 +40,21 @@ const MEMO_BYTES_MAX: usize = 140;
 /// separately, so an unclosed quote does not affect the following lines.
 pub fn read_lines(file: &[u8]) -> Vec<Line> {
     let file = file.strip_prefix(b"\xef\xbb\xbf").unwrap_or(file);
+
     let mut seen: HashMap<String, usize> = HashMap::new();
     let mut lines = Vec::new();
     let body = file.strip_suffix(b"\n").unwrap_or(file);
     if body.is_empty() {
         return lines;
     }
+
     for (index, bytes) in body.split(|byte| *byte == b'\n').enumerate() {
         let number = index + 1;
         let bytes = bytes.strip_suffix(b"\r").unwrap_or(bytes);
         if number == 1 && bytes.eq_ignore_ascii_case(HEADER.as_bytes()) {
             continue;
         }
+
         let content = parse_line(bytes).and_then(|transfer| match seen.get(&transfer.id) {
             Some(first) => Err(format!("transfer id was used before, in line {first}")),
             None => {
@@ -64,6 +67,7 @@ pub fn read_lines(file: &[u8]) -> Vec<Line> {
             content: content.map_err(|reason| BadLine { reason }),
         });
     }
+
     lines
 }
 
@@ -75,6 +79,7 @@ fn parse_line(bytes: &[u8]) -> Result<Transfer, String> {
     if line.bytes().filter(|byte| *byte == b'"').count() % 2 == 1 {
         return Err("unclosed quote".into());
     }
+
     let mut reader = csv::ReaderBuilder::new()
         .has_headers(false)
         .flexible(true)
@@ -87,9 +92,11 @@ fn parse_line(bytes: &[u8]) -> Result<Transfer, String> {
     {
         return Err("empty line".into());
     }
+
     if record.len() != FIELDS {
         return Err(format!("{FIELDS} fields expected"));
     }
+
     let (id, from, to, currency, memo) =
         (&record[0], &record[1], &record[2], &record[4], &record[5]);
     if id.is_empty() || id.len() > ID_BYTES_MAX {
@@ -101,6 +108,7 @@ fn parse_line(bytes: &[u8]) -> Result<Transfer, String> {
     if from == to {
         return Err("both accounts are the same".into());
     }
+
     let amount = Cents::parse_positive(&record[3]).map_err(|error| error.to_string())?;
     if currency != "CNY" {
         return Err("currency is not CNY".into());
@@ -108,6 +116,7 @@ fn parse_line(bytes: &[u8]) -> Result<Transfer, String> {
     if memo.len() > MEMO_BYTES_MAX {
         return Err(format!("memo is longer than {MEMO_BYTES_MAX} bytes"));
     }
+
     Ok(Transfer {
         id: id.to_owned(),
         from: from.to_owned(),
@@ -140,6 +149,7 @@ mod tests {
             ,A0001,A0002,5,CNY,\n\
             \xff\xfe\n\
             T8,A0001,A0002,5,CNY,last";
+
         let expected = [
             None,
             Some("unclosed quote"),
@@ -159,6 +169,7 @@ mod tests {
             .enumerate()
             .map(|(index, reason)| (index + 2, reason.map(str::to_owned)))
             .collect();
+
         assert_eq!(error_reasons(file), expected);
     }
 

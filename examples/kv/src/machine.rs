@@ -49,6 +49,7 @@ impl SharedMap {
                 .map(|byte| *byte as i8)
                 .cmp(b.iter().map(|byte| *byte as i8))
         });
+
         let mut sha = ring::digest::Context::new(&ring::digest::SHA256);
         for (key, value) in &entries {
             for part in [key, value] {
@@ -56,6 +57,7 @@ impl SharedMap {
                 sha.update(part);
             }
         }
+
         let hex = sha
             .finish()
             .as_ref()
@@ -216,6 +218,7 @@ fn read_part(input: &mut dyn Read) -> io::Result<Option<Bytes>> {
             bytes => filled += bytes,
         }
     }
+
     let length = u64::from(u32::from_be_bytes(length));
     let mut part = Vec::new();
     if input.take(length).read_to_end(&mut part)? as u64 != length {

@@ -81,6 +81,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .with_env_filter(level)
         .with_writer(std::io::stderr)
         .init();
+
     let arguments = Arguments::parse();
     let names = arguments.peers.iter().filter(|peer| !peer.is_empty());
     let peers = names
@@ -103,6 +104,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                 Box::new(machine::KvStateMachine::new(node_name))
             }
         });
+
         group.snapshot_files = arguments.snapshot_files;
         group.begins_with_all = arguments.begin_with_all;
         // Store commands without an envelope, so that JRaft members can read them.
@@ -112,6 +114,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         groups.push(group);
         shards.push((name, shared));
     }
+
     let shared = shards
         .first()
         .map(|(_, shared)| shared.clone())
@@ -119,6 +122,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut options = NodeOptions::new(arguments.id.clone(), arguments.data);
     options.wal.segment_bytes = arguments.segment_bytes;
     options.app = Some(requests::request_handler(shards));
+
     let (node, logs) = match arguments.log {
         None => (diwan::raft::start(options, groups)?, None),
         Some(address) => {
@@ -145,10 +149,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     if let Some(port) = arguments.http {
         web::start_http_server(port, node.clone(), arguments.group.clone(), shared).await?;
     }
+
     let mut interval =
         tokio::time::interval(Duration::from_secs(arguments.snapshot_interval_s.max(1)));
     interval.tick().await;
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+
     loop {
         tokio::select! {
             _ = terminate.recv() => break,
@@ -163,6 +169,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             }
         }
     }
+
     if let Some(logs) = logs {
         logs.stop(Duration::from_secs(1)).await;
     }

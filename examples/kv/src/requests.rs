@@ -36,12 +36,14 @@ pub fn request_handler(shards: Vec<(String, SharedMap)>) -> AppHandler {
         if incoming.frame.class != REQUEST {
             return incoming.responder.send_status(Status::NoProcessor);
         }
+
         let command = Bytes::copy_from_slice(incoming.frame.content);
         let shard = match machine::parse_command(&command) {
             Some((_, key, _)) if shards.len() > 1 => shard_of(&key, shards.len()),
             _ => 0,
         };
         let (group, shared) = &shards[shard];
+
         let mut responder = incoming.responder;
         responder.defer();
         execute_command(node, group, shared, command, move |response| {

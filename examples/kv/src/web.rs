@@ -46,6 +46,7 @@ pub async fn start_http_server(
                 )
             }),
         );
+
     tokio::spawn(async move { axum::serve(listener, router).await });
     Ok(())
 }
@@ -60,6 +61,7 @@ async fn report_status(node: NodeHandle, group: String, shared: SharedMap) -> St
     let Some((Some(status), own, frozen)) = snapshot else {
         return "{}\n".to_owned();
     };
+
     let (entries, digest) = frozen.digest();
     let leader = status
         .leader
@@ -87,12 +89,14 @@ async fn run_command(
     if operation == 1 {
         command.extend_from_slice(&value);
     }
+
     let (sender, receiver) = tokio::sync::oneshot::channel();
     node.run(move |node| {
         execute_command(node, &group, &shared, command.freeze(), move |response| {
             let _ = sender.send(response);
         });
     });
+
     let response = receiver
         .await
         .unwrap_or_else(|_| Bytes::from_static(b"\x03the node is gone"));

@@ -62,6 +62,7 @@ impl Client {
                 Err(_) => return RequestResult::NotDone(None),
             },
         };
+
         self.next_id += 1;
         match exchange_frames(&mut stream, self.next_id, operation, key, value) {
             Ok(content) => {
@@ -93,6 +94,7 @@ fn exchange_frames(
     value: &[u8],
 ) -> io::Result<Vec<u8>> {
     let deadline = Instant::now() + TIMEOUT;
+
     let mut out = Vec::new();
     let mut writer = FrameWriter::begin(
         &mut out,
@@ -106,6 +108,7 @@ fn exchange_frames(
     content.extend_from_slice(value);
     writer.finish().map_err(io::Error::other)?;
     stream.write_all(&out)?;
+
     let mut input = Vec::new();
     let mut buffer = [0; 4096];
     loop {
@@ -116,6 +119,7 @@ fn exchange_frames(
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         input.extend_from_slice(&buffer[..bytes]);
+
         match decode(&input, 1 << 20).map_err(io::Error::other)? {
             Decoded::Frame { frame, .. } if frame.head.id == id => {
                 return match frame.head.kind {

@@ -98,6 +98,7 @@ impl History {
             (Action::Put(_), None) => state.counts.unknown += 1,
             (Action::Get(_), _) => state.counts.gets += 1,
         }
+
         let register = state.registers.entry(key).or_default();
         register.unknown += usize::from(returned.is_none());
         register.operations.push(Operation {

@@ -96,6 +96,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let seed = diwan_kills::seed_or_random(arguments.seed);
     println!("seed {seed}");
+
     let mut group = match RaftGroup::start(&arguments, seed) {
         Ok(group) => group,
         Err(reason) => {
@@ -103,6 +104,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+
     let clients: Vec<_> = (0..CLIENTS)
         .map(|number| {
             let shared = group.shared.clone();
@@ -110,20 +112,24 @@ fn main() -> ExitCode {
             thread::spawn(move || run_client(&shared, random))
         })
         .collect();
+
     let outcome = group.inject_faults(arguments.kills, arguments.lies);
     group.shared.stop.store(true, Ordering::Relaxed);
     for client in clients {
         // A client that panicked has already printed its message.
         let _ = client.join();
     }
+
     // A linearizability violation takes precedence over any other error.
     let outcome = match (outcome, group.shared.history.first_violation()) {
         (_, Some(violation)) => Err(violation),
         (Ok(()), None) => group.check_final_history(),
         (Err(reason), None) => Err(reason),
     };
+
     let (history, losses, faults) = (group.shared.history.counts(), group.losses, group.faults);
     println!("{faults:?}\n{losses:?}\n{history:?}");
+
     match outcome {
         Ok(())
             // With an external log store, members write nothing to their own disks.
@@ -182,6 +188,7 @@ fn put_and_record(shared: &TestState, client: &mut Client, random: &mut Random, 
         let called = shared.history.now_ns();
         let result = client.put(port, &key_name(key), &bytes);
         let returned = shared.history.now_ns();
+
         match result {
             RequestResult::Done(_) => {
                 return shared
@@ -221,6 +228,7 @@ fn get_and_record(
         thread::sleep(Duration::from_millis(5));
         return false;
     };
+
     let returned = shared.history.now_ns();
     let value = match stored {
         None => 0,
@@ -267,6 +275,7 @@ impl RaftGroup {
                 .map_err(|error| format!("{}: {error}", path.display()))
         };
         let directory = absolute(&arguments.place)?;
+
         let ports: Vec<u16> = (0..arguments.members)
             .map(|number| arguments.port + number as u16)
             .collect();
@@ -275,6 +284,7 @@ impl RaftGroup {
         } else {
             Network::loopback(&ports)
         };
+
         let addresses = network.addresses().to_vec();
         let peers: Vec<String> = addresses.iter().map(ToString::to_string).collect();
         let member = |(number, address): (usize, &SocketAddrV4)| {
@@ -282,6 +292,7 @@ impl RaftGroup {
             Member::new(directory, *address, network.namespace(number))
         };
         let members: Result<Vec<Member>, _> = addresses.iter().enumerate().map(member).collect();
+
         let mut group = RaftGroup {
             members: members.map_err(|error| error.to_string())?,
             program: LaunchSettings {
@@ -307,6 +318,7 @@ impl RaftGroup {
             losses: Losses::default(),
             faults: FaultCounts::default(),
         };
+
         for member in &mut group.members {
             member.start(&group.program)?;
         }
@@ -325,6 +337,7 @@ impl RaftGroup {
             std::fs::write(&self.program.fake_sync_marker, "")
                 .map_err(|error| error.to_string())?;
         }
+
         let mut reported_kills = 0;
         // A short run may kill only members whose writes are all synced. Continue until a write has
         // been lost.
@@ -337,6 +350,7 @@ impl RaftGroup {
                 reported_kills = self.faults.kills;
                 println!("{reported_kills} of {kills} kills");
             }
+
             self.sleep_between(50, 800);
             match self.random.below(14) {
                 _ if self.power_only => self.fail_power()?,
@@ -363,6 +377,7 @@ impl RaftGroup {
                 10 | 11 if self.engine.is_some() => self.kill_external_store()?,
                 _ => self.fill_disks()?,
             }
+
             for member in &mut self.members {
                 if let Some(status) = member.exit_status() {
                     return Err(format!(
@@ -462,6 +477,7 @@ impl RaftGroup {
             self.random_member()
         };
         let others: Vec<usize> = (0..count).filter(|other| *other != victim_index).collect();
+
         let (cuts_outbound, cuts_inbound) = match self.random.below(4) {
             0 => (true, false),
             1 => (false, true),
@@ -481,6 +497,7 @@ impl RaftGroup {
                 self.network.cut(other, victim_index)?;
             }
         }
+
         self.faults.partitions += 1;
         self.faults.one_way_partitions += u32::from(cuts_outbound != cuts_inbound);
         self.sleep_between(200, 3000);
@@ -511,6 +528,7 @@ impl RaftGroup {
             1 => vec![self.leader_index()],
             _ => vec![self.random_member()],
         };
+
         let error = |error: std::io::Error| error.to_string();
         for victim in &victims {
             self.faults.full_disks += 1;
@@ -523,11 +541,13 @@ impl RaftGroup {
                 .limit_free_space(bytes)
                 .map_err(error)?;
         }
+
         self.sleep_between(300, 3000);
         let killed = self.random.chance(1, 4);
         if killed {
             self.kill_members(&victims)?;
         }
+
         for victim in &victims {
             let was_effective = self.members[*victim].remove_space_limit().map_err(error)?;
             self.faults.full_disks_effective += u32::from(was_effective);
@@ -548,6 +568,7 @@ impl RaftGroup {
                 victims.pop();
                 continue;
             }
+
             for victim in 0..self.members.len() {
                 self.check_running(victim)?;
             }
@@ -623,6 +644,7 @@ impl RaftGroup {
                 .map(|reader| reader.join().unwrap_or_else(panicked))
                 .collect()
         });
+
         results.into_iter().collect::<Result<(), String>>()?;
         self.shared.history.first_violation().map_or(Ok(()), Err)
     }

@@ -68,6 +68,7 @@ impl Member {
         let describe_error = |error: io::Error| error.to_string();
         // Empty the log, so that no line of an earlier run is taken for the start of this one.
         File::create(self.process.log_path()).map_err(describe_error)?;
+
         // Use `env`, so that the library is preloaded into the member but not into `nsenter`.
         let mut command = command_in_namespace(self.namespace.as_deref(), "env");
         let variable = |name: &str, value: &PathBuf| format!("{name}={}", value.display());
@@ -96,6 +97,7 @@ impl Member {
         if let Some(log) = &program.log {
             command.args(["--log", log, "--lease-ms", "500"]);
         }
+
         self.process.start(&mut command).map_err(describe_error)?;
         let deadline = Instant::now() + Duration::from_secs(20);
         while Instant::now() < deadline {
@@ -173,6 +175,7 @@ impl Member {
                 }
                 None => {}
             }
+
             if Instant::now() > deadline {
                 return Err(format!(
                     "the member on {} did not stop within 10 s: {}",

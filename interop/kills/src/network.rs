@@ -42,6 +42,7 @@ impl Network {
         run_ip("link set lo up")?;
         std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")
             .map_err(|error| format!("ip_forward: {error}"))?;
+
         for (index, address) in network.addresses.iter_mut().enumerate() {
             address.set_ip(subnet_address(index, 2));
             let mut holder = Command::new("unshare")
@@ -50,6 +51,7 @@ impl Network {
                 .stdout(Stdio::piped())
                 .spawn()
                 .map_err(|error| format!("unshare: {error}"))?;
+
             // The child prints a line once it has entered its namespace.
             let mut ready = [0];
             let output = holder.stdout.as_mut();
@@ -59,12 +61,14 @@ impl Network {
             if !matches!(output, Some(Ok(()))) {
                 return Err("unshare could not create a network namespace for a member".to_owned());
             }
+
             let (router, member_ip) = (subnet_address(index, 1), subnet_address(index, 2));
             run_ip(&format!(
                 "link add m{index} type veth peer name eth0 netns {id}"
             ))?;
             run_ip(&format!("addr add {router}/24 dev m{index}"))?;
             run_ip(&format!("link set m{index} up"))?;
+
             let run_in_namespace = |command: &str| {
                 let namespace = format!("--net=/proc/{id}/ns/net");
                 let mut nsenter = Command::new("nsenter");
@@ -110,6 +114,7 @@ impl Network {
                 .status()
                 .is_ok_and(|status| status.success())
         };
+
         // The members may still be starting.
         let before = (0..50).any(|_| {
             let is_reachable = reaches(self);
@@ -118,12 +123,14 @@ impl Network {
             }
             is_reachable
         });
+
         self.cut(0, 1)?;
         let with_outbound_cut = reaches(self);
         self.heal()?;
         self.cut(1, 0)?;
         let with_inbound_cut = reaches(self);
         self.heal()?;
+
         match (before, with_outbound_cut, with_inbound_cut, reaches(self)) {
             (true, false, false, true) => Ok(()),
             observed => Err(format!(

@@ -60,12 +60,14 @@ pub fn configure_cluster(
     let peers: Vec<String> = ports.iter().copied().map(loopback_address).collect();
     let disabled_roles = ROLES.iter().filter(|other| **other != role);
     let disabled_roles: Vec<String> = disabled_roles.map(|role| format!("--no-{role}")).collect();
+
     let node = |port: u16| {
         let directory = root.join(port.to_string());
         let (data, file) = (directory.join("data"), directory.join("config.toml"));
         fs::create_dir_all(&data)
             .and_then(|()| fs::write(&file, config(port)))
             .map_err(|error| format!("{}: {error}", directory.display()))?;
+
         let node_arguments = [
             ("--node", loopback_address(port)),
             ("--admin", loopback_address(port + 1)),
@@ -76,6 +78,7 @@ pub fn configure_cluster(
         let node_arguments = node_arguments
             .into_iter()
             .flat_map(|(name, value)| [name.to_owned(), value]);
+
         Ok(Node {
             arguments: disabled_roles
                 .iter()
@@ -91,6 +94,7 @@ pub fn configure_cluster(
             }),
         })
     };
+
     ports.iter().copied().map(node).collect()
 }
 

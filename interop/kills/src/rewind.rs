@@ -109,6 +109,7 @@ pub fn undo_unsynced_changes(
     let journal = parse_journal(&fs::read(journal_directory.join("journal"))?)?;
     let mut losses = Losses::default();
     let paths = paths_by_inode(&[root, journal_directory])?;
+
     for (inode, changes) in &journal.changes {
         let unsynced: Vec<&FileChange> = changes
             .iter()
@@ -118,6 +119,7 @@ pub fn undo_unsynced_changes(
             rewind_file(path, &unsynced, share, random, &mut losses)?;
         }
     }
+
     rewind_names(
         root,
         journal_directory,
@@ -140,6 +142,7 @@ fn rewind_file(
 ) -> io::Result<()> {
     let file = File::options().read(true).write(true).open(path)?;
     let current = fs::read(path)?;
+
     // The states of each sector, newest first.
     let mut states: BTreeMap<u64, Vec<Vec<u8>>> = BTreeMap::new();
     for change in unsynced.iter().rev() {
@@ -154,6 +157,7 @@ fn rewind_file(
                 let sector = (offset + consumed) / SECTOR_BYTES;
                 let sector_offset = (offset + consumed) % SECTOR_BYTES;
                 let bytes = (SECTOR_BYTES - sector_offset).min(old.len() as u64 - consumed);
+
                 let versions = states.entry(sector).or_insert_with(|| {
                     let start = current.len().min((sector * SECTOR_BYTES) as usize);
                     let end = current.len().min(start + SECTOR_BYTES as usize);
@@ -171,6 +175,7 @@ fn rewind_file(
             }
         }
     }
+
     let durable_length = unsynced[0].old_length;
     let length = match share {
         LossShare::Nothing => current.len() as u64,
@@ -182,11 +187,13 @@ fn rewind_file(
         losses.lengths_lost += 1;
         file.set_len(length)?;
     }
+
     for (sector, states) in states {
         let start = sector * SECTOR_BYTES;
         if states.len() == 1 || start >= length {
             continue;
         }
+
         losses.sectors += 1;
         let chosen = match share {
             LossShare::Nothing => 0,
@@ -217,6 +224,7 @@ fn rewind_names(
         }
     }
     losses.names += unsynced.values().sum::<u64>();
+
     // Number of changes to undo in each directory, newest first.
     let mut lost: BTreeMap<u64, u64> = unsynced
         .into_iter()
@@ -229,11 +237,13 @@ fn rewind_names(
             (directory, lost)
         })
         .collect();
+
     for (_, directory, change) in journal.names.iter().rev() {
         let Some(remaining) = lost.get_mut(directory).filter(|remaining| **remaining > 0) else {
             continue;
         };
         *remaining -= 1;
+
         // Include the parent of the root, because the root's own directory entry may be unsynced.
         let mut paths = paths_by_inode(&[root, journal_directory])?;
         if let Some(parent) = root.parent() {
@@ -262,6 +272,7 @@ fn undo_name_change(
         }
         Ok::<_, io::Error>(())
     };
+
     match change {
         NameChange::Appears(name) => {
             let path = directory.join(name);
@@ -308,6 +319,7 @@ fn paths_by_inode(roots: &[&Path]) -> io::Result<HashMap<u64, PathBuf>> {
                 pending.push(entry?.path());
             }
         }
+
         paths.insert(metadata.ino(), path);
     }
     Ok(paths)
@@ -324,6 +336,7 @@ fn parse_journal(mut bytes: &[u8]) -> io::Result<Journal> {
             break;
         };
         bytes = rest;
+
         let mut fields = RecordFields(record);
         let kind = fields.0.split_off_first().copied().ok_or_else(malformed)?;
         let inode = fields.read_u64().ok_or_else(malformed)?;
@@ -339,6 +352,7 @@ fn parse_journal(mut bytes: &[u8]) -> io::Result<Journal> {
                 };
                 journal.changes.entry(inode).or_default().push(change);
             }
+
             b's' => {
                 let end = fields.read_u64().ok_or_else(malformed)?;
                 let durable_end = journal.durable.entry(inode).or_default();
@@ -349,6 +363,7 @@ fn parse_journal(mut bytes: &[u8]) -> io::Result<Journal> {
                     .names
                     .push((number, inode, NameChange::Appears(fields.rest_as_string())))
             }
+
             b'u' => {
                 fields.read_u64().ok_or_else(malformed)?;
                 let change = NameChange::Goes {
@@ -357,6 +372,7 @@ fn parse_journal(mut bytes: &[u8]) -> io::Result<Journal> {
                 };
                 journal.names.push((number, inode, change));
             }
+
             b'r' => {
                 let moved_inode = fields.read_u64().ok_or_else(malformed)?;
                 let kept = fields.read_u64().ok_or_else(malformed)?;
@@ -372,6 +388,7 @@ fn parse_journal(mut bytes: &[u8]) -> io::Result<Journal> {
             }
             _ => return Err(malformed()),
         }
+
         number += 1;
     }
     Ok(journal)

@@ -90,6 +90,7 @@ impl GreetingCalls for Peer {
                 .finish()
                 .map_err(|error| CallError::Unsendable(error.to_string()))
         });
+
         let response: OwnedFrame = call.await.map_err(|error| error.to_string())?;
         Greeting::read(&response.frame())
     }
@@ -141,6 +142,7 @@ impl Handler for Greeter {
         let greeting = (class.as_bytes() == CLASS).then(|| Greeting::read(&incoming.frame));
         let peer = incoming.peer();
         let mut responder = incoming.responder;
+
         let greeting = match greeting {
             None => {
                 let message = format!("No user processor found for request: {class}");
@@ -149,11 +151,13 @@ impl Handler for Greeter {
             Some(Err(error)) => return send_exception(&mut responder, &error),
             Some(Ok(greeting)) => greeting,
         };
+
         let text = greeting.text.as_deref().unwrap_or_default();
         if self.is_client {
             let response = Greeting::new(&format!("client got: {text}"), greeting.count * 2);
             return send_greeting(&mut responder, &response);
         }
+
         match text {
             "count" => send_greeting(
                 &mut responder,
@@ -166,6 +170,7 @@ impl Handler for Greeter {
                     greeting.count
                 ),
             ),
+
             "sleep" => {
                 responder.defer();
                 tokio::task::spawn_local(async move {
@@ -174,6 +179,7 @@ impl Handler for Greeter {
                     send_greeting(&mut responder, &greeting.to_response());
                 });
             }
+
             "call me" => {
                 responder.defer();
                 tokio::task::spawn_local(async move {
@@ -191,6 +197,7 @@ impl Handler for Greeter {
                     }
                 });
             }
+
             "oneway" => {
                 self.oneway.fetch_add(1, Relaxed);
                 send_greeting(&mut responder, &greeting.to_response());

@@ -39,6 +39,7 @@ fn copy_with_swapped_peers(
     if let Some(existing) = copies.get(&node_address(&node)) {
         return Some(existing.clone());
     }
+
     let finished = Shared::new_cyclic(|this| {
         copies.insert(node_address(&node), this);
         let name = node.name.as_deref().unwrap_or("null");
@@ -53,6 +54,7 @@ fn copy_with_swapped_peers(
                 .collect(),
         }
     });
+
     copies.insert(node_address(&node), finished.clone());
     Some(finished)
 }
@@ -112,6 +114,7 @@ fn write_edge(edge: Option<&Shared<Node>>, seen: &mut HashMap<usize, usize>, out
         let _ = write!(out, "#{existing} ");
         return;
     }
+
     seen.insert(node_address(&node), number);
     let _ = write!(out, "#{number}{:?}(", node.name);
     write_edge(node.next.as_ref(), seen, out);

@@ -23,6 +23,7 @@ pub(crate) fn to_plain_string(value: &BigDecimal) -> String {
     let Some((mantissa, exponent)) = text.split_once(['e', 'E']) else {
         return text.to_owned();
     };
+
     let (sign, mantissa) = match mantissa.strip_prefix('-') {
         Some(rest) => ("-", rest),
         None => ("", mantissa.trim_start_matches('+')),
@@ -30,6 +31,7 @@ pub(crate) fn to_plain_string(value: &BigDecimal) -> String {
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let digits = format!("{whole}{fraction}");
     let point = whole.len() as i64 + exponent.parse::<i64>().unwrap_or_default();
+
     if point <= 0 {
         let zeros = "0".repeat(usize::try_from(-point).unwrap_or_default());
         return format!("{sign}0.{zeros}{digits}");
@@ -51,6 +53,7 @@ pub(crate) fn square_integer(value: &BigInteger) -> BigInteger {
         .filter(u8::is_ascii_digit)
         .map(|digit| u32::from(digit - b'0'))
         .collect();
+
     let mut product = vec![0u32; 2 * digits.len()];
     for (i, a) in digits.iter().enumerate() {
         let mut carry = 0;
@@ -61,6 +64,7 @@ pub(crate) fn square_integer(value: &BigInteger) -> BigInteger {
         }
         product[i + digits.len()] += carry;
     }
+
     let text: String = product
         .iter()
         .rev()
@@ -87,6 +91,7 @@ mod tests {
             assert_eq!(negate_decimal(&value).as_str(), negated);
             assert_eq!(to_plain_string(&value), plain_text);
         }
+
         for (value, squared) in [(0, 0), (-3, 9), (i64::MAX, i128::from(i64::MAX).pow(2))] {
             assert_eq!(
                 square_integer(&BigInteger::from(i128::from(value))),

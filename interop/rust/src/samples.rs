@@ -175,6 +175,7 @@ pub fn sample_times() -> Times {
         time: new_local_time(8, 0, 0, nano),
     };
     let offset = |seconds| ZoneOffset { seconds };
+
     Times {
         local_date: Some(new_local_date(2024, 2, 28)),
         local_time: Some(new_local_time(23, 59, 58, 123_456_789)),

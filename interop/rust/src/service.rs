@@ -464,6 +464,7 @@ impl Kitchen for KitchenService {
             reason.as_deref().unwrap_or("null"),
             code.wrapping_add(1)
         );
+
         Err(KitchenException {
             message: reason,
             cause: Some(Box::new(Throwable::new(

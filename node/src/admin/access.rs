@@ -96,9 +96,11 @@ fn required_role(method: &Method, uri: &Uri) -> Role {
     {
         return Role::Admin;
     }
+
     if uri.path() != "/watch" {
         return role;
     }
+
     // Each watched path is authorised again. Checking here rejects the whole stream at once.
     let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri).unwrap_or_default();
     let watched = pairs.iter().filter_map(|(_, path)| path.parse().ok());

@@ -20,6 +20,7 @@ fn concerns_object(request: &str, object: &str) -> bool {
         let mut wanted = object.trim_end_matches('/').split('/').map(decode);
         return wanted.all(|wanted| segments.next() == Some(wanted));
     }
+
     let values = query
         .split('&')
         .filter_map(|pair| Some(pair.split_once('=')?.1));
@@ -42,6 +43,7 @@ pub(super) async fn list_changes(admin: Admin, call: ApiRequest) -> Reply<AuditL
                 .is_none_or(|object| concerns_object(&entry.what, object))
             && period.includes(time().as_millisecond().cast_unsigned())
     };
+
     let page = tokio::task::spawn_blocking(move || admin.audit.read_page(&query, is_wanted)).await;
     page.map(Json).map_err(ApiError::internal)
 }

@@ -49,6 +49,7 @@ fn describe_log(log: LogStatus) -> ExternalLog {
         counts,
     } = log;
     let (blocks, commands, bytes) = counts.applied;
+
     ExternalLog {
         log: name,
         owner: status.owner,

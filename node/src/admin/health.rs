@@ -30,6 +30,7 @@ pub(crate) async fn check_readiness(State(admin): State<Admin>) -> Result<&'stat
     if let Some(reason) = admin.node.failure() {
         return Err(ApiError::unavailable(reason));
     }
+
     let metrics = admin.metrics().await?;
     if metrics
         .groups
@@ -39,6 +40,7 @@ pub(crate) async fn check_readiness(State(admin): State<Admin>) -> Result<&'stat
         let reason = "two clusters are in conflict: run `diwan cluster status`";
         return Err(ApiError::unavailable(reason));
     }
+
     let health = admin.monitor.own_report();
     if let Some(fence) = health.describe_fence() {
         return Err(ApiError::unavailable(fence));
@@ -69,6 +71,7 @@ pub(crate) async fn check_readiness(State(admin): State<Admin>) -> Result<&'stat
             || led_elsewhere.contains(&group.name)
             || !newer_logs.contains(&&*group.name)
     };
+
     let mut waiting: Vec<String> = metrics
         .groups
         .iter()
@@ -79,6 +82,7 @@ pub(crate) async fn check_readiness(State(admin): State<Admin>) -> Result<&'stat
             Some(format!("{}: {reason}", group.name))
         })
         .collect();
+
     for role in admin
         .roles
         .iter()
@@ -99,6 +103,7 @@ pub(crate) async fn check_readiness(State(admin): State<Admin>) -> Result<&'stat
             waiting.push(format!("{}: not started yet", role.role.name));
         }
     }
+
     let logs = admin.external_logs().await.unwrap_or_default();
     let id = metrics.id.to_string();
     for log in &logs {
@@ -111,6 +116,7 @@ pub(crate) async fn check_readiness(State(admin): State<Admin>) -> Result<&'stat
             Some(_) => {}
         }
     }
+
     if waiting.is_empty() {
         Ok("ready\n")
     } else {
@@ -134,6 +140,7 @@ fn unready_reason(node: &PeerId, group: &GroupMetrics) -> Option<String> {
                 .to_owned(),
         );
     }
+
     if let Some(index) = status.contradicted_at {
         return Some(format!(
             "committed entry {index} differs from the leader's entry, so this node has the \
@@ -141,6 +148,7 @@ fn unready_reason(node: &PeerId, group: &GroupMetrics) -> Option<String> {
              restart it with an empty data directory and --join"
         ));
     }
+
     match &status.leader {
         None => Some("no leader is known".to_owned()),
         Some(leader) if leader == node && !group.leading => {
@@ -183,6 +191,7 @@ async fn metrics_text(admin: &Admin, format: Format) -> Result<String, ApiError>
         .node
         .connections()
         .map(|(stats, open)| (open as u64, stats.snapshot()));
+
     let readings = Meter::global().readings();
     metrics::read_node_metrics(&metrics, connections, &readings);
     limits::read_metrics(&readings);
@@ -190,20 +199,24 @@ async fn metrics_text(admin: &Admin, format: Format) -> Result<String, ApiError>
     admin.transport.read_metrics(&readings);
     admin.monitor.read_metrics(&readings);
     admin.pages.read_metrics(&readings);
+
     if let Some(status) = clock::read_clock_status(&admin.node).await {
         clock::read_metrics(&status, &readings);
     }
     if let Some(logs) = admin.external_logs().await {
         metrics::external_logs::read_external_log_metrics(&logs, &readings);
     }
+
     if let Some(days_left) = admin.certificate.days_left() {
         let help = "Days until the node's certificate expires";
         let days = (days_left * 100.0).round() / 100.0;
         readings.add("diwan_certificate_days_left", help, &[], days);
     }
+
     for running in admin.roles.iter().filter_map(|role| role.running.get()) {
         running.metrics(&readings).await;
         metrics::archive::read_archive_metrics(&running.archives(), &readings);
     }
+
     Ok(readings.text(format, &[]))
 }

@@ -67,6 +67,7 @@ async fn call_method(request: MethodRequest) -> Reply<CallResult> {
             format!("the method cannot have {count} arguments"),
         ));
     }
+
     let timeout = Duration::from_millis(
         body.timeout_ms
             .unwrap_or(TIMEOUT_MS_DEFAULT)
@@ -79,6 +80,7 @@ async fn call_method(request: MethodRequest) -> Reply<CallResult> {
     };
     let consumer = Consumer::direct(&interface, &format!("bolt://{address}"), options)
         .map_err(call_failed_error)?;
+
     let arguments: Vec<_> = body.arguments.into_iter().map(Arc::new).collect();
     let method_call = MethodCall {
         interface: &interface,
@@ -88,11 +90,13 @@ async fn call_method(request: MethodRequest) -> Reply<CallResult> {
         types: &Types::default(),
         allows_arity_mismatch: false,
     };
+
     let (consumer, options) = (&consumer, &CallOptions::default());
     let attempt = |signature: Vec<String>, values: Vec<Value<'static>>| async move {
         let signature: Vec<&str> = signature.iter().map(String::as_str).collect();
         consumer.generic(method, &signature, &values, options).await
     };
+
     let started = Instant::now();
     let (value, exception) = match method_call.call(&SignatureCache::default(), attempt).await {
         Ok(value) => (from_value(&value), None),
@@ -109,6 +113,7 @@ async fn call_method(request: MethodRequest) -> Reply<CallResult> {
             error => return Err(call_failed_error(error)),
         },
     };
+
     Ok(Json(CallResult {
         address,
         duration_us: started.elapsed().as_micros() as u64,

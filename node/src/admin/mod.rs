@@ -142,6 +142,7 @@ pub(crate) async fn serve_loopback_port(listener: TcpListener, admin: Admin) {
 pub(crate) fn router(admin: Admin) -> Router {
     let roles = admin.roles.iter().map(|role| role.role.routes);
     let routes: String = std::iter::once(ROUTE_SUMMARY).chain(roles).collect();
+
     let on = Handlers(admin.clone());
     let mut router = Router::new()
         .route("/livez", get(health::check_liveness))
@@ -174,6 +175,7 @@ pub(crate) fn router(admin: Admin) -> Router {
             "/meta/{key}",
             on.get(store::read_key).merge(on.put(store::write_key)),
         );
+
     for (index, role) in admin.roles.iter().enumerate() {
         let groups = RouteLogs::new(
             &*admin.cluster,
@@ -186,6 +188,7 @@ pub(crate) fn router(admin: Admin) -> Router {
             any(handler).layer(middleware::from_fn_with_state(groups, wait_until_current));
         router = router.route(&format!("/{}/v1/{{*what}}", role.role.name), handler);
     }
+
     let router = router.layer((
         Extension(rule_engine::RULE_ENGINE),
         Extension(method_caller::METHOD_CALLER),
@@ -194,6 +197,7 @@ pub(crate) fn router(admin: Admin) -> Router {
     let list = async move |headers: HeaderMap| {
         console_assets::index_page(&headers).unwrap_or_else(|| routes.into_response())
     };
+
     let pages = admin.pages.clone();
     let authorized = middleware::from_fn(authorize_request);
     let on = Handlers((admin, router.clone().layer(authorized.clone())));
@@ -201,6 +205,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .route("/access-keys", on.get(access_keys::list_access_keys))
         .route("/overview", on.get(overview::show_overview))
         .route("/search", on.get(search::search_objects));
+
     Console::new(router.clone().layer(authorized.clone()), pages.clone())
         .routes()
         .merge(console_assets::asset_routes())
@@ -298,6 +303,7 @@ async fn change_membership(admin: Admin, call: ApiRequest) -> Result<Response, A
             logs.engine
         )));
     }
+
     let (change, query) = (
         call.path_parameter("change"),
         call.query::<MembershipQuery>()?,
@@ -307,6 +313,7 @@ async fn change_membership(admin: Admin, call: ApiRequest) -> Result<Response, A
         ?query,
         "cluster membership change requested through the admin API"
     );
+
     let result = if change == "recover" {
         if query.accept_loss.as_deref() != Some("yes") {
             let reason = "recovery discards data that only the other nodes have; add ?accept_loss=yes to confirm";
@@ -320,6 +327,7 @@ async fn change_membership(admin: Admin, call: ApiRequest) -> Result<Response, A
             cluster::apply_membership_change(&admin.node, &admin.monitor, &change, &query).await;
         result.map_err(|reason| conflict(reason.to_owned()))?
     };
+
     let audit_outcome = (!result.done).then_some(Extension(ChangeFailed));
     Ok((audit_outcome, Json(result)).into_response())
 }

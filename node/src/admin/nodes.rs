@@ -52,6 +52,7 @@ impl ProcessInfo {
                 source,
             }
         });
+
         Arc::new(Self {
             name: settings.node.to_string(),
             version,
@@ -80,6 +81,7 @@ impl ProcessInfo {
     /// Reads the current details from the operating system.
     fn read_details(&self) -> NodeDetails {
         let disk = rustix::fs::statvfs(&self.data).ok();
+
         let files = self
             .settings
             .iter()
@@ -92,6 +94,7 @@ impl ProcessInfo {
                 expires_ms: expiry_s.saturating_mul(1_000),
             })
         });
+
         NodeDetails {
             node: self.name.clone(),
             error: None,
@@ -134,6 +137,7 @@ async fn fetch_node_details(
     if name == process.name {
         return Ok(tokio::task::spawn_blocking(move || process.read_details()).await?);
     }
+
     let response = admin
         .node
         .call(
@@ -151,6 +155,7 @@ pub(super) async fn gather_node_details(admin: &Admin, mut names: Vec<String>) -
     names.push(admin.process.name.clone());
     names.sort_unstable();
     names.dedup();
+
     let mut requests = JoinSet::new();
     for node in names {
         let admin = admin.clone();
@@ -163,6 +168,7 @@ pub(super) async fn gather_node_details(admin: &Admin, mut names: Vec<String>) -
             })
         });
     }
+
     let mut node_details = requests.join_all().await;
     node_details.sort_by(|left, right| left.node.cmp(&right.node));
     node_details
@@ -176,6 +182,7 @@ pub(super) async fn list_nodes(admin: Admin, call: ApiRequest) -> Reply<NodeList
     )
     .await;
     node_details.retain(|details| query.matches(&details.node));
+
     let page = query.page(node_details);
     Ok(Json(NodeList {
         nodes: page.items,
@@ -191,6 +198,7 @@ pub(super) async fn list_settings(admin: Admin, call: ApiRequest) -> Reply<Setti
         .settings
         .iter()
         .filter(|setting| query.matches(&setting.key));
+
     let page = query.page(matches.cloned().collect());
     Ok(Json(SettingList {
         settings: page.items,

@@ -57,6 +57,7 @@ async fn fetch_totals(reader: &RouteReader) -> OverviewTotals {
         reader.get::<TopicList>("/mq/v1/topics?system=false&limit=0"),
         reader.get::<ConsumerGroupList>("/mq/v1/groups?limit=0"),
     );
+
     OverviewTotals {
         configs: namespaces.map(|list| {
             list.namespaces
@@ -85,6 +86,7 @@ pub(super) async fn show_overview(routes: RouteReaderState, call: ApiRequest) ->
             Some(nodes::gather_node_details(&reader.admin, names).await),
         )
     };
+
     let (
         (cluster, nodes),
         totals,
@@ -112,6 +114,7 @@ pub(super) async fn show_overview(routes: RouteReaderState, call: ApiRequest) ->
         reader.get::<AlertList>("/metrics/v1/alerts"),
         reader.get::<Vec<ServiceCalls>>("/observe/v1/services"),
     );
+
     // Processes write their reports themselves, and an invalid one must not hide the others.
     let breakers =
         breakers.map(|items| items.into_iter().flat_map(serde_json::from_value).collect());

@@ -18,6 +18,7 @@ pub(super) async fn change_password(admin: Admin, call: ApiRequest) -> Reply<Emp
             "the caller has not logged in with a password",
         ));
     };
+
     let ChangePassword {
         old_password,
         new_password,
@@ -28,6 +29,7 @@ pub(super) async fn change_password(admin: Admin, call: ApiRequest) -> Reply<Emp
         ));
         return Err(error.with_reason(Reason::WeakPassword, &[("length_min", &PASSWORD_BYTES_MIN)]));
     }
+
     match admin.users.log_in(name, &old_password).await {
         Ok(_) => {}
         Err(error @ AuthError::Unavailable) => return Err(ApiError::unavailable(error)),
@@ -37,6 +39,7 @@ pub(super) async fn change_password(admin: Admin, call: ApiRequest) -> Reply<Emp
                 .with_reason(Reason::WrongPassword, &[]));
         }
     }
+
     let password = tokio::task::spawn_blocking(move || hash_password(&new_password)).await;
     let change = UserChange::Password {
         name: name.to_owned(),
@@ -49,5 +52,6 @@ pub(super) async fn change_password(admin: Admin, call: ApiRequest) -> Reply<Emp
         .change(change)
         .await
         .map_err(ApiError::unavailable)?;
+
     Ok(Json(Empty {}))
 }

@@ -56,6 +56,7 @@ pub(crate) fn describe_group(node: &PeerId, group: &GroupMetrics) -> RaftGroup {
             silent_ms: u64::try_from(peer.silent.as_millis()).unwrap_or(u64::MAX),
         })
         .collect();
+
     RaftGroup {
         node: node.to_string(),
         group: group.name.clone(),
@@ -107,14 +108,17 @@ pub(super) async fn run_operation(admin: Admin, call: ApiRequest) -> Result<Resp
     let (group, member) = (call.path_parameter("group"), parameters.remove("at"));
     let operation = Operation::parse(call.path_parameter("operation"), &parameters)
         .map_err(ApiError::invalid)?;
+
     tracing::info!(
         group,
         ?operation,
         "Raft operation requested through the admin API"
     );
+
     let Some(member) = member else {
         return execute_locally(&admin, group, operation).await;
     };
+
     let member: PeerId = member.parse().map_err(ApiError::invalid)?;
     let name = group.to_owned();
     let status = admin
@@ -128,6 +132,7 @@ pub(super) async fn run_operation(admin: Admin, call: ApiRequest) -> Result<Resp
             "{member} is not a member of {group}"
         )));
     }
+
     Ok(
         match cluster::forward_operation(&admin.node, &member, group, &operation).await {
             Ok(result) => Json(result).into_response(),
@@ -172,6 +177,7 @@ async fn execute_locally(
             drop(sender.send((response, leader)))
         });
     });
+
     let (response, leader) = result.await.map_err(|_| node_stopped_error())?;
     let leader = leader.ok_or_else(|| unknown_group_error(group))?;
     match response {

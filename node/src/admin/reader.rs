@@ -57,6 +57,7 @@ impl RouteReader {
             .roles
             .iter()
             .find(|state| state.role.name == name && state.required_logs.is_some())?;
+
         let result = tokio::time::timeout(ROUTE_TIMEOUT, self.request(name, path)).await;
         let result = result.unwrap_or_else(|_| Err(ApiError::unavailable("timed out")));
         result
@@ -82,10 +83,12 @@ impl RouteReader {
             .clone()
             .oneshot(request.map_err(ApiError::invalid)?)
             .await;
+
         let (head, body) = response.into_parts();
         let body = to_bytes(body, RESPONSE_BYTES_MAX)
             .await
             .map_err(ApiError::internal)?;
+
         if !head.status.is_success() {
             let error = serde_json::from_slice::<ApiError>(&body);
             return Err(ApiError::with_status(
@@ -93,6 +96,7 @@ impl RouteReader {
                 error.map(|error| error.message).unwrap_or_default(),
             ));
         }
+
         if let Some(Ok(reason)) = head.headers.get(STALE_HEADER).map(|reason| reason.to_str()) {
             self.add_warning(role, reason);
         }

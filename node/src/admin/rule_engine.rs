@@ -27,6 +27,7 @@ fn replay_recordings(
     }: Replay,
 ) -> Result<ReplayResult, ApiError> {
     let invalid = |reason: &dyn std::fmt::Display| ApiError::invalid_field("recordings", reason);
+
     let mut merged = Recording::default();
     for recording in recordings {
         // A repeated step could turn a small request into millions of calls.
@@ -37,6 +38,7 @@ fn replay_recordings(
             .add(recording.app, recording.program, recording.calls, 0)
             .map_err(|error| invalid(&error))?;
     }
+
     let mut result = ReplayResult::default();
     for timeline in merged.into_timelines(&resource, |_| rules.clone()) {
         for run in timeline
@@ -54,5 +56,6 @@ fn replay_recordings(
             };
         }
     }
+
     Ok(result)
 }

@@ -76,6 +76,7 @@ impl Search<'_> {
             self.fetch_matching::<MachineList>("/saga/v1/machines"),
             self.fetch_matching::<BTreeMap<String, IgnoredAny>>("/quota/v1/rules"),
         );
+
         let mut hits = Vec::new();
         for item in configs.into_iter().flat_map(|list| list.items) {
             let namespace = item.name.split('/').next().map(str::to_owned);
@@ -95,6 +96,7 @@ impl Search<'_> {
                     ..search_hit(SearchKind::Service, &entry.service, &entry.name)
                 }),
         );
+
         let named_hit = |kind, name: &str| search_hit(kind, name, name);
         hits.extend(
             jobs.iter()
@@ -128,6 +130,7 @@ impl Search<'_> {
                 .flat_map(BTreeMap::keys)
                 .map(|name| named_hit(SearchKind::Application, name)),
         );
+
         hits
     }
 
@@ -141,6 +144,7 @@ impl Search<'_> {
             percent_encode(text),
             self.limit
         );
+
         let (run, message, keyed, transaction, saga, live_sagas, trace) = tokio::join!(
             self.fetch_by_id::<Run>("/job/v1/runs", is_number(text)),
             self.fetch_by_id::<Message>("/mq/v1/messages", text.len() >= MESSAGE_ID_BYTES_MIN),
@@ -153,6 +157,7 @@ impl Search<'_> {
             self.fetch_matching::<SagaList>("/saga/v1/sagas"),
             self.fetch_by_id::<TraceRoot>("/observe/v1/traces", is_trace),
         );
+
         let mut hits = Vec::new();
         hits.extend(trace.map(|it| {
             search_hit(
@@ -170,6 +175,7 @@ impl Search<'_> {
             topic: Some(it.topic),
             ..search_hit(SearchKind::Message, &it.id, text)
         }));
+
         // The list also matches the name of the definition, which has a hit of its own.
         let has_text = |name: &str| ListQuery::contains_ignoring_case(name, text);
         let other_sagas = live_sagas.into_iter().flat_map(|list| list.sagas);
@@ -181,6 +187,7 @@ impl Search<'_> {
                 .chain(other_sagas)
                 .map(|it| search_hit(SearchKind::Saga, &it.id, &it.id)),
         );
+
         hits
     }
 }
@@ -197,11 +204,13 @@ pub(super) async fn search_objects(
             format!("must have 1 to {TEXT_BYTES_MAX} bytes"),
         ));
     }
+
     let search = Search {
         reader: &reader,
         text,
         limit: limit.unwrap_or(DEFAULT_LIMIT).min(LIMIT_MAX),
     };
+
     let (mut hits, name_hits) = tokio::join!(search.find_by_id(), search.find_by_name());
     hits.extend(name_hits);
     Ok(Json(SearchResults {

@@ -10,6 +10,7 @@ use super::{Admin, cluster_status, health};
 pub(super) async fn show_status(admin: Admin, call: ApiRequest) -> Reply<NodeStatus> {
     let readiness = health::check_readiness(State(admin.clone())).await.err();
     let Json(cluster) = cluster_status(admin.clone(), call).await?;
+
     let mut problems = Vec::from_iter(
         readiness
             .as_ref()
@@ -19,6 +20,7 @@ pub(super) async fn show_status(admin: Admin, call: ApiRequest) -> Reply<NodeSta
     problems.extend(admin.ports.keys_in_use().iter().map(|key| {
         format!("{key} is not served, because another process uses its default port; set another address")
     }));
+
     let ports = Vec::from_iter(admin.transport.bound_ports());
     let roles = admin.roles.iter().map(|role| {
         let (name, is_running) = (role.role.name, role.running.get().is_some());
@@ -38,6 +40,7 @@ pub(super) async fn show_status(admin: Admin, call: ApiRequest) -> Reply<NodeSta
             addresses,
         }
     });
+
     Ok(Json(NodeStatus {
         node: admin.backups.name.clone(),
         version: admin.backups.version.to_owned(),

@@ -15,11 +15,13 @@ use crate::meta;
 pub(super) async fn write_key(admin: Admin, call: ApiRequest) -> Result<Response, ApiError> {
     let command =
         meta::encode_put(call.path_parameter("key"), &call.body).map_err(ApiError::invalid)?;
+
     let (sender, result) = oneshot::channel();
     let group = admin.meta_group.clone();
     admin
         .node
         .run(move |node| node.propose(&group, command, move |result| drop(sender.send(result))));
+
     let (status, reason, outcome) = match result.await.map_err(|_| node_stopped_error())? {
         Ok(committed) if committed.answer.is_empty() => {
             let index = committed.index;
@@ -44,6 +46,7 @@ pub(super) async fn write_key(admin: Admin, call: ApiRequest) -> Result<Response
             (status, reason.to_string(), "not committed")
         }
     };
+
     let error = ApiError::with_status(status, reason);
     Ok((status, Json(StoreError { error, outcome })).into_response())
 }
@@ -53,11 +56,13 @@ pub(super) async fn read_key(admin: Admin, call: ApiRequest) -> Result<Response,
     let (group, registers) = (admin.meta_group.clone(), admin.registers.clone());
     let key = call.path_parameter("key");
     let owned_key = key.to_owned();
+
     admin.node.run(move |node| {
         node.read(&group, move |result| {
             drop(sender.send(result.map(|()| registers.get(&owned_key))))
         });
     });
+
     let value = result
         .await
         .map_err(|_| node_stopped_error())?

@@ -56,6 +56,7 @@ pub(crate) fn explain_conflict(
         let reported = status.foreign_members.first().map(|(_, id)| *id);
         status.displaced_by.or(reported)
     };
+
     let in_conflict = groups
         .iter()
         .filter(|group| other_id(&group.status).is_some());
@@ -65,6 +66,7 @@ pub(crate) fn explain_conflict(
     else {
         return Vec::new();
     };
+
     let foreign = groups
         .iter()
         .flat_map(|group| &group.status.foreign_members);
@@ -74,6 +76,7 @@ pub(crate) fn explain_conflict(
     } else {
         Vec::from_iter(foreign).join(", ")
     };
+
     let (own_age, other_age) = if own < other {
         ("older", "younger")
     } else {
@@ -86,6 +89,7 @@ pub(crate) fn explain_conflict(
         describe_cluster(own),
         describe_cluster(other),
     )];
+
     if groups
         .iter()
         .any(|group| is_stopped_by_conflict(&group.status))
@@ -106,5 +110,6 @@ pub(crate) fn explain_conflict(
              with --join."
         ));
     }
+
     lines
 }

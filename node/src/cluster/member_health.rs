@@ -84,6 +84,7 @@ fn find_broken_links(
             ));
         }
     }
+
     problems
 }
 
@@ -104,6 +105,7 @@ fn describe_failure(
         log.leader.is_some() && (log.is_stalled || log.availability == Availability::CutOff)
     });
     let catching_up = report.map_or(&[][..], |report| &report.catching_up);
+
     let problem = if health.is_disk_hung {
         "has a disk that does not finish its writes; repair the disk, or replace the node"
             .to_owned()
@@ -123,6 +125,7 @@ fn describe_failure(
     } else {
         return None;
     };
+
     Some(format!("{name} {problem}"))
 }
 

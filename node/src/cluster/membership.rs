@@ -45,6 +45,7 @@ impl MembershipChange {
             let peer: Result<PeerId, _> = text.parse();
             peer.map_err(|error| error.to_string())
         };
+
         match name {
             "add" => Ok(Self::Add(peer("peer")?)),
             "remove" => Ok(Self::Remove(peer("peer")?)),
@@ -112,6 +113,7 @@ pub(crate) async fn apply_membership_change(
     if groups.is_empty() {
         return Err(NO_MEMBER);
     }
+
     let is_voter = |peer: &PeerId| {
         groups
             .iter()
@@ -127,6 +129,7 @@ pub(crate) async fn apply_membership_change(
     {
         wait_for_start(new, wait).await;
     }
+
     // Probe the members directly, because leaders take a moment to notice that a node is down.
     let members: BTreeSet<&String> = groups.iter().flat_map(|(_, voters)| voters).collect();
     let reports = probe_nodes(node, members, REQUEST_TIMEOUT).await;
@@ -152,6 +155,7 @@ pub(crate) async fn apply_membership_change(
         .filter(|(name, report)| report.is_err() || cannot_write(name))
         .map(|(name, _)| name)
         .collect();
+
     for (group, current_voters) in &groups {
         let result = match change {
             // A mistyped name would add the new node without removing the lost one.
@@ -163,10 +167,12 @@ pub(crate) async fn apply_membership_change(
                 change_group(node, group, change, &failed_members, wait).await
             }
         };
+
         // The time that one group needs to catch up must not use up the retries of the next.
         if matches!(result, Ok((true, _))) {
             last_progress = Instant::now();
         }
+
         done &= result.is_ok();
         let (changed, voters) = result
             .clone()
@@ -178,6 +184,7 @@ pub(crate) async fn apply_membership_change(
             error: result.err(),
         });
     }
+
     let note = match change {
         MembershipChange::Remove(peer) if !is_voter(peer) => {
             Some(format!("{peer} is not a member of the cluster"))
@@ -199,6 +206,7 @@ pub(crate) async fn apply_membership_change(
              `diwan cluster status` lists none, because it may have the only good copy."
         ));
     }
+
     if let (_, Some(new)) = change.removed_and_added()
         && rows.iter().any(|row| row.error.is_none())
     {
@@ -206,6 +214,7 @@ pub(crate) async fn apply_membership_change(
         let differences = monitor.settings_differences().into_iter();
         notes.extend(differences.map(|difference| format!("Warning: {difference}")));
     }
+
     Ok(MembershipResult {
         done,
         groups: rows,
@@ -255,6 +264,7 @@ async fn change_group(
     let Some(operation) = change.operation_for(&voters) else {
         return Ok((false, voters));
     };
+
     let (removed, added) = change.removed_and_added();
     let others = voters.iter().filter(|voter| {
         ![removed, added]
@@ -275,6 +285,7 @@ async fn change_group(
                 .to_owned(),
         );
     }
+
     let request = LeaderRequest::for_operation(group, &operation);
     let report = match added {
         Some(new) => add_member(node, &request, new, wait).await?,
@@ -301,11 +312,13 @@ async fn add_member(
         ChangeError::SteppedDown.to_string(),
         NO_LEADER.to_owned(),
     ];
+
     loop {
         let error = match send_to_leader_with_retries(node, request, BUSY_TIMEOUT).await {
             Ok(report) => return Ok(report),
             Err(error) => error,
         };
+
         let remaining = wait.saturating_sub(started.elapsed());
         let probe_started = Instant::now();
         let reports = probe_nodes(node, [&new.to_string()], remaining.max(PROBE_TIMEOUT)).await;
@@ -320,6 +333,7 @@ async fn add_member(
             )),
             Err(error) => (!may_continue).then_some(error),
         });
+
         if let Some(reason) = reason {
             return Err(format!("{error} ({reason})"));
         }
@@ -343,12 +357,14 @@ mod tests {
         );
         assert_eq!(add.operation_for(&voters), None);
         assert_eq!(remove.operation_for(&voters), None);
+
         let replace = MembershipChange::Replace(peer("b:1"), peer("c:1"));
         let both = vec![peer("a:1"), peer("c:1")];
         assert_eq!(
             replace.operation_for(&voters),
             Some(Operation::ChangePeers(both))
         );
+
         let replaced = ["a:1".to_owned(), "c:1".to_owned()];
         assert_eq!(replace.operation_for(&replaced), None);
     }

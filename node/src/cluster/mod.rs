@@ -169,6 +169,7 @@ pub(crate) fn serve_cluster_requests(node: &NodeHandle) {
             Err(error) => respond(LeaderResponse::rejected(ErrorCode::Invalid, error)),
         }
     };
+
     node.serve(CLUSTER_REQUEST_CLASS, Arc::new(handler));
 }
 
@@ -184,12 +185,14 @@ pub(crate) async fn has_duplicate_node(settings: &Settings) -> bool {
     {
         return false;
     }
+
     let (node, security) = (&settings.node, &settings.security);
     let name = async {
         // Try a plain TCP connection first. Usually nothing listens there, and the RPC client would
         // log a warning.
         let host = node.host().trim_matches(['[', ']']);
         TcpStream::connect((host, node.port())).await.ok()?;
+
         let client = CliClient::new(
             REQUEST_TIMEOUT,
             security.token.clone(),
@@ -207,6 +210,7 @@ pub(crate) async fn has_duplicate_node(settings: &Settings) -> bool {
             let name = client.call(node, NAME_CLASS, &[]).await.ok()?.await.ok()?;
             return std::str::from_utf8(&name).ok()?.parse().ok();
         };
+
         let response: LeaderResponse = serde_json::from_slice(&response).ok()?;
         NodeReport::deserialize(response.answer)
             .ok()?
@@ -214,6 +218,7 @@ pub(crate) async fn has_duplicate_node(settings: &Settings) -> bool {
             .parse::<PeerId>()
             .ok()
     };
+
     matches!(tokio::time::timeout(REQUEST_TIMEOUT, name).await, Ok(Some(name)) if name == *node)
 }
 
@@ -228,6 +233,7 @@ fn handle_request(
         operation,
         new_epoch,
     } = request;
+
     if let Some(epoch) = new_epoch {
         tracing::warn!(epoch = epoch.number, "a forced recovery starts a new epoch");
         return node.run(move |node| {
@@ -240,6 +246,7 @@ fn handle_request(
             });
         });
     }
+
     if group.is_empty() {
         let node = node.clone();
         tokio::spawn(async move {
@@ -250,6 +257,7 @@ fn handle_request(
         });
         return;
     }
+
     let operation = match operation {
         None => Operation::Peers { alive: true },
         Some((name, parameters)) => match Operation::parse(&name, &parameters) {
@@ -257,6 +265,7 @@ fn handle_request(
             Err(reason) => return respond(LeaderResponse::rejected(ErrorCode::Invalid, reason)),
         },
     };
+
     node.of(&group).run(move |node| {
         let message = operation.message(&group, node.id());
         let metrics = node.metrics();
@@ -265,6 +274,7 @@ fn handle_request(
             .iter()
             .find(|candidate| candidate.name == group);
         let status = status.map(|status| describe_group(&metrics.id, status));
+
         node.operate(message, move |message| {
             respond(match message {
                 Message::ErrorResponse(error_response) if error_response.error_code != 0 => {
@@ -293,6 +303,7 @@ async fn send_to_leader_with_retries(
         Some(_) => CHANGE_TIMEOUT,
         None => REQUEST_TIMEOUT,
     };
+
     let started = Instant::now();
     loop {
         let response = send_to_leader(node, request, timeout).await;
@@ -308,6 +319,7 @@ async fn send_to_leader_with_retries(
             }
             Err(reason) => reason,
         };
+
         if started.elapsed() >= wait_max {
             return Err(reason);
         }
@@ -335,6 +347,7 @@ pub(crate) async fn probe_nodes<'n>(
     timeout: Duration,
 ) -> BTreeMap<String, Result<NodeReport, String>> {
     let mut requests = JoinSet::new();
+
     for peer in names
         .into_iter()
         .filter_map(|name| name.parse::<PeerId>().ok())
@@ -348,6 +361,7 @@ pub(crate) async fn probe_nodes<'n>(
             )
         });
     }
+
     requests.join_all().await.into_iter().collect()
 }
 
@@ -375,11 +389,13 @@ pub(crate) async fn forward_operation(
     let response = send_request(node, member, &request, CHANGE_TIMEOUT).await;
     let LeaderResponse { code, answer } =
         response.map_err(|reason| (ErrorCode::TimedOut, reason))?;
+
     if code == 0 {
         let report =
             parse_response::<GroupReport>(answer).map_err(|reason| (ErrorCode::Invalid, reason))?;
         return Ok(report.answer);
     }
+
     let reason = answer.as_str().unwrap_or("rejected");
     Err((ErrorCode::of(code), reason.to_owned()))
 }
@@ -399,6 +415,7 @@ async fn send_request(
         let response_body = response_body.map_err(|error| error.to_string())?;
         return serde_json::from_slice(&response_body).map_err(|error| error.to_string());
     }
+
     let (sender, receiver) = oneshot::channel();
     let request = serde_json::from_slice(&content).map_err(|error| error.to_string())?;
     handle_request(node, request, |response| drop(sender.send(response)));

@@ -91,6 +91,7 @@ pub(crate) async fn recover_cluster(
     for group in &metrics.groups {
         plans.push(plan_group(node, group, &reports).await);
     }
+
     let survivors: BTreeSet<&PeerId> = plans.iter().flat_map(|plan| &plan.survivors).collect();
     let epoch_of = |node: &PeerId| reports.get(&node.to_string())?.epoch.as_ref();
 

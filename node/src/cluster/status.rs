@@ -85,6 +85,7 @@ pub(crate) async fn collect_cluster_status(
                     .answer
                     .and_then(|entry| entry.peers)
                     .unwrap_or_default();
+
                 for voter in &status.peers {
                     let member = members.entry(voter.clone()).or_default();
                     *member.is_alive.get_or_insert(true) &= alive.contains(voter);
@@ -99,6 +100,7 @@ pub(crate) async fn collect_cluster_status(
                         member.led_groups.push(group.clone());
                     }
                 }
+
                 memberships.insert(status.peers.iter().cloned().collect::<BTreeSet<String>>());
                 rows.push(ClusterGroup {
                     group,
@@ -124,6 +126,7 @@ pub(crate) async fn collect_cluster_status(
             }
         }
     }
+
     let all_work = problems.is_empty();
     if !all_work {
         // The other leaders' reports aged while this node waited for the missing leaders, so probe
@@ -132,6 +135,7 @@ pub(crate) async fn collect_cluster_status(
             member.is_alive.take_if(|is_alive| *is_alive);
         }
     }
+
     // This node cannot query the leader of a group to which it has not been added.
     let is_partial_member = !rows.is_empty()
         && monitor
@@ -143,6 +147,7 @@ pub(crate) async fn collect_cluster_status(
             "the groups have different members; repeat the last `diwan cluster add` or `diwan cluster remove`".to_owned(),
         );
     }
+
     problems.extend(member_health::examine_members(node, monitor, &mut members).await);
     problems.extend(monitor.settings_differences());
     for row in rows.iter_mut().filter(|row| row.error.is_none()) {
@@ -152,6 +157,7 @@ pub(crate) async fn collect_cluster_status(
         row.may_fail =
             tolerated_failures(row.voters.len(), working_count).filter(|_| !is_partial_member);
     }
+
     let tolerated_failures = rows.iter().map(|row| row.may_fail.unwrap_or(0));
     let tolerated_failures = tolerated_failures.min();
 
@@ -175,11 +181,13 @@ pub(crate) async fn collect_cluster_status(
             conflict::explain_conflict(&own_metrics.id, &own_metrics.groups, system_group),
         );
     }
+
     if let Some(fence) = monitor.own_report().describe_fence() {
         stop_reason = Some("this node is no longer a member of the cluster");
         problems.retain(|trouble| *trouble != fence);
         problems.insert(0, fence);
     }
+
     let verdict = match stop_reason {
         Some(reason) => {
             // The missing leaders are only a consequence.
@@ -225,6 +233,7 @@ pub(crate) fn external_store_status(
             None => problems.push(format!("{}: the log has no owner", log.name)),
         }
     }
+
     let may_fail = owners.len().saturating_sub(1);
     let nodes = owners.into_iter().map(|(node, leads)| ClusterNode {
         node: node.to_owned(),
@@ -238,6 +247,7 @@ pub(crate) fn external_store_status(
         may_fail: Some(may_fail),
         ..ClusterGroup::default()
     });
+
     ClusterStatus {
         verdict: format!("Tolerates the failure of all nodes but one: the logs are in {engine}"),
         cluster_id: None,

@@ -43,6 +43,7 @@ impl ProviderClient {
         if status == StatusCode::OK {
             return serde_json::from_slice(&body).map_err(|error| failed(error.to_string()));
         }
+
         let ErrorBody { error } = serde_json::from_slice(&body).unwrap_or_default();
         // The authorization code was already used or has expired. Any other error needs the
         // operator's attention.
@@ -61,6 +62,7 @@ impl ProviderClient {
         let uri = parse_https_url(url).ok_or("not an https:// URL")?;
         let authority = uri.authority().ok_or("no host")?;
         let (origin, path) = Origin::parse(url).map_err(|error| error.to_string())?;
+
         let mut request = Request::get(path)
             .header(header::HOST, authority.as_str())
             .header(header::USER_AGENT, "diwan")
@@ -73,6 +75,7 @@ impl ProviderClient {
                 .method("POST")
                 .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
         }
+
         let client = client::Client::default().with_trust(self.0.clone());
         let response = client.send(&origin, request, form.unwrap_or_default().into(), LIMITS);
         response.await.map_err(|error| error.to_string())

@@ -50,8 +50,10 @@ impl LoginError {
             "diwan_console_oidc_failures",
             "Failed console logins through OpenID Connect",
         );
+
         FAILURES.add(1);
         tracing::warn!(%remote, reason = self.to_string(), "failed OpenID Connect login");
+
         match self {
             // Hide the details: they contain internal host names, and the user is not
             // authenticated.

@@ -135,6 +135,7 @@ mod tests {
                 "{claims}"
             );
         }
+
         for name in ["iss", "aud", "sub", "nonce", "exp"] {
             let mut claims = valid_claims();
             claims.as_object_mut().unwrap().remove(name);
@@ -158,9 +159,11 @@ mod tests {
                 "{header}"
             );
         }
+
         assert!(!is_accepted(&json!({ "alg": "none" }), &claims, |_| {
             Vec::new()
         }));
+
         for secret in [b"secret", signing_key(1).public_key().as_ref()] {
             let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
             let sign = |message: &[u8]| hmac::sign(&key, message).as_ref().to_vec();

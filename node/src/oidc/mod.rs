@@ -94,6 +94,7 @@ impl Oidc {
             "diwan_console_oidc_logins",
             "Successful console logins through OpenID Connect",
         );
+
         let Query(callback) =
             Query::<CallbackQuery>::try_from_uri(uri).map_err(|_| LoginError::State)?;
         let flow = LoginFlow::resume(secret, &callback.state).ok_or(LoginError::State)?;
@@ -105,17 +106,20 @@ impl Oidc {
         let Some(code) = callback.code else {
             return Err(LoginError::denied(&callback.error.unwrap_or_default()));
         };
+
         let _permit = self.permits.try_acquire().map_err(|_| LoginError::Busy)?;
         let claims = self
             .provider
             .redeem_code(&self.settings, &flow, &code)
             .await?;
+
         // The prefix distinguishes these users from local users in the audit log.
         let name = format!("oidc:{}", claims.user_name(&self.settings.name_claim));
         let groups = claims.groups(&self.settings.groups_claim);
         let Some(role) = self.settings.highest_role(&groups.unwrap_or_default()) else {
             return Err(LoginError::NoRole(name));
         };
+
         let token = users.external_session(&name, role).await?;
         LOGINS.add(1);
         tracing::info!(name, ?role, %remote, "console login succeeded");

@@ -85,6 +85,7 @@ impl Provider {
         let base = issuer.trim_end_matches('/');
         let url = format!("{base}/.well-known/openid-configuration");
         let metadata: Metadata = self.client.fetch_json(&url, None, None).await?;
+
         if metadata.issuer != issuer {
             let reason = format!("{url} reports a different issuer: {:?}", metadata.issuer);
             return Err(LoginError::Provider(reason));
@@ -93,6 +94,7 @@ impl Provider {
             let reason = format!("{url}: authorization_endpoint is not an https:// URL");
             return Err(LoginError::Provider(reason));
         }
+
         let discovered = Arc::new(DiscoveryResult {
             keys: self
                 .client
@@ -122,6 +124,7 @@ impl Provider {
             ("code_challenge", &flow.code_challenge()),
             ("code_challenge_method", "S256"),
         ]);
+
         let separator = if endpoint.contains('?') { '&' } else { '?' };
         Ok(format!("{endpoint}{separator}{query}"))
     }
@@ -136,6 +139,7 @@ impl Provider {
         let discovered = self.cached_discovery(&settings.issuer).await?;
         let metadata = &discovered.metadata;
         let tokens = self.request_tokens(settings, metadata, flow, code).await?;
+
         let expected = ExpectedClaims {
             issuer: &settings.issuer,
             client_id: &settings.client_id,
@@ -151,6 +155,7 @@ impl Provider {
             verified => verified,
         };
         let mut claims = verified.map_err(|error| LoginError::Token(error.to_string()))?;
+
         // In the code flow, many providers return the claims of a scope only from UserInfo.
         if claims.groups(&settings.groups_claim).is_none()
             && let (Some(url), Some(token)) = (&metadata.userinfo_endpoint, tokens.access_token)
@@ -164,6 +169,7 @@ impl Provider {
                 )));
             }
         }
+
         Ok(claims)
     }
 
@@ -181,6 +187,7 @@ impl Provider {
             ("redirect_uri", &redirect_url),
             ("code_verifier", &verifier),
         ];
+
         let methods = &metadata.token_endpoint_auth_methods_supported;
         let has_basic =
             methods.is_empty() || methods.iter().any(|method| method == "client_secret_basic");
@@ -199,6 +206,7 @@ impl Provider {
                 fields.extend(secret.map(|secret| ("client_secret", secret)));
             }
         }
+
         let url = &metadata.token_endpoint;
         self.client
             .fetch_json(url, authorization, Some(encode_form(&fields)))

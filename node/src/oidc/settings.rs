@@ -62,6 +62,7 @@ impl Settings {
         if section.issuer.is_none() && section.client_id.is_none() && section.public_url.is_none() {
             return Ok(None);
         }
+
         let issuer = require_setting("issuer", section.issuer.as_deref())?;
         if parse_https_url(issuer).is_none_or(|url| url.query().is_some()) {
             return Err(invalid_setting(
@@ -69,6 +70,7 @@ impl Settings {
                 "must be an https:// URL without a query",
             ));
         }
+
         let client_id = require_setting("client_id", section.client_id.as_deref())?;
         let public_url = require_setting("public_url", section.public_url.as_deref())?;
         if parse_https_url(public_url).is_none_or(|url| url.path() != "/" || url.query().is_some())
@@ -78,6 +80,7 @@ impl Settings {
                 "must be https://HOST or https://HOST:PORT",
             ));
         }
+
         let roles = [
             (Role::Admin, section.admin_groups.clone()),
             (Role::Operator, section.operator_groups.clone()),
@@ -87,12 +90,14 @@ impl Settings {
             let reason = "no user could log in; set at least one of admin_groups, operator_groups and viewer_groups";
             return Err(invalid_setting("admin_groups", reason));
         }
+
         let trust = match &section.ca_file {
             Some(path) => ClientTls::from_files(path, "localhost", None),
             None => ClientTls::from_system_roots("localhost"),
         };
         let scopes = section.scopes.iter().filter(|scope| *scope != "openid");
         let secret_file = section.client_secret_file.as_deref();
+
         Ok(Some(Self {
             issuer: issuer.to_owned(),
             client_id: client_id.to_owned(),

@@ -32,6 +32,7 @@ pub fn print() -> String {
 # variables (DIWAN__TX__LISTEN sets tx.listen) take precedence over this file.
 "
     .to_owned();
+
     for (table, keys, defaults) in leaf_keys() {
         if !table.is_empty() {
             let title = ROLES.iter().find(|role| role.name == table);
@@ -48,6 +49,7 @@ pub fn print() -> String {
             );
         }
     }
+
     text
 }
 
@@ -73,6 +75,7 @@ pub(crate) fn effective_settings(settings: &Settings, arguments: &Overrides) -> 
         .config
         .as_ref()
         .map(|path| path.display().to_string());
+
     let mut rows = Vec::new();
     for (table, keys, defaults) in leaf_keys() {
         let role = settings.roles.iter().find(|(role, _)| role.name == table);
@@ -89,6 +92,7 @@ pub(crate) fn effective_settings(settings: &Settings, arguments: &Overrides) -> 
                     .or_else(|| aliases.find_map(|(old, _)| inner.get(*old)))
                     .cloned()
             };
+
             let by_command_line = match &*full {
                 "data" => {
                     command_line_value(arguments.data.is_some(), "--data", settings.data.display())
@@ -134,6 +138,7 @@ pub(crate) fn effective_settings(settings: &Settings, arguments: &Overrides) -> 
                     _ => None,
                 },
             };
+
             let (value, source) = match (by_command_line, value_in(&settings.table)) {
                 (Some((value, option)), _) => (value, option),
                 (None, Some(value)) => {
@@ -163,6 +168,7 @@ pub(crate) fn effective_settings(settings: &Settings, arguments: &Overrides) -> 
                     (_, None) => ("not set".to_owned(), "default".to_owned()),
                 },
             };
+
             let value = match &*full {
                 _ if !value.is_empty()
                     && role.is_some_and(|(role, _)| role.secrets.contains(&key)) =>
@@ -179,6 +185,7 @@ pub(crate) fn effective_settings(settings: &Settings, arguments: &Overrides) -> 
             rows.push(vec![full, value, source]);
         }
     }
+
     Effective {
         rows,
         kept_local: settings.kept_local.clone(),
@@ -229,11 +236,13 @@ mod tests {
         let read = |text: &str| {
             toml::from_str::<Table>(text).unwrap_or_else(|error| panic!("{error}\n{text}"))
         };
+
         fn has_only_tables(table: &Table) -> bool {
             let mut values = table.values();
             values.all(|value| value.as_table().is_some_and(has_only_tables))
         }
         assert!(has_only_tables(&read(&printed)));
+
         let set: String = printed
             .lines()
             .filter(|line| !line.starts_with("# ") && !line.ends_with(" = "))

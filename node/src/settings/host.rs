@@ -33,6 +33,7 @@ pub(crate) fn add_host_addresses(file: &mut Table, host: IpAddr) -> Vec<(String,
             let Some(default) = default.filter(|addr: &SocketAddr| addr.ip().is_loopback()) else {
                 continue;
             };
+
             let section = match table {
                 "" => &mut *file,
                 table => {
@@ -47,6 +48,7 @@ pub(crate) fn add_host_addresses(file: &mut Table, host: IpAddr) -> Vec<(String,
             if section.contains_key(&key) {
                 continue;
             }
+
             if !host.is_loopback() {
                 if (table, &*key) == ("", "admin") {
                     continue;
@@ -63,10 +65,12 @@ pub(crate) fn add_host_addresses(file: &mut Table, host: IpAddr) -> Vec<(String,
                     continue;
                 }
             }
+
             let moved = SocketAddr::new(host, default.port());
             section.insert(key, moved.to_string().into());
         }
     }
+
     kept_local
 }
 
@@ -88,6 +92,7 @@ mod tests {
         assert_eq!(file["tx"]["listen"].as_str(), Some("127.0.0.1:1"));
         assert_eq!(file["registry"]["listen"].as_str(), Some("10.0.0.1:9600"));
         assert!(!file.contains_key("admin"));
+
         let kept = |key: &str| kept_local.iter().find(|(kept, _)| kept == key);
         assert_eq!(kept("tx.http").unwrap().1, "tx.login or tx.users_file");
         assert_eq!(

@@ -125,11 +125,13 @@ impl Settings {
             }
             None => (String::new(), Path::new("")),
         };
+
         let with_file_name = |error| match arguments.config {
             Some(_) => ConfigError(format!("{}: {error}", name.display())),
             None => error,
         };
         parse_settings_file(&text).map_err(with_file_name)?;
+
         // A variable that is not valid Unicode is ignored.
         let variables = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
@@ -149,6 +151,7 @@ impl Settings {
         let mut table: Table = toml::from_str(text).map_err(redacted_toml_error)?;
         // Logins decide which ports `host` moves off loopback, so their defaults come first.
         let implied = transport::add_defaults(&mut table, &file.security);
+
         // systemd passes a service's state directory in this variable.
         let state_directory = || std::env::var_os("STATE_DIRECTORY").map(PathBuf::from);
         let data = arguments
@@ -158,6 +161,7 @@ impl Settings {
             .or_else(state_directory);
         let data = data.unwrap_or_else(|| "diwan-data".into());
         let restored = restored::add_defaults(&mut table, &data)?;
+
         let host = arguments.host.or(file.host);
         let kept_local = match host {
             None => Vec::new(),
@@ -169,6 +173,7 @@ impl Settings {
             }
             Some(host) => host::add_host_addresses(&mut table, host),
         };
+
         let completed;
         let text = if host.is_some() || !implied.is_empty() || !restored.is_empty() {
             completed = table.to_string();
@@ -177,6 +182,7 @@ impl Settings {
         } else {
             text
         };
+
         let config_error = |what: &dyn fmt::Display| ConfigError(what.to_string());
         let node = match (&arguments.node, &file.node) {
             (Some(node), _) => node.clone(),
@@ -187,6 +193,7 @@ impl Settings {
                 (None, None) => PeerId::new("127.0.0.1", host::NODE_PORT),
             },
         };
+
         let join = arguments.join || file.join && arguments.peers.is_empty();
         let peers = if arguments.peers.is_empty() {
             &file.peers
@@ -194,6 +201,7 @@ impl Settings {
             &arguments.peers
         };
         let initial = initial_members(&node, peers, join)?;
+
         let admin = arguments.admin.unwrap_or(file.admin);
         if arguments.admin.is_some() {
             explicit_keys.insert("admin".to_owned());
@@ -205,6 +213,7 @@ impl Settings {
                 admin.port()
             )));
         }
+
         check_group_name(&file.raft.group)?;
         check_in_range(
             "raft.election_timeout_ms",
@@ -294,6 +303,7 @@ impl Settings {
             1 << 10,
             1 << 40,
         )?;
+
         let url = arguments.log.as_ref().or(file.engine.url.as_ref());
         let external_store_address = url.map(|url| url.parse()).transpose();
         let external_store_address = external_store_address
@@ -304,11 +314,13 @@ impl Settings {
                     .to_owned(),
             ));
         }
+
         let jraft = file.raft.jraft.iter().map(|address| address.parse());
         let jraft: Result<_, _> = jraft.collect();
         let jraft = jraft.map_err(|error: diwan_runtime::JraftAddressError| {
             ConfigError(format!("raft.jraft: {error}"))
         })?;
+
         let (mut roles, mut disabled_by_external_store) = (Vec::new(), Vec::new());
         for role in ROLES {
             let config = (role.read)(text)?;
@@ -326,6 +338,7 @@ impl Settings {
             }
             roles.push((role, is_enabled.then_some(config)));
         }
+
         if file.console.certificate.is_none() && file.console.key.is_none() {
             file.console.certificate = file.security.certificate.clone();
             file.console.key = file.security.key.clone();
@@ -333,6 +346,7 @@ impl Settings {
         let console = console_port::ConsolePort::from_settings(&file.console, &file.tls)?;
         let access = ProbeAccess::from_settings(&file.probe)?;
         let probe = arguments.probe.or(file.probe.listen);
+
         let own_ports = NodePorts {
             node: &node,
             listen: file.listen,
@@ -343,6 +357,7 @@ impl Settings {
         let shared = SharedSettings::collect(&table, enabled_roles.clone().map(|(role, _)| *role));
         let enabled_roles: Vec<&str> = enabled_roles.map(|(role, _)| role.name).collect();
         let transport = Transport::new(&file.security, &table, &own_ports, &enabled_roles)?;
+
         Ok(Self {
             transport,
             implied,
@@ -406,6 +421,7 @@ fn initial_members(
             )),
         };
     }
+
     let mut members: Vec<PeerId> = Vec::new();
     for peer in peers.iter().filter(|peer| !peer.is_empty()) {
         let peer: PeerId = peer
@@ -416,6 +432,7 @@ fn initial_members(
         }
         members.push(peer);
     }
+
     if members.is_empty() {
         members.push(node.clone());
     }
@@ -488,6 +505,7 @@ fn check_key(
     if all_keys().any(|candidate| candidate == (table, name)) {
         return Ok(());
     }
+
     let line = text[..key.span().start].matches('\n').count() + 1;
     // Prefer the same key in another table to a different key in this table.
     let nearest = all_keys().min_by_key(|(key_table, key)| {

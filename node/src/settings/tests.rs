@@ -102,9 +102,11 @@ fn node_name_defaults_to_the_one_in_the_data_directory() {
         let settings = Settings::from_text(&arguments, "");
         settings.map(|settings| settings.node.to_string())
     };
+
     assert_eq!(node_name_in(root.path()).unwrap(), "127.0.0.1:8701");
     let default_settings = Settings::from_text(&Overrides::default(), "").unwrap();
     assert_eq!(default_settings.node.to_string(), "127.0.0.1:8701");
+
     std::fs::write(root.path().join("node"), "diwan 1\n10.0.0.1:9\n").unwrap();
     assert_eq!(node_name_in(root.path()).unwrap(), "10.0.0.1:9");
 }

@@ -40,6 +40,7 @@ impl Certificate {
                 "security.{key} requires security.{missing}"
             )))
         };
+
         let (chain, key) = match (&table.certificate, &table.key) {
             (Some(chain), Some(key)) => (chain.clone(), key.clone()),
             (Some(_), None) => return missing_key_error("certificate", "key"),
@@ -48,6 +49,7 @@ impl Certificate {
             _ if table.tls_only => return missing_key_error("tls_only", "certificate"),
             _ => return Ok(None),
         };
+
         let client_auth = match table.client_ca {
             None => ClientAuth::None,
             Some(_) if table.require_client_certificate => ClientAuth::Required,
@@ -67,6 +69,7 @@ impl Certificate {
             std::fs::read(path)
                 .map_err(|error| ConfigError(format!("security.{key} = {path:?}: {error}")))
         };
+
         let client_ca = files.client_ca.as_deref();
         let pem = Pem {
             chain: Some(read("certificate", &files.chain)?),
@@ -74,12 +77,14 @@ impl Certificate {
             ca: client_ca.map(|path| read("client_ca", path)).transpose()?,
             alpn: vec![b"h2".to_vec(), b"http/1.1".to_vec()],
         };
+
         let build = |keys: &str, clients| {
             ServerTls::from_pem(vec![(None, pem.clone())], clients)
                 .map_err(|error| ConfigError(format!("{keys}: {error}")))
         };
         let anonymous = build("security.certificate, security.key", ClientAuth::None)?;
         let verifying = build("security.client_ca", files.client_auth)?;
+
         if let Some(end) = read_expiry_time(&files.chain) {
             EXPIRY.set(end as f64);
         }

@@ -19,11 +19,13 @@ pub(crate) fn add_defaults(file: &mut Table, security: &ClientSecurity) -> BTree
             );
         }
     }
+
     // A client could avoid a required certificate by connecting without TLS.
     let verifies_clients = security.client_ca.is_some() && security.require_client_certificate;
     if security.certificate.is_some() && (security.strict || verifies_clients) {
         defaults.push(("security", "tls_only", true));
     }
+
     let mut added = BTreeSet::new();
     for (name, key, value) in defaults {
         let table = file.entry(name).or_insert_with(|| Table::new().into());

@@ -23,6 +23,7 @@ pub(crate) fn assess_port(port: &Port, address: SocketAddr) -> PortReport {
     } else {
         PortStatus::Open
     };
+
     let allow = port.allow.networks().iter();
     PortReport {
         key: port.kind.key.to_owned(),
@@ -54,12 +55,14 @@ fn suggest_fix(port: &Port, status: PortStatus) -> String {
             _ => format!("set {tls}"),
         };
     }
+
     let allow_key = own_allow_key(port.kind).unwrap_or_else(|| "security.allow".to_owned());
     let allow = if port.allow.is_empty() {
         format!("list the clients' networks in {allow_key}")
     } else {
         format!("narrow {allow_key}, which admits every address")
     };
+
     let protect = match (status, port.tls) {
         (PortStatus::Open, _) if port.missing_authentication.is_empty() => return allow,
         (PortStatus::Open, _) => format!("set {}", port.missing_authentication.join(" and ")),

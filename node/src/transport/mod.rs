@@ -68,9 +68,11 @@ impl Transport {
             "client_certificate_except",
             &security.client_certificate_except,
         )?;
+
         let certificate = Certificate::load(security)?;
         let port = |kind| Port::new(kind, security, certificate.as_ref(), file);
         let ports: Arc<[Port]> = all_ports().map(port).collect::<Result<_, _>>()?;
+
         let planned = |port| Some((port, planned_address(port, file, node_ports, roles)?));
         let planned: Vec<_> = ports.iter().filter_map(planned).collect();
         check_shared_sockets(&planned)?;
@@ -79,6 +81,7 @@ impl Transport {
         } else {
             Vec::new()
         };
+
         Ok(Self {
             ports,
             certificate,
@@ -127,6 +130,7 @@ impl Transport {
                 let labels = [("port", port.kind.key), label];
                 readings.add(name, help, &labels, counter.load(Relaxed) as f64);
             };
+
             let add_rejections = |reason, counter| {
                 let help = "Connections rejected by a port's allow list or TLS settings";
                 add(
@@ -145,6 +149,7 @@ impl Transport {
                     counter,
                 );
             };
+
             if !port.allow.is_empty() {
                 add_rejections("allow_list", &counters.rejected_address);
             }
@@ -236,6 +241,7 @@ fn check_shared_sockets(planned: &[(&Port, SocketAddr)]) -> Result<(), ConfigErr
     let clients = planned
         .iter()
         .filter(|(port, address)| can_share(port) && address.port() != 0);
+
     for (index, (current, address)) in clients.clone().enumerate() {
         let mut sharing = clients
             .clone()
@@ -263,6 +269,7 @@ fn check_strict(planned: &[(&Port, SocketAddr)]) -> Result<Vec<PortReport>, Conf
     if open.is_empty() {
         return Ok(unencrypted);
     }
+
     let mut message = "security.strict: these ports are outside loopback and have neither authentication nor an allow list:".to_owned();
     for port in open {
         let fix = port.fix.unwrap_or_default();

@@ -49,6 +49,7 @@ impl Port {
             }
             _ => (Encryption::Off, false),
         };
+
         let has_node_tls = kind.key == "node" && is_set(file, "tls.certificate");
         let node_tls_mode = setting_value(file, "tls.mode").and_then(Value::as_str);
         let accepts_plaintext = node_tls_mode.is_some_and(|mode| mode != "required");
@@ -70,6 +71,7 @@ impl Port {
         if !missing_authentication.is_empty() {
             authentication.clear();
         }
+
         if requires_client_certificate && tls == Tls::Required {
             authentication.push("security.client_ca");
         }
@@ -87,6 +89,7 @@ impl Port {
             let allow = allow.clone();
             Arc::new(move |ip| allow.contains(ip)) as AddressFilter
         });
+
         Ok(Self {
             kind,
             policy: PortPolicy::new(kind.key, filter, encryption),

@@ -38,6 +38,7 @@ async fn get_readiness(State(proxy): State<Proxy>) -> (StatusCode, String) {
 async fn get_status(proxy: Proxy, _: ApiRequest) -> Reply<ProxyStatus> {
     let databases = proxy.databases().into_iter().map(Database::from);
     let (clients, transactions) = (proxy.totals(), proxy.transaction_totals());
+
     Ok(Json(ProxyStatus {
         clients: ClientCounts {
             open: clients.open,
@@ -80,6 +81,7 @@ async fn resolve_transaction(proxy: Proxy, call: ApiRequest) -> Reply<Resolved> 
             ));
         }
     };
+
     let branches = proxy
         .resolve_transaction(call.path_parameter("id"), commits)
         .await
@@ -126,6 +128,7 @@ async fn get_metrics(State(proxy): State<Proxy>) -> String {
             totals.errors,
         ),
     ];
+
     readings.add_all("diwan_db_", client_metrics);
     let databases = proxy.databases();
     for database in &databases {
@@ -161,6 +164,7 @@ async fn get_metrics(State(proxy): State<Proxy>) -> String {
             readings.add(&format!("diwan_db_{name}"), help, &labels, value as f64);
         }
     }
+
     if let Some(cluster) = proxy.cluster() {
         add_transaction_metrics(&proxy, &readings);
         let counters = &cluster.counters;
@@ -169,6 +173,7 @@ async fn get_metrics(State(proxy): State<Proxy>) -> String {
             .iter()
             .map(|database| database.unfinished_ddl_count())
             .sum();
+
         readings.add_all(
             "diwan_db_",
             [
@@ -215,6 +220,7 @@ async fn get_metrics(State(proxy): State<Proxy>) -> String {
             ],
         );
     }
+
     readings.text(Format::Text, &[])
 }
 
@@ -232,6 +238,7 @@ fn add_transaction_metrics(proxy: &Proxy, readings: &Readings) {
         );
         readings.add(name, help, &[("end", outcome)], count as f64);
     }
+
     for (outcome, count) in [
         ("committed", totals.committed_late),
         ("rolled_back", totals.rolled_back_late),

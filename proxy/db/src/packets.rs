@@ -79,6 +79,7 @@ impl PacketStream {
                     return Err(payload_too_long());
                 }
             }
+
             while self.excess.as_ref().is_none_or(|excess| excess.bytes == 0)
                 && let Some(header) = self.input.get(..HEADER_BYTES)
             {
@@ -97,11 +98,13 @@ impl PacketStream {
                     });
                     continue 'more;
                 }
+
                 let missing = (HEADER_BYTES + length).saturating_sub(self.input.len());
                 if missing > 0 {
                     self.input.reserve(missing.min(READ_BYTES * 16));
                     break;
                 }
+
                 self.sequence = header[3].wrapping_add(1);
                 self.input.advance(HEADER_BYTES);
                 let payload = self.input.split_to(length);
@@ -113,6 +116,7 @@ impl PacketStream {
                     return Ok(std::mem::take(&mut self.partial_payload).freeze());
                 }
             }
+
             // While earlier payloads are in use, fill the rest of the buffer before allocating one.
             let free = self.input.capacity() - self.input.len();
             if !self.input.try_reclaim(READ_BYTES) && free < READ_BYTES / 4 {
@@ -248,6 +252,7 @@ mod tests {
             assert_eq!(read.unwrap().len(), length);
             assert!(reader.is_idle_and_open().await);
         }
+
         writer.write_command(&vec![7; MESSAGE_BYTES_MAX + 1]);
         writer.write_command(b"next");
         let (written, read) = tokio::join!(writer.flush(), async {
@@ -257,6 +262,7 @@ mod tests {
         assert_eq!(read.0.unwrap_err().kind(), io::ErrorKind::FileTooLarge);
         // The sequence number that the response must have.
         assert_eq!((read.1, &read.2.unwrap()[..]), (5, &b"next"[..]));
+
         drop(writer);
         assert!(!reader.is_idle_and_open().await);
         assert!(reader.read().await.is_err());

@@ -66,6 +66,7 @@ pub(crate) async fn relay_plain(
                 if count == 0 {
                     return Poll::Ready(Ok(RelayStep::End));
                 }
+
                 let bytes = &buffer[..held_back.len() + count];
                 let passage = inspect(bytes);
                 let (forwarded, remainder) = bytes.split_at(passage.bytes);
@@ -73,11 +74,13 @@ pub(crate) async fn relay_plain(
                 if passage.changes_user {
                     return Poll::Ready(Ok(RelayStep::Stop(rest, remainder.to_vec())));
                 }
+
                 held_back.clear();
                 held_back.extend_from_slice(remainder);
                 Poll::Ready(io::Result::Ok(RelayStep::Rest(rest)))
             })
         });
+
         match step.await? {
             RelayStep::End => return Ok(RelayOutcome::All),
             RelayStep::Rest(rest) if rest.is_empty() => {}
@@ -118,12 +121,14 @@ pub(crate) async fn relay_tls(
         if count == 0 {
             return Ok(RelayOutcome::All);
         }
+
         let filled = held_back + count;
         let passage = inspect(&buffer[..filled]);
         let writing = traffic.begin_write();
         to.write_all(&buffer[..passage.bytes]).await?;
         to.flush().await?;
         drop(writing);
+
         if passage.changes_user {
             return Ok(RelayOutcome::ChangeOfUser(
                 buffer[passage.bytes..filled].to_vec(),

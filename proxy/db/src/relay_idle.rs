@@ -52,6 +52,7 @@ impl RelayTraffic {
             let Some((byte, rest)) = bytes.split_first() else {
                 break;
             };
+
             // A header is a 3-byte little-endian length and a sequence number. The upper bits of
             // `head` count the header bytes received.
             let (count, length) = (head >> 24, head & 0xff_ffff);
@@ -64,6 +65,7 @@ impl RelayTraffic {
                 ),
             };
         }
+
         self.packet_bytes_left.store(packet_bytes_left, Relaxed);
         self.head.store(head, Relaxed);
         self.read_count.fetch_add(1, Relaxed);
@@ -125,12 +127,14 @@ pub(crate) async fn has_transaction(
     write_packet(&mut ping, 0, &[Command::PING]);
     server.write_all(&ping).await?;
     server.flush().await?;
+
     loop {
         let mut head = [0; HEAD_BYTES];
         server.read_exact(&mut head).await?;
         let length = u32::from_le_bytes([head[0], head[1], head[2], 0]) as usize;
         let mut payload = vec![0; length.min(OK_BYTES_MAX)];
         server.read_exact(&mut payload).await?;
+
         // The first packet of a response has sequence number 1.
         if head[3] == 1
             && length <= OK_BYTES_MAX
@@ -139,6 +143,7 @@ pub(crate) async fn has_transaction(
         {
             return Ok(done.status & ServerStatus::IN_TRANSACTION != 0);
         }
+
         client.write_all(&head).await?;
         client.write_all(&payload).await?;
         let rest = (length - payload.len()) as u64;
@@ -157,6 +162,7 @@ mod tests {
         for length in [0, 1, 300, 70_000] {
             write_packet(&mut bytes, 1, &vec![7; length]);
         }
+
         for step in [1, 3, 4, 5, 1000, bytes.len()] {
             let traffic = RelayTraffic::default();
             let mut ends = 0;
@@ -189,10 +195,12 @@ mod tests {
             write_packet(&mut rest, number, &vec![1; length]);
         }
         server_end.write_all(&rest).await.unwrap();
+
         let ok = [0, 0, 0, 3, 0, 0, 0];
         let mut response = Vec::new();
         write_packet(&mut response, 1, &ok);
         server_end.write_all(&response).await.unwrap();
+
         let mut client = Vec::new();
         assert!(has_transaction(&mut proxy_end, &mut client).await.unwrap());
         assert_eq!(client, rest);

@@ -158,6 +158,7 @@ impl Proxy {
                 (load(&counters.statements), load(&counters.errors))
             }
         };
+
         ClientTotals {
             open: load(&self.counters.open),
             logins: load(&self.counters.logins),
@@ -202,6 +203,7 @@ impl Proxy {
         let (proxy, client, workers) = (self.clone(), client.into_std()?, Workers::shared()?);
         let counters = proxy.counters.clone();
         counters.open.fetch_add(1, Relaxed);
+
         workers.spawn_connection(async move |core| {
             let outcome = tokio::spawn(async move { proxy.serve_client(client, peer, core).await });
             if let Err(error) = outcome.await {
@@ -235,6 +237,7 @@ impl Proxy {
         if let ProxyMode::Database(_, close_signal) = self.mode() {
             close_signal.send_replace(true);
         }
+
         while self.totals().open > 0 && Instant::now() < deadline {
             if let Some(cluster) = self.cluster() {
                 // An idle session can be closed without losing work.
@@ -246,6 +249,7 @@ impl Proxy {
             }
             sleep(POLL_INTERVAL).await;
         }
+
         let remaining = self.totals().open;
         if let ProxyMode::Cluster(live) = self.mode() {
             live.leave().await;
@@ -265,6 +269,7 @@ impl Proxy {
                 self.serve_managed(live, client, peer, core).await
             }
         };
+
         let Err(error) = outcome else {
             return;
         };
@@ -295,6 +300,7 @@ impl Proxy {
         ));
         let single = login.await?;
         self.counters.logins.fetch_add(1, Relaxed);
+
         let mut commands = CommandScanner::default();
         let outcome = single.run(settings, peer.ip(), &mut commands, close_signal);
         log_connection_end(peer, outcome.await);
@@ -331,11 +337,13 @@ impl Proxy {
             connection: id,
             ..client_handshake(&cluster.greeting, cluster.greeting.capabilities)
         };
+
         let ClientHandshake {
             mut connection,
             login,
             sequence,
         } = exchange_handshake(client, &greeting, self.tls.as_ref()).await?;
+
         let mut channel = LoginChannel::new(&mut connection, sequence);
         let user =
             authenticate_client(settings, &mut channel, peer.ip(), &greeting, &login).await?;
@@ -343,6 +351,7 @@ impl Proxy {
             Ok(selected) => selected,
             Err(error) => return channel.reject(error).await,
         };
+
         let done = OkPacket {
             status: cluster.greeting.status,
             ..OkPacket::default()
@@ -350,6 +359,7 @@ impl Proxy {
         channel.write(&done.write(false, false)).await?;
         self.counters.logins.fetch_add(1, Relaxed);
         tracing::debug!(session = id, %peer, user = user.name, "client logged in");
+
         let packets = PacketStream::new(connection.into_duplex());
         Ok(Session::new(
             live,

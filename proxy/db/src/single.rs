@@ -46,6 +46,7 @@ pub(crate) async fn log_in_relayed(
             return LoginChannel::new(&mut client, 0).reject(error).await;
         }
     };
+
     let Ok(mut greeting) = ServerHandshake::read(&first_packet) else {
         // The server sent an error such as "Too many connections", so forward it.
         LoginChannel::new(&mut client, 0)
@@ -54,6 +55,7 @@ pub(crate) async fn log_in_relayed(
         let reason = format!("{} did not send a valid handshake", source.name);
         return Err(LoginError::Refused(reason));
     };
+
     let proxy_handshake =
         client_handshake(&greeting, greeting.capabilities & !UNSUPPORTED_CAPABILITIES);
     let ClientHandshake {
@@ -63,6 +65,7 @@ pub(crate) async fn log_in_relayed(
     } = exchange_handshake(client, &proxy_handshake, tls).await?;
     let mut client = LoginChannel::new(&mut connection, sequence);
     authenticate_client(settings, &mut client, peer, &proxy_handshake, &login).await?;
+
     let login = Login {
         database: physical_database_name(settings, &login.database),
         ..login
@@ -82,6 +85,7 @@ pub(crate) async fn log_in_relayed(
         let ok_packet = set_session_variables(source, &mut server, ok_packet).await?;
         Ok((server, ok_packet))
     };
+
     let (server, ok_packet) = match logged_in.await {
         Ok(logged_in) => logged_in,
         Err(LoginError::Server(error)) => return client.reject(error).await,
@@ -122,6 +126,7 @@ impl RelayedConnection {
         let greeting = self.greeting;
         let traffic = RelayTraffic::default();
         traffic.record_server_data(&[]);
+
         let mut inspect_client = |bytes: &[u8]| {
             traffic.record_client_data();
             commands.scan(bytes)
@@ -130,6 +135,7 @@ impl RelayedConnection {
             traffic.record_server_data(bytes);
             forward_all(bytes)
         };
+
         match (self.client, self.server) {
             (Connection::Plain(client), Connection::Plain(server)) => {
                 let (mut client_half, mut to_client) = client.into_split();
@@ -147,6 +153,7 @@ impl RelayedConnection {
                     }
                                             }
                                         };
+
                     let RelayOutcome::ChangeOfUser(command_start) = outcome else {
                         return Ok(());
                     };
@@ -178,6 +185,7 @@ impl RelayedConnection {
                     }
                                             }
                                         };
+
                     let RelayOutcome::ChangeOfUser(command_start) = outcome else {
                         return Ok(());
                     };
@@ -214,6 +222,7 @@ async fn relay_change_user(
     let mut channel = LoginChannel::new(&mut client, 0);
     let request = ChangeUser::read(&channel.read().await?)?;
     authenticate_change_user(settings, &mut channel, peer, &request).await?;
+
     let source = &settings.sources[0];
     let request = ChangeUser {
         database: physical_database_name(settings, &request.database),
@@ -223,12 +232,14 @@ async fn relay_change_user(
         let ok_packet = log_in_again(source, server, greeting, &request).await?;
         set_session_variables(source, server, ok_packet).await
     };
+
     let ok_packet = match logged_in.await {
         Ok(ok_packet) => ok_packet,
         Err(LoginError::Server(error)) => return channel.reject(error).await,
         Err(error) => return channel.reject(unreachable_error(source, &error)).await,
     };
     channel.write(&ok_packet).await?;
+
     if command_start.is_empty() {
         Ok(())
     } else {

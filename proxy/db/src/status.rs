@@ -139,6 +139,7 @@ impl Cluster {
                 connections: self.pool.counts(source),
             }
         };
+
         self.settings.active_sources().map(status).collect()
     }
 
@@ -265,6 +266,7 @@ impl Proxy {
         let Some(cluster) = self.cluster() else {
             return TransactionTotals::default();
         };
+
         let load = |counter: &AtomicU64| counter.load(Relaxed);
         let counters = &cluster.counters;
         TransactionTotals {
@@ -310,6 +312,7 @@ impl Proxy {
         else {
             return Err(unknown());
         };
+
         let mut resolved_count = 0;
         for (mut backend, branches) in cluster.list_prepared_branches().await {
             for branch in branches {
@@ -317,6 +320,7 @@ impl Proxy {
                 if displayed_transaction_id(&branch, resolution) != id {
                     continue;
                 }
+
                 let managed_error = |reason| Err(ResolveError::Own(id.to_owned(), reason));
                 match resolution {
                     None if logs.belongs_to_peer(&branch) => {
@@ -339,6 +343,7 @@ impl Proxy {
                     }
                     _ => {}
                 }
+
                 let outcome = resolve_branch(&mut backend, &branch, commits).await;
                 let outcome = outcome.map_err(|error| ResolveError::Database(error.to_string()))?;
                 if commits && outcome == BranchOutcome::AsWanted {
@@ -348,6 +353,7 @@ impl Proxy {
                 resolved_count += 1;
             }
         }
+
         match resolved_count {
             0 => Err(unknown()),
             resolved_count => Ok(resolved_count),

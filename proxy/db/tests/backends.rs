@@ -55,6 +55,7 @@ fn databases_of_other_versions_work_together() {
         );
         let running = start_bank(name, &private_server, |text| text);
         let mut client = running.client();
+
         begin_transfer(&mut client);
         client.query_ok("COMMIT");
         assert_eq!(client.query_text(BALANCES), "90, 110");
@@ -79,6 +80,7 @@ fn databases_of_other_versions_work_together() {
 fn start_handshake_only_server(version: &'static str, capabilities: u32) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
+
     thread::spawn(move || {
         let mut connections: Vec<TcpStream> = Vec::new();
         for client in listener.incoming() {
@@ -93,6 +95,7 @@ fn start_handshake_only_server(version: &'static str, capabilities: u32) -> Sock
                 salt: [b'x'; SALT_BYTES],
                 plugin: NATIVE_PASSWORD.into(),
             };
+
             let mut packet = Vec::new();
             write_packet(&mut packet, 0, &handshake.write());
             // The proxy may have disconnected.
@@ -120,6 +123,7 @@ fn old_or_unresponsive_database_fails_only_its_own_statements() {
             "CREATE TABLE {name}.account (id BIGINT PRIMARY KEY, balance BIGINT)"
         ));
         root.query_ok(&format!("INSERT INTO {name}.account VALUES (0, 100)"));
+
         let mock = start_handshake_only_server("5.5.62", capabilities);
         let running = RunningProxy::start_with(
             &[shared_servers()[0].address(), mock],
@@ -130,6 +134,7 @@ fn old_or_unresponsive_database_fails_only_its_own_statements() {
         let mut client = running.client();
         let balance = "SELECT balance FROM account WHERE id = ";
         assert_eq!(client.query_text(&format!("{balance}0")), "100");
+
         let error = client.query(&format!("{balance}1")).unwrap_err();
         assert_eq!(error.number, 1429, "{error}");
         // The circuit breaker replaces the cause after ten seconds of silence.
@@ -139,6 +144,7 @@ fn old_or_unresponsive_database_fails_only_its_own_statements() {
             "{error}"
         );
         assert_eq!(client.query_text(&format!("{balance}0")), "100");
+
         let up: Vec<bool> = running
             .proxy
             .databases()
@@ -167,10 +173,12 @@ fn transactions_stay_atomic_when_a_server_becomes_read_only() {
             server.client("").query_ok(grant);
         }
     }
+
     let running = start_bank("closing", &private_server, |text| {
         text.replace("username: root", "username: teller")
     });
     let mut client = running.client();
+
     // The server would still prepare the branch, but a promoted replica might never receive it.
     begin_transfer(&mut client);
     root.query_ok("SET GLOBAL read_only = ON");
@@ -180,6 +188,7 @@ fn transactions_stay_atomic_when_a_server_becomes_read_only() {
         client.query_error("INSERT INTO account VALUES (3, 100)"),
         1290
     );
+
     root.query_ok("SET GLOBAL read_only = OFF");
     begin_transfer(&mut client);
     client.query_ok("COMMIT");
@@ -191,6 +200,7 @@ fn transactions_stay_atomic_when_a_server_becomes_read_only() {
     root.query_ok("SET GLOBAL read_only = ON");
     let error = client.query("COMMIT").unwrap_err();
     assert_eq!(&error.state, b"40001", "{error}");
+
     // Reads still work, and so do writes to other databases.
     client.query_ok("BEGIN");
     client.query_ok("UPDATE account SET balance = 80 WHERE id = 0");
@@ -211,6 +221,7 @@ fn restarted_server_is_used_again() {
     begin_transfer(&mut client);
     client.query_ok("COMMIT");
     assert_eq!(client.query_text(BALANCES), "90, 110");
+
     private_server.kill();
     let error = client.query(BALANCES).unwrap_err();
     assert!([1429, 1158].contains(&error.number), "{error}");
@@ -218,6 +229,7 @@ fn restarted_server_is_used_again() {
         client.query_text("SELECT balance FROM account WHERE id = 0"),
         "90"
     );
+
     private_server.run();
     // The existing session uses the restarted server without reconnecting.
     eventually("the restarted server to be used", || client.query(BALANCES));

@@ -77,6 +77,7 @@ fn random_command(seed: &mut u64) -> Vec<u8> {
         Command::RESET_CONNECTION,
         random_below(seed, 256) as u8,
     ];
+
     let mut payload = vec![codes[random_below(seed, codes.len())]];
     match payload[0] {
         Command::QUERY | Command::STMT_PREPARE => {
@@ -96,9 +97,11 @@ fn random_input_does_not_affect_other_sessions() {
     let running = RunningProxy::start("nonsense");
     let mut witness = running.client();
     witness.query_ok("CREATE TABLE item (id BIGINT PRIMARY KEY, name VARCHAR(20))");
+
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
     println!("SEED={seed}");
     let mut random = seed;
+
     for _ in 0..60 {
         let mut client = TestClient::connect(running.address, "ann", "ann", "bank").unwrap();
         for _ in 0..25 {
@@ -106,6 +109,7 @@ fn random_input_does_not_affect_other_sessions() {
             client.send_command(&random_command(&mut random));
         }
     }
+
     for _ in 0..60 {
         // Send malformed packets before logging in.
         let mut stream = TcpStream::connect(running.address).unwrap();
@@ -117,6 +121,7 @@ fn random_input_does_not_affect_other_sessions() {
         bytes.truncate(random_below(&mut random, bytes.len() + 1));
         stream.write_all(&bytes).unwrap();
     }
+
     eventually_value(|| running.proxy.totals(), |totals| totals.open <= 1);
     assert_eq!(running.proxy.totals().defects, 0);
     assert_eq!(witness.query_text("SELECT 1"), "1");
@@ -129,6 +134,7 @@ fn oversized_commands_are_rejected() {
     let running = RunningProxy::start("long");
     let mut client = running.client();
     client.query_ok("CREATE TABLE item (id BIGINT PRIMARY KEY)");
+
     let mut stream = client.stream();
     let mut send = |payload: &[u8]| {
         for (number, part) in (0..).zip(payload.chunks(PAYLOAD_BYTES_MAX)) {
@@ -137,9 +143,11 @@ fn oversized_commands_are_rejected() {
             stream.write_all(part).unwrap();
         }
     };
+
     // Exceed the proxy's packet limit.
     send(&vec![b' '; 5 * PAYLOAD_BYTES_MAX + 1]);
     assert_eq!(client.next_result().unwrap_err().number, 1153);
+
     // Exceed the database's packet limit. The proxy rejects the command itself, and the transaction
     // continues.
     client.query_ok("BEGIN");
@@ -161,6 +169,7 @@ fn invalid_statements_fail_without_ending_the_session() {
     );
     client
         .query_ok("INSERT INTO item VALUES (1, 'a''b', 1.5), (2, 'c\\\\d', 2.5), (3, NULL, NULL)");
+
     // Give one shard a different schema.
     shared_servers()[0]
         .client("wrong")
@@ -170,6 +179,7 @@ fn invalid_statements_fail_without_ending_the_session() {
         root.query_ok("CREATE TABLE transfer (id BIGINT PRIMARY KEY)");
         root.query_ok("INSERT INTO transfer VALUES (1), (2)");
     }
+
     let ids: Vec<String> = (3..100_003).map(|id| id.to_string()).collect();
     let long = format!("SELECT COUNT(*) FROM item WHERE id IN ({})", ids.join(","));
     for (sql, expected) in [
@@ -192,11 +202,13 @@ fn invalid_statements_fail_without_ending_the_session() {
             &sql[..sql.len().min(80)]
         );
     }
+
     client.query_ok("SET sql_mode = 'ANSI_QUOTES,NO_BACKSLASH_ESCAPES'");
     assert_eq!(
         client.query_text("SELECT \"name\" FROM item WHERE name = 'c\\d'"),
         "c\\d"
     );
+
     client.query_ok("SET sql_mode = DEFAULT, max_heap_table_size = 16384");
     client.query_ok("CREATE TABLE account (id BIGINT PRIMARY KEY, name CHAR(250)) ENGINE = MEMORY");
     let rows: Vec<String> = (0..1000).map(|id| format!("({id}, 'x')")).collect();
@@ -224,6 +236,7 @@ fn invalid_statements_fail_without_ending_the_session() {
         }
     }
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
+
     // Pass a date where a number is expected, and then too few parameters.
     let statement = client
         .prepare("SELECT name FROM item WHERE id = ?")
@@ -245,6 +258,7 @@ fn invalid_statements_fail_without_ending_the_session() {
         client.execute(statement.statement, &[]).unwrap_err().number,
         1210
     );
+
     assert_eq!(client.query_text("SELECT SUM(price) FROM item"), "4.00");
     assert!(running.proxy.totals().errors >= 11);
 }
@@ -260,11 +274,13 @@ fn write_rejected_by_one_database_is_rolled_back_on_the_others() {
         client.query_ok("CREATE TABLE closed.account (id BIGINT PRIMARY KEY, balance BIGINT)");
         client.query_ok(&format!("INSERT INTO closed.account VALUES ({index}, 100)"));
     }
+
     read_only_server
         .client("")
         .query_ok("SET GLOBAL TRANSACTION READ ONLY");
     let running = RunningProxy::start_with(&addresses, "closed", |text| text, None);
     let mut client = running.client();
+
     assert_eq!(
         client.query_error("INSERT INTO account VALUES (2, 1), (3, 1)"),
         1792

@@ -62,6 +62,7 @@ fn a_group_follows_its_only_writable_member() {
         members,
         "writeDataSourceName: ds_0, readDataSourceNames: [ds_0, ds_1], followPrimary: true",
     );
+
     let mut in_transaction = running.client();
     in_transaction.query_ok("BEGIN");
     in_transaction.query_ok("INSERT INTO item VALUES (5, 5)");
@@ -122,6 +123,7 @@ fn old_rules_use_the_primary_in_a_transaction_and_a_hung_replica_is_skipped() {
         members,
         "type: Static, props: {write-data-source-name: ds_0, read-data-source-names: ds_1}",
     );
+
     let mut client = running.client();
     client.query_ok("BEGIN");
     assert_eq!(client.query_text(READ_PORT), port_text(primary));
@@ -174,9 +176,11 @@ fn a_dead_first_shard_fails_only_the_statements_that_need_it() {
     create_item(&first, "dead_first", 0);
     create_item(shared_servers()[0], "dead_first", 1);
     let addresses = [first.address(), shared_servers()[0].address()];
+
     let earlier = RunningProxy::start_with(&addresses, "dead_first", |text| text, None);
     earlier.client().query_ok("CREATE TABLE rate (percent INT)");
     earlier.client().query_ok("CREATE TABLE single (id INT)");
+
     let mut lock_owner = earlier.client();
     lock_owner.query_ok("DO GET_LOCK('name', 0)");
     let mut idle = earlier.client();
@@ -202,6 +206,7 @@ fn a_dead_first_shard_fails_only_the_statements_that_need_it() {
         ] {
             client.query_ok(sql);
         }
+
         let select = client
             .prepare("SELECT amount FROM item WHERE id = ?")
             .unwrap()

@@ -41,6 +41,7 @@ fn be_a_proxy() {
         data: Some(path.with_file_name("data")),
         ..StartOptions::default()
     };
+
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let proxy = Proxy::start(settings, &options).await.unwrap();
@@ -57,6 +58,7 @@ fn spawn_proxy_process(configuration: &Path) -> (Child, SocketAddr) {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
+
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
     for line in lines {
         if let Some(address) = line.unwrap().strip_prefix("listening ") {
@@ -90,6 +92,7 @@ impl TransferClients {
         for id in 0..ACCOUNTS {
             client.query_ok(&format!("INSERT INTO account VALUES ({id}, 1000)"));
         }
+
         let address = Arc::new(Mutex::new(address));
         let next = Arc::new(AtomicU64::new(0));
         let is_stopped = Arc::new(AtomicBool::new(false));
@@ -119,18 +122,21 @@ impl TransferClients {
     /// that each transfer matches its reported outcome.
     fn stop_and_verify(self, transfers_min: usize) {
         self.is_stopped.store(true, Relaxed);
+
         let mut reported = ClientRecord::default();
         for client in self.clients {
             let record = client.join().unwrap();
             reported.committed.extend(record.committed);
             reported.rolled_back.extend(record.rolled_back);
         }
+
         println!(
             "{} transfers: {} committed, {} rolled back at the end",
             self.next.load(Relaxed),
             reported.committed.len(),
             reported.rolled_back.len()
         );
+
         let is_open = || {
             let mut all_servers = shared_servers().into_iter();
             all_servers.any(|server| {
@@ -141,10 +147,12 @@ impl TransferClients {
             })
         };
         eventually("all branches to finish", || !is_open());
+
         let address = *self.address.lock().unwrap();
         let mut client = TestClient::connect(address, "root", "diwan", "bank").unwrap();
         let sum = client.query_text("SELECT SUM(balance), COUNT(*) FROM account");
         assert_eq!(sum, format!("{} {ACCOUNTS}", ACCOUNTS * 1000));
+
         let stored = client.query_ok("SELECT id FROM transfer").rows;
         let stored: BTreeSet<u64> = stored.iter().map(|row| row[0].parse().unwrap()).collect();
         let lost: Vec<_> = reported.committed.difference(&stored).collect();
@@ -183,12 +191,14 @@ fn run_transfers(
             let [from, to] = [(); 2].map(|()| random_below(&mut seed, ACCOUNTS));
             let amount = random_below(&mut seed, 50);
             let id = next.fetch_add(1, Relaxed);
+
             let statements = [
                 "BEGIN".to_owned(),
                 format!("UPDATE account SET balance = balance - {amount} WHERE id = {from}"),
                 format!("UPDATE account SET balance = balance + {amount} WHERE id = {to}"),
                 format!("INSERT INTO transfer VALUES ({id}, {amount})"),
             ];
+
             let mut outcome = Ok(Ok(()));
             for sql in &statements {
                 outcome = client.try_query(sql).map(|response| response.map(|_| ()));
@@ -196,6 +206,7 @@ fn run_transfers(
                     break;
                 }
             }
+
             if matches!(outcome, Ok(Ok(()))) {
                 outcome = client
                     .try_query("COMMIT")
@@ -210,6 +221,7 @@ fn run_transfers(
                     _ => {}
                 }
             }
+
             match outcome {
                 Ok(Ok(())) => {}
                 // The transaction may still be open after a deadlock or lock timeout, so roll it
@@ -246,6 +258,7 @@ fn total_is_conserved_when_the_proxy_is_killed_during_commit() {
     let path = write_config(directory.path(), &bank_configuration(&addresses, "kills"));
     let (mut proxy, first) = spawn_proxy_process(&path);
     let transfer_clients = TransferClients::start(first);
+
     for kill in 0..KILLS {
         // Run some transfers, then kill the proxy when it sends the chosen statement.
         transfer_clients.wait_for_transfers(20);
@@ -260,13 +273,16 @@ fn total_is_conserved_when_the_proxy_is_killed_during_commit() {
             cuts: kill % 2 == 0,
         });
         triggered.recv_timeout(wait_timeout()).unwrap();
+
         proxy.kill().unwrap();
         proxy.wait().unwrap();
         relay.restore();
+
         let (restarted, new_address) = spawn_proxy_process(&path);
         proxy = restarted;
         *transfer_clients.address.lock().unwrap() = new_address;
     }
+
     transfer_clients.stop_and_verify(KILLS * 5);
     proxy.kill().unwrap();
     proxy.wait().unwrap();
@@ -280,10 +296,12 @@ fn slow_client_does_not_grow_proxy_memory() {
     let directory = tempfile::tempdir().unwrap();
     let path = write_config(directory.path(), &bank_configuration(&addresses, "slow"));
     let (mut proxy, address) = spawn_proxy_process(&path);
+
     let mut client = TestClient::connect(address, "root", "diwan", "bank").unwrap();
     client.query_ok("CREATE TABLE item (id BIGINT PRIMARY KEY)");
     let ids: Vec<String> = (0..600).map(|id| format!("({id})")).collect();
     client.query_ok(&format!("INSERT INTO item VALUES {}", ids.join(",")));
+
     let status = format!("/proc/{}/status", proxy.id());
     let memory_kib = || -> u64 {
         let status = std::fs::read_to_string(&status).unwrap();
@@ -293,6 +311,7 @@ fn slow_client_does_not_grow_proxy_memory() {
             .unwrap();
         line.split_whitespace().nth(1).unwrap().parse().unwrap()
     };
+
     let before = memory_kib();
     for (condition, rows) in [("WHERE id = 3 OR id = 6", 2), ("ORDER BY id", 600)] {
         // The result has up to 600 MB, and the client does not read any of it for a while.
@@ -303,6 +322,7 @@ fn slow_client_does_not_grow_proxy_memory() {
         assert!(grown < 64 << 10, "{grown} KiB for {condition}");
         assert_eq!(client.next_result().unwrap().rows.len(), rows);
     }
+
     proxy.kill().unwrap();
     proxy.wait().unwrap();
 }
@@ -313,9 +333,11 @@ fn total_is_conserved_when_connections_drop_at_any_statement() {
     let (relays, addresses) = start_relays("lines");
     let running = RunningProxy::start_with(&addresses, "lines", |text| text, None);
     let transfer_clients = TransferClients::start(running.address);
+
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
     println!("SEED={seed}");
     let mut random = seed;
+
     for _ in 0..CUTS {
         transfer_clients.wait_for_transfers(random_below(&mut random, 15));
         let words = [
@@ -328,15 +350,18 @@ fn total_is_conserved_when_connections_drop_at_any_statement() {
             "XA COMMIT",
             "ONE PHASE",
         ];
+
         let word = words[random_below(&mut random, words.len() as u64) as usize];
         let relay = &relays[random_below(&mut random, relays.len() as u64) as usize];
         let triggered = relay.set_trigger(Trigger {
             word: word.into(),
             cuts: true,
         });
+
         triggered.recv_timeout(wait_timeout()).unwrap();
         thread::sleep(Duration::from_millis(random_below(&mut random, 100)));
         relay.restore();
     }
+
     transfer_clients.stop_and_verify(CUTS * 2);
 }

@@ -47,6 +47,7 @@ fn change_user_starts_a_new_session() {
             assert_eq!(client.command(&[Command::PING]).unwrap()[0], 0);
             client.change_user(plugin, "root", "diwan", "bank").unwrap();
         }
+
         let rejected = client.change_user(NATIVE_PASSWORD, "ann", "wrong", "bank");
         assert!(rejected.unwrap_err().to_string().contains("1045"));
         assert!(

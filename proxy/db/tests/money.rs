@@ -45,9 +45,11 @@ fn connection_loss_before_prepare_rolls_back_all_branches() {
         word: "XA PREPARE".into(),
         cuts: true,
     });
+
     let error = client.query("COMMIT").unwrap_err();
     assert_eq!(&error.state, b"40001", "{error}");
     cut.recv().unwrap();
+
     relays[1].restore();
     eventually("the rollback", || {
         running
@@ -61,6 +63,7 @@ fn connection_loss_before_prepare_rolls_back_all_branches() {
             .block_on(running.proxy.open_transactions())
             .is_empty()
     });
+
     // The transaction's locks have also been released.
     begin_transfer(&mut running.client());
 }
@@ -74,17 +77,20 @@ fn connection_loss_after_the_decision_commits_in_recovery() {
         word: "XA COMMIT".into(),
         cuts: true,
     });
+
     let committed = client.query_ok("COMMIT");
     cut.recv().unwrap();
     assert_eq!(committed.done.warnings, 1);
     let warnings = client.query_text("SHOW WARNINGS");
     assert!(warnings.contains("ds_1"), "{warnings}");
     assert_eq!(stored_balances("after"), ["90", "100", "100"]);
+
     let open = running.runtime.block_on(running.proxy.open_transactions());
     assert_eq!(
         (open[0].state, &open[0].databases[..]),
         ("committing", &["ds_1".to_owned()][..])
     );
+
     relays[1].restore();
     eventually("the commit", || {
         stored_balances("after") == ["90", "110", "100"]
@@ -106,11 +112,13 @@ fn a_lost_connection_ends_the_transaction_and_the_session() {
         word: "balance + 3".into(),
         cuts: true,
     });
+
     let error = client
         .query("UPDATE account SET balance = balance + 3 WHERE id = 2")
         .unwrap_err();
     cut.recv().unwrap();
     relays[2].restore();
+
     assert_eq!(&error.state, b"08S01", "{error}");
     assert!(client.try_query("COMMIT").is_err());
     eventually("the rollback", || {
@@ -149,12 +157,15 @@ fn deadlock_on_one_database_rolls_back_all_branches() {
     let (running, _relays, mut first_client) = start_bank("deadlock");
     let mut second_client = running.client();
     first_client.query_ok("INSERT INTO account VALUES (3, 100)");
+
     first_client.query_ok("BEGIN");
     first_client.query_ok("UPDATE account SET balance = 0 WHERE id = 1");
     first_client.query_ok("UPDATE account SET balance = 0 WHERE id = 0");
+
     second_client.query_ok("BEGIN");
     second_client.query_ok("UPDATE account SET balance = 1 WHERE id = 2");
     second_client.query_ok("UPDATE account SET balance = 1 WHERE id = 3");
+
     let waiting = std::thread::spawn(move || {
         let outcome = first_client.query("UPDATE account SET balance = 0 WHERE id = 3");
         (first_client, outcome)
@@ -164,6 +175,7 @@ fn deadlock_on_one_database_rolls_back_all_branches() {
         waiting,
         second_client.query("UPDATE account SET balance = 1 WHERE id = 0"),
     );
+
     let (mut first_client, first) = outcomes.0.join().unwrap();
     let (mut loser, mut winner, error) = match (first, outcomes.1) {
         (Err(error), Ok(_)) => (first_client, second_client, error),
@@ -173,6 +185,7 @@ fn deadlock_on_one_database_rolls_back_all_branches() {
             panic!("{both:?}")
         }
     };
+
     assert_eq!(error.number, 1213);
     // Further statements run outside the rolled-back transaction.
     let response = loser.query_ok("SELECT 1");
@@ -191,16 +204,19 @@ fn deadlock_across_two_databases_is_detected() {
     let mut second_client = running.client();
     begin_transfer(&mut second_client);
     second_client.query_ok("ROLLBACK");
+
     first_client.query_ok("BEGIN");
     first_client.query_ok("UPDATE account SET balance = balance - 1 WHERE id = 0");
     second_client.query_ok("BEGIN");
     second_client.query_ok("UPDATE account SET balance = balance - 2 WHERE id = 1");
+
     let waiting = std::thread::spawn(move || {
         let outcome = first_client.query("UPDATE account SET balance = balance + 1 WHERE id = 1");
         (first_client, outcome)
     });
     let second = second_client.query("UPDATE account SET balance = balance + 2 WHERE id = 0");
     let (mut first_client, first) = waiting.join().unwrap();
+
     let (error, expected_balances) = match (first, second) {
         (Err(error), Ok(_)) => (error, "102, 98, 100"),
         (Ok(_), Err(error)) => (error, "99, 101, 100"),
@@ -222,12 +238,14 @@ fn lock_wait_timeout_rolls_back_only_its_statement() {
     let mut second_client = running.client();
     second_client.query_ok("BEGIN");
     second_client.query_ok("UPDATE account SET balance = 0 WHERE id = 2");
+
     first_client.query_ok("SET SESSION innodb_lock_wait_timeout = 1");
     begin_transfer(&mut first_client);
     assert_eq!(
         first_client.query_error("UPDATE account SET balance = balance + 1 WHERE id IN (0, 1, 2)"),
         1205
     );
+
     first_client.query_ok("COMMIT");
     second_client.query_ok("ROLLBACK");
     assert_eq!(
@@ -261,10 +279,12 @@ fn foreign_branches_stay_prepared_until_an_operator_resolves_them() {
     if is_mysql() {
         owner.query_ok("SET xa_detach_on_prepare = OFF");
     }
+
     owner.query_ok(&format!("XA START {branch}"));
     owner.query_ok("UPDATE account SET balance = 1");
     owner.query_ok(&format!("XA END {branch}"));
     owner.query_ok(&format!("XA PREPARE {branch}"));
+
     let id = "00000000000000aa-1-7";
     let open = running.runtime.block_on(running.proxy.open_transactions());
     let found = open.iter().find(|open| open.id == id).unwrap();
@@ -276,6 +296,7 @@ fn foreign_branches_stay_prepared_until_an_operator_resolves_them() {
             .query_text("XA RECOVER")
             .contains(id)
     );
+
     let resolve = |id, commits| {
         running
             .runtime
@@ -301,9 +322,11 @@ fn prepared_branch_is_committed_after_a_database_crash() {
     let addresses = [relays[0].address, relays[1].address];
     let running = RunningProxy::start_with(&addresses, "mortal", |text| text, None);
     let mut client = running.client();
+
     client.query_ok("CREATE TABLE account (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL)");
     client.query_ok("INSERT INTO account VALUES (0, 100), (1, 100)");
     begin_transfer(&mut client);
+
     let cut = relays[1].set_trigger(Trigger {
         word: "XA COMMIT".into(),
         cuts: true,
@@ -311,6 +334,7 @@ fn prepared_branch_is_committed_after_a_database_crash() {
     let committed = client.query_ok("COMMIT");
     cut.recv().unwrap();
     assert_eq!(committed.done.warnings, 1);
+
     crashing_server.kill();
     relays[1].restore();
     crashing_server.run();

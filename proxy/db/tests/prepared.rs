@@ -34,11 +34,13 @@ fn cursor_returns_the_rows_as_of_its_opening() {
     run_direct_and_proxied("cursors", |client| {
         let rows: Vec<String> = (0..100).map(|id| format!("({id}, 'n{id}')")).collect();
         client.query_ok(&format!("INSERT INTO item VALUES {}", rows.join(",")));
+
         // The result exceeds the cursor's memory limit.
         let select = client.prepare("SELECT id, REPEAT(name, 3000) FROM item ORDER BY id");
         let select = select.unwrap().statement;
         let all_rows = client.execute(select, &[]).unwrap().rows;
         assert_eq!(client.fetch(select, 1).unwrap_err().number, 1421);
+
         let open = |client: &mut TestClient| {
             let mut payload = ExecuteRequest::write(select, &[]);
             payload[5] = ExecuteRequest::CURSOR;
@@ -50,6 +52,7 @@ fn cursor_returns_the_rows_as_of_its_opening() {
                 ServerStatus::CURSOR_EXISTS
             );
         };
+
         open(client);
         client.query_ok("DELETE FROM item WHERE id > 5");
         for expected in all_rows.chunks(50) {
@@ -60,6 +63,7 @@ fn cursor_returns_the_rows_as_of_its_opening() {
                 ServerStatus::CURSOR_EXISTS
             );
         }
+
         let last = client.fetch(select, 50).unwrap();
         assert!(last.rows.is_empty());
         assert_eq!(
@@ -82,11 +86,13 @@ fn bulk_execution_is_atomic() {
     run_direct_and_proxied("bulk", |client| {
         let insert = client.prepare("INSERT INTO item VALUES (?, ?)");
         let insert = insert.unwrap().statement;
+
         let run = |client: &mut TestClient, ids: &[i64]| {
             client.send_command(&bulk_payload(insert, ids.to_vec()));
             let response = client.next_result().map_err(|error| error.number);
             response.map(|response| response.done.affected_rows)
         };
+
         assert_eq!(run(client, &[1, 2, 3]), Ok(3));
         assert_eq!(run(client, &[4, 5, 3]), Err(1062));
         client.query_ok("BEGIN");
@@ -99,6 +105,7 @@ fn bulk_execution_is_atomic() {
         let returning = client.prepare("INSERT INTO item VALUES (?, ?) RETURNING id");
         client.send_command(&bulk_payload(returning.unwrap().statement, 10..14));
         assert_eq!(client.next_result().unwrap().rows.len(), 4);
+
         let select = client.prepare("SELECT ?, ?").unwrap().statement;
         client.send_command(&bulk_payload(select, [1]));
         assert_eq!(client.next_result().unwrap_err().number, 1295);
@@ -112,6 +119,7 @@ fn bulk_execution_is_atomic() {
 fn execute_after_a_failed_prepare_does_not_run_the_previous_statement() {
     run_direct_and_proxied("last_statement", |client| {
         client.query_ok("INSERT INTO item VALUES (1, 'a')");
+
         client.prepare("DELETE FROM item WHERE id = ?").unwrap();
         assert!(
             client
@@ -133,6 +141,7 @@ pub fn bulks_in_opposite_orders_do_not_deadlock_on_the_pool() {
     RunningProxy::start(name)
         .client()
         .query_ok("CREATE TABLE item (id BIGINT, name TEXT)");
+
     let pool_of_one = |text: String| text.replace("Size: 20", "Size: 1");
     let running = RunningProxy::start_with(
         &shared_servers().map(Server::address),
@@ -144,9 +153,11 @@ pub fn bulks_in_opposite_orders_do_not_deadlock_on_the_pool() {
     for (client, _) in &mut clients {
         client.prepare("INSERT INTO item VALUES (?, ?)").unwrap();
     }
+
     for (client, ids) in &mut clients {
         client.send_command(&bulk_payload(u32::MAX, ids.map(|id| [id; 100]).concat()));
     }
+
     for (client, _) in &mut clients {
         assert_eq!(client.next_result().unwrap().done.affected_rows, 200);
     }

@@ -230,6 +230,7 @@ fn ciphertexts_are_compatible_with_shardingsphere() {
             )),
             1406
         );
+
         server.query_ok("UPDATE item SET name_cipher = 'clear' WHERE id = 3");
         assert_eq!(client.query_error("SELECT * FROM item ORDER BY id"), 1105);
         assert_eq!(
@@ -267,6 +268,7 @@ fn masked_values_never_reach_clients() {
                 .contains("Duplicate entry '***' for key"),
             "{duplicate}"
         );
+
         client.query_ok("SELECT id FROM account WHERE phone = 0");
         let warnings = client.query_text("SHOW WARNINGS");
         assert!(
@@ -308,6 +310,7 @@ fn a_backfill_encrypts_existing_rows_and_resumes() {
         None,
     );
     let mut client = running.client();
+
     let backfill = "BACKFILL ENCRYPTED COLUMNS item";
     assert_eq!(
         TestClient::connect(running.address, "ann", "ann", "bank")
@@ -360,6 +363,7 @@ fn new_rules_and_privileges_reach_prepared_statements() {
     let mut ann = TestClient::connect(running.address, "ann", "ann", "bank").unwrap();
     ann.query_ok("CREATE TABLE account (id INT, phone TEXT)");
     ann.query_ok("INSERT INTO account VALUES (1, '12345678901')");
+
     let [column, expression, other_database] = [
         "SELECT phone FROM account WHERE id = ?",
         "SELECT LOWER(phone) FROM account WHERE id = ?",

@@ -17,6 +17,7 @@ fn replicas_serve_only_plain_reads() {
     };
     on_replica.query_ok(&format!("{change} {prefix}_HOST = '127.0.0.1', {prefix}_PORT = {}, {prefix}_USER = 'root', {prefix}_CONNECT_RETRY = 1", primary.address().port()));
     on_replica.query_ok("START REPLICA");
+
     primary.client("").query_ok("CREATE DATABASE split");
     eventually("the replica to follow", || {
         !on_replica
@@ -35,10 +36,12 @@ fn replicas_serve_only_plain_reads() {
         change,
         None,
     );
+
     let (primary_port, replica_port) = (
         primary.address().port().to_string(),
         replica.address().port().to_string(),
     );
+
     let mut client = running.client();
     client.query_ok("CREATE TABLE item (id BIGINT AUTO_INCREMENT PRIMARY KEY, name VARCHAR(20))");
     client.query_ok("INSERT INTO item (name) VALUES ('a')");
@@ -52,11 +55,13 @@ fn replicas_serve_only_plain_reads() {
         |count| count.as_ref().is_ok_and(|count| count == "1"),
     )
     .unwrap();
+
     assert_eq!(client.query_text("SELECT @@port FROM item"), replica_port);
     assert_eq!(
         client.query_text("SELECT @@port FROM item FOR UPDATE"),
         primary_port
     );
+
     client.query_ok("BEGIN");
     assert_eq!(client.query_text("SELECT @@port FROM item"), replica_port);
     client.query_ok("UPDATE item SET name = 'b'");
@@ -74,6 +79,7 @@ fn replicas_serve_only_plain_reads() {
     );
     assert_eq!(client.query_text("SELECT IS_FREE_LOCK('job')"), "0");
     assert_eq!(other.query_text("SELECT RELEASE_LOCK('job')"), "1");
+
     client.query_ok("CREATE FUNCTION rename_item() RETURNS INT DETERMINISTIC BEGIN UPDATE item SET name = 'c'; RETURN @@port; END");
     client.query_ok("BEGIN");
     assert_eq!(client.query_text("SELECT rename_item()"), primary_port);
@@ -112,6 +118,7 @@ fn replicas_serve_only_plain_reads() {
         )
         .unwrap();
     };
+
     on_replica.query_ok("STOP REPLICA SQL_THREAD");
     wait_for_port(&running, &primary_port);
     on_replica.query_ok("START REPLICA SQL_THREAD");

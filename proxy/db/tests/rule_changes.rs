@@ -43,6 +43,7 @@ fn a_new_table_reaches_open_transactions_and_prepared_statements() {
             .rows
             .is_empty()
     );
+
     admin.query_ok("CREATE TABLE item (id BIGINT)");
     client.query_ok("BEGIN");
     client.query_ok("INSERT INTO item VALUES (1), (2)");
@@ -148,6 +149,7 @@ fn a_storage_unit_must_be_reachable_and_have_the_broadcast_tables() {
         assert!(error.to_string().contains(cause), "{error}");
         root.query_ok(remedy);
     }
+
     admin.query_ok(&register);
     let twin = admin
         .query(&register.replacen("extra", "twin", 1))

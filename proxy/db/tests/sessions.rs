@@ -43,14 +43,17 @@ fn statements_behave_as_on_a_single_database() {
         client.query_text("SELECT COUNT(*), SUM(price) FROM item"),
         "4 8.00"
     );
+
     let updated = client.query_ok("UPDATE item SET price = 7 WHERE id IN (1, 2)");
     assert_eq!(updated.done.affected_rows, 2);
+
     assert_eq!(
         client.query_error("SELECT nope FROM item WHERE id = 1"),
         1054
     );
     assert_eq!(client.query_error("SELEC 1"), 1064);
     assert_eq!(client.query_error("SELECT * FROM no_such"), 1146);
+
     assert_eq!(client.query_text("SELECT 1 + 1"), "2");
     assert_eq!(
         client.query_text("/*!40101 SELECT */ /*M!999999 3, */ COUNT(*) FROM item /* x */"),
@@ -75,6 +78,7 @@ fn prepared_statements_are_routed_to_their_shard() {
         .prepare("INSERT INTO item (id, name) VALUES (?, ?)")
         .unwrap();
     assert_eq!((insert.parameters, insert.columns), (2, 0));
+
     for id in 0..9 {
         let name = Parameter {
             kind: ColumnType::VAR_STRING,
@@ -87,12 +91,14 @@ fn prepared_statements_are_routed_to_their_shard() {
             .done;
         assert_eq!(done.affected_rows, 1);
     }
+
     let select = client.prepare("SELECT id FROM item WHERE id = ?").unwrap();
     assert_eq!((select.parameters, select.columns), (1, 1));
     let found = client
         .execute(select.statement, &[integer_parameter(7)])
         .unwrap();
     assert_eq!(found.rows.len(), 1);
+
     let statement = select.statement.to_le_bytes();
     let close = [
         Command::STMT_CLOSE,
@@ -103,10 +109,12 @@ fn prepared_statements_are_routed_to_their_shard() {
     ];
     // `COM_STMT_CLOSE` has no response, so the next response belongs to the ping.
     client.send_command(&close);
+
     // After a schema change, a newly prepared statement reports the new columns.
     assert_eq!(client.prepare("SELECT * FROM item").unwrap().columns, 3);
     client.query_ok("ALTER TABLE item ADD extra INT");
     assert_eq!(client.prepare("SELECT * FROM item").unwrap().columns, 4);
+
     assert_eq!(client.command(&[Command::PING]).unwrap()[0], 0);
     assert_eq!(
         client
@@ -123,6 +131,7 @@ fn prepared_statements_are_routed_to_their_shard() {
 fn transactions_and_savepoints_span_databases() {
     let (running, mut client) = start_with_item_table("savepoints");
     client.query_ok("INSERT INTO item (id, price) VALUES (0, 0), (1, 0), (2, 0)");
+
     let begin_status = client.query_ok("BEGIN").done.status;
     assert_eq!(
         begin_status,
@@ -131,16 +140,19 @@ fn transactions_and_savepoints_span_databases() {
     client.query_ok("UPDATE item SET price = 1 WHERE id = 0");
     client.query_ok("SAVEPOINT a");
     client.query_ok("UPDATE item SET price = 1 WHERE id IN (0, 1, 2)");
+
     let mut other = running.client();
     assert_eq!(other.query_text("SELECT SUM(price) FROM item"), "0.00");
     client.query_ok("ROLLBACK TO a");
     assert_eq!(client.query_text("SELECT SUM(price) FROM item"), "1.00");
     assert_eq!(client.query_error("ROLLBACK TO b"), 1305);
+
     assert_eq!(
         client.query_error("INSERT INTO item (id) VALUES (7), (8), (0)"),
         1062
     );
     client.query_ok("UPDATE item SET price = 5 WHERE id = 2");
+
     assert_eq!(
         client.query_ok("COMMIT").done.status,
         ServerStatus::AUTOCOMMIT
@@ -159,6 +171,7 @@ fn transactions_and_savepoints_span_databases() {
     client.query_ok("DELETE FROM item WHERE id IN (0, 1, 2)");
     client.query_ok("ROLLBACK");
     assert_eq!(other.query_text("SELECT COUNT(*) FROM item"), "3");
+
     client.query_ok("UPDATE item SET price = 9 WHERE id IN (0, 1)");
     // Enabling autocommit commits the transaction, as on a single database.
     client.query_ok("SET autocommit = 1");
@@ -174,6 +187,7 @@ fn deferred_begin_works_with_any_first_statement() {
     let price = client
         .prepare("UPDATE item SET price = 2 WHERE id = ?")
         .unwrap();
+
     for first in [
         "UPDATE item SET price = 1 WHERE id = 0",
         "UPDATE item SET price = 1 WHERE name = 'a;b' AND id = 0",
@@ -204,10 +218,12 @@ fn session_variables_apply_on_all_shards() {
     client.query_ok(
         "SET @x = 'it''s', @n = 41, SESSION sql_mode = 'ANSI_QUOTES', time_zone = '+03:00'",
     );
+
     for id in 0..3 {
         let sql = format!("SELECT @x, @n + 1, @@time_zone, \"id\" FROM item WHERE id = {id}");
         assert_eq!(client.query_text(&sql), format!("it's 42 +03:00 {id}"));
     }
+
     assert_eq!(client.query_error("SET sql_mode = 'NO_SUCH'"), 1231);
     let mut other = running.client();
     assert_eq!(
@@ -230,17 +246,20 @@ fn proxy_manages_connection_ids_kill_and_logins() {
     let (running, mut client) = start_with_item_table("ids");
     let id = client.id;
     assert_eq!(client.query_text("SELECT CONNECTION_ID()"), id.to_string());
+
     let mut other = running.client();
     assert!(
         other
             .query_text("SHOW PROCESSLIST")
             .contains(&format!("{id} root"))
     );
+
     let mut ann = TestClient::connect(running.address, "ann", "ann", "bank").unwrap();
     assert_eq!(ann.query_error(&format!("KILL {id}")), 1095);
     assert_eq!(ann.query_error("KILL 99999"), 1094);
     other.query_ok(&format!("KILL {id}"));
     assert!(client.try_query("SELECT 1").is_err());
+
     let rejected = TestClient::connect(running.address, "ann", "wrong", "bank");
     assert!(rejected.err().unwrap().to_string().contains("1045"));
     let rejected = TestClient::connect(running.address, "ann", "ann", "nowhere");
@@ -252,6 +271,7 @@ fn proxy_manages_connection_ids_kill_and_logins() {
 fn kill_query_cancels_a_statement_before_it_reaches_a_database() {
     let (running, mut client) = start_with_item_table("interrupted");
     let mut other = running.client();
+
     // KILL races with the statement, which needs a new connection each time.
     for round in 0..20 {
         client.query_ok(["BEGIN", "ROLLBACK"][round / 10]);
@@ -298,6 +318,7 @@ fn unsupported_commands_keep_the_connection_open() {
     assert_eq!(error_number(client.command(&[0x55]).unwrap()), 1047);
     assert_eq!(error_number(client.command(&[]).unwrap()), 1047);
     assert_eq!(error_number(client.command(b"\x02nowhere").unwrap()), 1049);
+
     assert_eq!(client.command(b"\x02bank").unwrap()[0], 0);
     assert!(
         client
@@ -309,6 +330,7 @@ fn unsupported_commands_keep_the_connection_open() {
         error_number(client.command(&[Command::STMT_EXECUTE, 1]).unwrap()),
         1835
     );
+
     client.query_ok("SELECT 1; DO 1; SELECT 2");
     client.next_result().unwrap();
     let last = client.next_result().unwrap();
@@ -316,11 +338,13 @@ fn unsupported_commands_keep_the_connection_open() {
         (last.text().as_str(), last.done.status),
         ("2", ServerStatus::AUTOCOMMIT)
     );
+
     assert_eq!(
         client.query_ok("SELECT 1; SELEC 2").done.status & ServerStatus::MORE_RESULTS,
         ServerStatus::MORE_RESULTS
     );
     assert_eq!(client.next_result().unwrap_err().number, 1064);
+
     let used = client.query_ok("USE bank").done.changes;
     assert_eq!(used, [SessionChange::Schema(b"bank".to_vec())]);
     assert_eq!(
@@ -337,10 +361,12 @@ fn warnings_are_kept_until_the_next_statement() {
     let inserted =
         client.query_ok("INSERT INTO item (id, price) VALUES (1, 'x'), (2, 'y'), (3, 1)");
     assert_eq!(inserted.done.warnings, 2);
+
     let warnings = client.query_ok("SHOW WARNINGS");
     assert_eq!(warnings.rows.len(), 2, "{warnings:?}");
     assert_eq!(warnings.rows[0][..2], ["Warning", "1366"]);
     assert_eq!(client.query_ok("SHOW WARNINGS").rows.len(), 2);
+
     assert_eq!(client.query_text("SELECT 1"), "1");
     assert_eq!(client.query_ok("SHOW WARNINGS").rows.len(), 0);
     client.query_error("SELEC 1");
@@ -354,6 +380,7 @@ fn a_temporary_table_keeps_its_connection() {
     client.query_ok("CREATE TEMPORARY TABLE mine (a INT)");
     client.query_ok("INSERT INTO mine VALUES (1), (2)");
     assert_eq!(client.query_text("SELECT SUM(a) FROM mine"), "3");
+
     client.query_ok("INSERT INTO item (id) VALUES (1)");
     client.query_ok("BEGIN");
     client.query_ok("DELETE FROM item WHERE id = 1");
@@ -361,6 +388,7 @@ fn a_temporary_table_keeps_its_connection() {
     client.query_ok("ROLLBACK");
     assert_eq!(client.query_text("SELECT COUNT(*) FROM item"), "1");
     assert!(client.query_text("ANALYZE TABLE item").contains("OK"));
+
     let mut other = running.client();
     assert_eq!(other.query_error("SELECT * FROM mine"), 1146);
     assert!(
@@ -382,6 +410,7 @@ fn drain_waits_for_queries_and_transactions() {
         let mut client = running.client();
         client.query_ok("DROP TABLE IF EXISTS item");
         client.query_ok("CREATE TABLE item (id BIGINT PRIMARY KEY)");
+
         let [mut idle, mut lock_holder, mut busy] = [(); 3].map(|()| running.client());
         client.query_ok("BEGIN");
         client.query_ok("INSERT INTO item (id) VALUES (1), (2)");
@@ -391,11 +420,13 @@ fn drain_waits_for_queries_and_transactions() {
             .query_text("SHOW PROCESSLIST")
             .contains("GET_LOCK('drain', 61)")
         {}
+
         let proxy = running.proxy.clone();
         let timeout = std::time::Duration::from_secs(60);
         let drained = running
             .runtime
             .spawn(async move { proxy.drain(timeout).await });
+
         assert!(idle.is_closed());
         drop(lock_holder);
         assert_eq!(busy.next_result().unwrap().text(), "1");
@@ -411,17 +442,20 @@ fn drain_waits_for_queries_and_transactions() {
 fn many_sessions_share_few_connections() {
     let (running, mut client) = start_with_item_table("many");
     client.query_ok("INSERT INTO item (id, name) VALUES (1, 'a')");
+
     // The configuration allows 20 connections per database.
     let mut clients: Vec<TestClient> = (0..100).map(|_| running.client()).collect();
     for client in &mut clients {
         client.query_ok("SET time_zone = '+02:00'");
         assert_eq!(client.query_text("SELECT name FROM item WHERE id = 1"), "a");
     }
+
     for database in running.proxy.databases() {
         let connections = database.connections;
         assert_eq!(connections.in_use, 0, "{database:?}");
         assert!(connections.idle <= 20, "{database:?}");
     }
+
     assert_eq!(clients[50].query_text("SELECT @@time_zone"), "+02:00");
     assert_eq!(client.query_text("SELECT @@time_zone"), "SYSTEM");
 }
@@ -435,11 +469,13 @@ fn reload_keeps_transactions_and_rejects_moved_data_sources() {
             diwan_db::load_settings(&write_config(running.folder.path(), &text)).unwrap();
         running.runtime.block_on(running.proxy.reload(settings))
     };
+
     before.query_ok("BEGIN");
     before.query_ok("INSERT INTO item (id) VALUES (1), (2)");
     let mut addresses = shared_servers().map(Server::address);
     reload(bank_configuration(&addresses, "reload").replace("ann", "bob")).unwrap();
     before.query_ok("COMMIT");
+
     addresses.swap(0, 1);
     let rejected = reload(bank_configuration(&addresses, "reload"));
     assert!(matches!(rejected, Err(diwan_db::StartError::Moved(_))));
@@ -459,6 +495,7 @@ fn clients_on_all_cores_share_one_connection_with_local_transactions() {
         pool_of_one,
         None,
     );
+
     std::thread::scope(|scope| {
         for (first, mut client) in [0, 100, 200, 300].map(|first| (first, running.client())) {
             scope.spawn(move || {
@@ -471,6 +508,7 @@ fn clients_on_all_cores_share_one_connection_with_local_transactions() {
             });
         }
     });
+
     assert_eq!(
         running.client().query_text("SELECT COUNT(*) FROM item"),
         "160"

@@ -26,6 +26,7 @@ impl Certificates {
         name.push(DnType::CommonName, "an authority for tests");
         let pem = authority.self_signed(&key).unwrap().pem();
         std::fs::write(directory.path().join("ca.pem"), pem).unwrap();
+
         let issuer = Issuer::new(authority, key);
         let key = KeyPair::generate().unwrap();
         let certificate =
@@ -65,6 +66,7 @@ fn query_with_mariadb_cli(
         .args(["--ssl-verify-server-cert", "bank", "-e", sql])
         .output()
         .unwrap();
+
     let to_text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     assert!(output.status.success(), "{}", to_text(&output.stderr));
     to_text(&output.stdout)
@@ -85,6 +87,7 @@ fn client_and_database_connections_use_tls() {
         key.display(),
         ca.display()
     );
+
     let server = Server::start_with(&options);
     let tls = || ServerTls::from_files(&certificate, &key, None).unwrap();
     for count in [1, 2] {
@@ -98,9 +101,11 @@ fn client_and_database_connections_use_tls() {
                 _ => text,
             }
         };
+
         let mut client = server.client("");
         client.recreate_database("tls");
         let running = RunningProxy::start_with(&addresses, "tls", change, Some(tls()));
+
         let version = query_with_mariadb_cli(
             &running,
             &certificates,

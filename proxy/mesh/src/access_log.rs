@@ -114,6 +114,7 @@ fn write_lines(path: &str, queued: &Receiver<String>, dropped: &AtomicU64) {
         for line in queued.try_iter().take(BATCH_MAX) {
             text.push_str(&line);
         }
+
         let written = if matches!(path, "stdout" | "/dev/stdout") {
             std::io::stdout().write_all(text.as_bytes())
         } else {
@@ -127,9 +128,11 @@ fn write_lines(path: &str, queued: &Receiver<String>, dropped: &AtomicU64) {
             };
             file.and_then(|mut file| file.write_all(text.as_bytes()))
         };
+
         if let Err(error) = written {
             tracing::warn!(path, %error, "failed to write the access log");
         }
+
         let dropped = dropped.swap(0, Relaxed);
         if dropped > 0 {
             tracing::warn!(
@@ -154,6 +157,7 @@ impl AccessLogEntry {
                 headers.push((name.to_owned(), escape_control_chars(&value)));
             }
         };
+
         for log in &**logs {
             match &*log.log_format {
                 LogFormat::Digest(_) => digest::HEADERS.into_iter().for_each(&mut capture_header),
@@ -166,6 +170,7 @@ impl AccessLogEntry {
                 }),
             }
         }
+
         Self {
             logs: logs.clone(),
             started: SystemTime::now(),
@@ -197,6 +202,7 @@ impl AccessLogEntry {
                     }
                 }),
             }
+
             line.push('\n');
             if let Err(TrySendError::Full(_)) = log.lines.try_send(line) {
                 log.dropped.fetch_add(1, Relaxed);

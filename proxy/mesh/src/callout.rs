@@ -39,6 +39,7 @@ impl Callout {
         let (origin, _) = Origin::parse(url)?;
         let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
         let (host, target) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+
         let mut head = RequestHead::new(
             Method::GET,
             if target.is_empty() { "/" } else { target },
@@ -60,6 +61,7 @@ impl Callout {
             body,
             timeout: time_limit,
         } = self;
+
         let exchange = async {
             match &destination {
                 Destination::Cluster(cluster) => {
@@ -76,6 +78,7 @@ impl Callout {
                 Destination::Origin(origin) => send_direct(origin, &head, body, time_limit).await,
             }
         };
+
         timeout(time_limit, exchange).await.unwrap_or_else(|_| {
             Err(Failure::new(
                 Cause::Timeout,
@@ -92,12 +95,14 @@ async fn send_direct(
     time_limit: Duration,
 ) -> Result<BufferedResponse, Failure> {
     static CLIENT: LazyLock<Client> = LazyLock::new(Client::default);
+
     let request = hyper::Request::builder()
         .method(head.method.clone())
         .uri(&head.target);
     let request = head.headers.iter().fold(request, |request, (name, value)| {
         request.header(name, value)
     });
+
     let response = CLIENT
         .send(
             origin,
@@ -106,6 +111,7 @@ async fn send_direct(
             Limits::new(time_limit, RESPONSE_BYTES_MAX),
         )
         .await;
+
     let (parts, body) = response
         .map_err(|error| Failure::new(Cause::Lost, format!("{}: {error}", origin.address())))?
         .into_parts();

@@ -18,6 +18,7 @@ pub(crate) fn protocol_handlers(listener: &Arc<Listener>) -> Vec<Arc<dyn Protoco
             listener: listener.clone(),
         })
     };
+
     match &listener.mode {
         Mode::Tcp(_) => vec![port(ListenerProtocol::Anything)],
         Mode::Requests {
@@ -56,6 +57,7 @@ struct PortWorker {
 impl Protocol for PortProtocol {
     fn recognize(&self, first_bytes: &[u8]) -> Recognition {
         let falls_back = self.listener.tcp_proxy().is_some();
+
         match self.protocol {
             ListenerProtocol::Calls(codec) => codec.recognize(first_bytes),
             ListenerProtocol::Anything => {

@@ -162,6 +162,7 @@ impl ShardedMetrics {
         shard
             .nanos_total
             .store(shard.nanos_total.load(Relaxed).wrapping_add(nanos), Relaxed);
+
         let min = shard.nanos_min.load(Relaxed);
         if min == 0 || nanos + 1 < min {
             shard.nanos_min.store(nanos + 1, Relaxed);
@@ -169,6 +170,7 @@ impl ShardedMetrics {
         if nanos > shard.nanos_max.load(Relaxed) {
             shard.nanos_max.store(nanos, Relaxed);
         }
+
         let bucket = &shard.buckets[log_buckets::bucket_index(nanos).min(BUCKETS - 1)];
         bucket.store(bucket.load(Relaxed).wrapping_add(1), Relaxed);
     }
@@ -248,6 +250,7 @@ mod tests {
         for micros in 1..=1000 {
             metrics.record_duration(micros as usize % 2, Duration::from_micros(micros));
         }
+
         let durations = metrics.durations();
         assert_eq!((durations.min, durations.max), (Some(1000), 1_000_000));
         assert_eq!(durations.total, 500_500_000);

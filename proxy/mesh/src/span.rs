@@ -25,6 +25,7 @@ pub(crate) fn start_for_request(request: &impl Request) -> Option<Arc<SpanContex
     if !Tracer::global().is_on() {
         return None;
     }
+
     let headers = request.headers();
     let headers = headers.iter();
     let headers = headers.map(|(key, value)| (key.as_bytes(), value.as_bytes()));
@@ -34,6 +35,7 @@ pub(crate) fn start_for_request(request: &impl Request) -> Option<Arc<SpanContex
         let parent = request.header("traceparent")?;
         SpanContext::from_http(|name| (name == "traceparent").then_some(&*parent))
     };
+
     let parent_context = SpanContext::from_any_entries(headers)
         .or_else(attachment)
         .or_else(w3c)?;
@@ -56,6 +58,7 @@ pub(crate) fn finish_span(
     if let Some(failure) = failure {
         context.set(ERROR_MESSAGE, failure.text.to_string());
     }
+
     Tracer::global().ended(Ended {
         context,
         kind: Kind::Internal,

@@ -42,6 +42,7 @@ pub(crate) fn serve_tcp(
             // A reload has changed the listener's mode since the port was opened.
             return CloseReason::Requested;
         };
+
         let connection = caller.connection().clone();
         let local = caller.local_addr().unwrap_or(connection.remote());
         let Some(target) = proxy.target(connection.remote(), local) else {
@@ -64,19 +65,23 @@ pub(crate) fn serve_tcp(
             close_gracefully(&mut caller).await;
             return CloseReason::Requested;
         };
+
         if !host.is_tls() {
             caller.set_releasable();
         }
+
         let upstream = host.connection().clone();
         let idle_timeout = proxy.idle_timeout.unwrap_or(listener.idle_timeout);
         let (mut to_host, mut to_caller) = (Direction::default(), Direction::default());
         let mut idle_timer = pin!(sleep_until(Instant::now() + idle_timeout));
+
         let reason = poll_fn(|cx| {
             match connection.poll_instruction(cx) {
                 Some(Instruction::Close) => return Poll::Ready(CloseReason::Drained),
                 Some(Instruction::Release) => return Poll::Ready(CloseReason::Released),
                 Some(Instruction::Drain) | None => {}
             }
+
             let directions = [
                 to_host.poll(cx, &mut caller, &mut host),
                 to_caller.poll(cx, &mut host, &mut caller),
@@ -90,6 +95,7 @@ pub(crate) fn serve_tcp(
                 }
                 _ => {}
             }
+
             while idle_timer.as_mut().poll(cx).is_ready() {
                 let last_activity = connection.last_read().max(upstream.last_read());
                 if last_activity + idle_timeout <= Instant::now() {
@@ -100,6 +106,7 @@ pub(crate) fn serve_tcp(
             Poll::Pending
         })
         .await;
+
         connection.request_ends();
         match reason {
             CloseReason::Released => caller.release_with(to_host.unsent, host, to_caller.unsent),
@@ -132,12 +139,15 @@ impl Direction {
                 self.unsent.drain(..written);
                 self.is_flushed = false;
             }
+
+            // Replacing the buffer frees its memory, so an idle connection holds none.
             self.unsent = Vec::new();
             if self.source_ended {
                 ready!(Pin::new(&mut *to).poll_shutdown(cx))?;
                 self.is_finished = true;
                 break;
             }
+
             let read = SCRATCH.with_borrow_mut(|scratch| {
                 let mut buffer = ReadBuf::new(scratch);
                 if Pin::new(&mut *from)
@@ -146,6 +156,7 @@ impl Direction {
                 {
                     return Poll::Pending;
                 }
+
                 let received = buffer.filled();
                 self.source_ended = received.is_empty();
                 let written = if received.is_empty() {
@@ -160,6 +171,7 @@ impl Direction {
                 self.unsent.extend_from_slice(&received[written..]);
                 Poll::Ready(io::Result::Ok(()))
             });
+
             match read {
                 Poll::Ready(outcome) => outcome?,
                 Poll::Pending => {
@@ -201,8 +213,10 @@ async fn connect_to_host(worker: &Worker, listener: &Listener, target: &Target) 
             tracing::warn!(%listener, %cluster, "no upstream host is available; closing the connection");
             return None;
         };
+
         drop(members);
         tried.push(host.id);
+
         match host.connect(cluster, &[]).await {
             Ok(socket) => return Some(socket),
             Err(reason) => {

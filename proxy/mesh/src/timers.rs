@@ -56,6 +56,7 @@ impl Timers {
         loop {
             let next = self.wheel.borrow().next_wakeup();
             self.next.set(next.unwrap_or(u64::MAX));
+
             match next {
                 None => self.earlier_deadline.notified().await,
                 Some(next) => {
@@ -66,11 +67,13 @@ impl Timers {
                     }
                 }
             }
+
             let now = self.start.elapsed().as_millis() as u64;
             let mut expired = Vec::new();
             self.wheel
                 .borrow_mut()
                 .advance(now, |timeout| expired.push(timeout));
+
             for CallTimeout { upstream, id } in expired {
                 if let Some(upstream) = upstream.upgrade() {
                     upstream.time_out(id);

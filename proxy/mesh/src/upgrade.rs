@@ -125,9 +125,11 @@ pub(crate) fn inherit_listeners(
             };
         }
     };
+
     stream.set_read_timeout(Some(START_TIMEOUT))?;
     let mut channel = HandoverChannel(stream);
     let mut sockets = BTreeMap::new();
+
     loop {
         let mut message = channel.receive()?;
         match (message.kind, message.fds.pop()) {
@@ -182,6 +184,7 @@ impl HandoverChannel {
     ) -> io::Result<()> {
         self.0.set_read_timeout(Some(START_TIMEOUT))?;
         self.0.set_write_timeout(Some(START_TIMEOUT))?;
+
         for (address, socket) in sockets {
             self.send(
                 MessageKind::Listener,
@@ -189,6 +192,7 @@ impl HandoverChannel {
                 &[socket.as_fd()],
             )?;
         }
+
         self.send(MessageKind::Complete, &[], &[])?;
         match self.receive()?.kind {
             MessageKind::Ready => Ok(()),
@@ -210,14 +214,17 @@ impl HandoverChannel {
             handover_id,
             connection,
         } = moved;
+
         let head = format!("{address}\n{handover_id}\n{}\n", connection.unread.len());
         let (mut fds, mut upstream_unread) = (vec![connection.stream.as_fd()], &[][..]);
         if let Some((other, unread)) = &connection.other {
             fds.push(other.as_fd());
             upstream_unread = unread;
         }
+
         let payload = [head.as_bytes(), &connection.unread, upstream_unread];
         self.send(MessageKind::Connection, &payload, &fds)?;
+
         // Until the acknowledgement arrives, this process can still resume the connection if the
         // new one crashes.
         match self.receive()?.kind {
@@ -289,6 +296,7 @@ impl HandoverChannel {
                         malformed_error("hot upgrade: truncated upstream connection message")
                     })
                 };
+
                 let codec = std::str::from_utf8(part()?)
                     .ok()
                     .and_then(rpc::codec_by_name);
@@ -306,6 +314,7 @@ impl HandoverChannel {
                         .next()
                         .ok_or_else(|| malformed_error("hot upgrade: truncated connection message"))
                 };
+
                 let address = parse_address(part()?)?;
                 let handover_id = |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<u64>().ok();
                 let (handover_id, length) = (handover_id(part()?), handover_id(part()?));
@@ -318,6 +327,7 @@ impl HandoverChannel {
                         "hot upgrade: invalid ID or length in a connection message",
                     ));
                 };
+
                 let connection = Released {
                     other: fds.next().map(|other| (other, upstream_unread.to_vec())),
                     ..Released::new(stream, unread.to_vec())
@@ -343,6 +353,7 @@ impl HandoverChannel {
         let length: usize = payload.iter().map(|part| part.len()).sum();
         let mut head = [kind as u8, 0, 0, 0, 0];
         head[1..].copy_from_slice(&(length as u32).to_be_bytes());
+
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
         let mut control = SendAncillaryBuffer::new(&mut space);
         if !fds.is_empty() {
@@ -354,6 +365,7 @@ impl HandoverChannel {
             &mut control,
             SendFlags::NOSIGNAL,
         )?;
+
         self.0.write_all(&head[sent..])?;
         for part in payload {
             self.0.write_all(part)?;
@@ -370,12 +382,14 @@ impl HandoverChannel {
         if received == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         let mut fds = Vec::new();
         for message in control.drain() {
             if let RecvAncillaryMessage::ScmRights(received) = message {
                 fds.extend(received);
             }
         }
+
         self.0.read_exact(&mut head[received..])?;
         let kind = MESSAGE_KINDS
             .into_iter()
@@ -385,6 +399,7 @@ impl HandoverChannel {
         if length > MESSAGE_BYTES_MAX {
             return Err(malformed_error("hot upgrade: message is too large"));
         }
+
         let mut payload = vec![0; length];
         self.0.read_exact(&mut payload)?;
         Ok(HandoverMessage { kind, payload, fds })

@@ -33,12 +33,14 @@ impl RouteQuery {
         let Mode::Requests { accepts, .. } = &listener.mode else {
             return false;
         };
+
         if self.is_http() {
             let is_http2 = self.protocol.ends_with('2');
             return accepts.http.is_some_and(|http| {
                 http == HttpVersions::Any || (http == HttpVersions::Two) == is_http2
             });
         }
+
         accepts
             .rpc_codecs
             .iter()
@@ -138,6 +140,7 @@ impl Request for HypotheticalRequest<'_> {
 /// Returns all diagnostics if the configuration is invalid.
 pub fn why(file: impl Into<Origin>, query: &RouteQuery) -> Result<String, Vec<Diagnostic>> {
     let (snapshot, _) = load_snapshot(&file.into(), None)?;
+
     let mut text = String::new();
     for listener in snapshot.listeners.values() {
         if !query.is_accepted_by(listener) {
@@ -156,6 +159,7 @@ pub fn why(file: impl Into<Origin>, query: &RouteQuery) -> Result<String, Vec<Di
             None => text.push_str("  has no routes: 404\n"),
         }
     }
+
     if text.is_empty() {
         let _ = writeln!(text, "no listener accepts {}", query.protocol);
     }
@@ -174,6 +178,7 @@ fn explain_routing(text: &mut String, router: &Router, request: &dyn Request) {
         );
         return;
     };
+
     let _ = writeln!(text, "  router {}, virtual host {}", router.name, host.name);
     for route in &host.routes {
         let Some(mismatch) = route.matcher.first_mismatch(request) else {
@@ -187,6 +192,7 @@ fn explain_routing(text: &mut String, router: &Router, request: &dyn Request) {
             describe_mismatch(&mismatch, request)
         );
     }
+
     text.push_str("  no route matches: 404\n");
 }
 
@@ -229,6 +235,7 @@ fn explain_action(text: &mut String, route: &Route, request: &dyn Request) {
             if let Err(name) = forward.targets.pick(request) {
                 let _ = writeln!(text, "  to cluster {name:?}, which does not exist: 404");
             }
+
             for (weight, target) in forward.targets.shares(request) {
                 let _ = writeln!(
                     text,
@@ -237,6 +244,7 @@ fn explain_action(text: &mut String, route: &Route, request: &dyn Request) {
                     describe_hosts(target)
                 );
             }
+
             let _ = writeln!(text, "  timeout {:?}", forward.timeout());
         }
     }
@@ -251,6 +259,7 @@ fn describe_hosts(target: &Target) -> String {
         .hosts_in_group(target.group)
         .map(|host| host.address.as_str())
         .collect();
+
     if !cluster.has_host_list() {
         return ", whose hosts are discovered from a registry".to_owned();
     }

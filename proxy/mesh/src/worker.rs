@@ -52,8 +52,10 @@ impl Worker {
             wasm: Instances::default(),
         });
         worker.wasm.start(&worker.snapshot().plugins);
+
         let timer_worker = worker.clone();
         tokio::task::spawn_local(async move { timer_worker.timers.run().await });
+
         let sweep_worker = Rc::downgrade(&worker);
         tokio::task::spawn_local(async move {
             while let Some(worker) = sweep_worker.upgrade() {
@@ -62,6 +64,7 @@ impl Worker {
                 sleep(SWEEP_INTERVAL).await;
             }
         });
+
         CURRENT.set(Some(worker));
     }
 
@@ -96,6 +99,7 @@ impl Worker {
             }
             is_kept
         });
+
         self.http.remove_closed();
         for upstream in removed {
             upstream.close_when_idle();
@@ -121,6 +125,7 @@ impl Worker {
             upstream.set_cluster(cluster);
             return upstream.clone();
         }
+
         let upstream = Upstream::dial(self, cluster, host, codec);
         self.upstreams.borrow_mut().insert(key, upstream.clone());
         upstream

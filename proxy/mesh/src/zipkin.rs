@@ -75,11 +75,13 @@ impl Reporter {
             section.ignore_rest();
             return None;
         }
+
         let sample_rate = section.decimal("sample_rate").unwrap_or(0.0);
         if !(0.0..=1.0).contains(&sample_rate) {
             section.error("sample_rate", "must be between 0 and 1");
         }
         let service = section.text("service_name").unwrap_or("mosn").into();
+
         let http = section.section_or_empty("http")?;
         let number = |key, default| {
             http.number::<u32>(key)
@@ -92,6 +94,7 @@ impl Reporter {
             number("batch_size", 100) as usize,
             seconds("batch_interval", 1),
         );
+
         let [address] = section.strings("addresses")[..] else {
             section.error("addresses", "must have exactly one URL");
             return None;
@@ -106,6 +109,7 @@ impl Reporter {
             batch_size,
             batch_interval,
         };
+
         let (queue, spans) = sync_channel(QUEUE_MAX);
         let spawn_result = thread::Builder::new()
             .name("zipkin".into())
@@ -113,6 +117,7 @@ impl Reporter {
         spawn_result
             .map_err(|error| section.error("", error.to_string()))
             .ok()?;
+
         Some(Self {
             service,
             sample_rate,
@@ -138,6 +143,7 @@ impl Reporter {
             ]
             .map(|name| Some(request.header(name)?.into_owned())),
         };
+
         if request
             .header("x-b3-flags")
             .is_some_and(|flags| flags == "1")
@@ -150,6 +156,7 @@ impl Reporter {
         ) {
             return None;
         }
+
         let validate_id = |id: Option<String>, lengths: &[usize]| {
             let id = id.filter(|id| {
                 lengths.contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_hexdigit())
@@ -160,6 +167,7 @@ impl Reporter {
         let shared = context.is_some();
         let new_id = || format!("{:016x}", random().max(1));
         let (trace_id, id) = context.unwrap_or_else(|| (new_id() + &new_id(), new_id()));
+
         Some(Box::new(Span {
             trace_id,
             id,
@@ -205,6 +213,7 @@ impl Collector {
                 .chain(further_spans)
                 .take(self.batch_size.min(QUEUE_MAX))
                 .collect();
+
             let request = hyper::Request::post(&self.path)
                 .header("content-type", "application/json")
                 .header("b3", "0");
@@ -219,6 +228,7 @@ impl Collector {
                     .then(|| format!("status {}", response.status())),
                 Err(error) => Some(error.to_string()),
             };
+
             if let Some(failure) = &failure {
                 DROPPED_SPANS.fetch_add(batch.len() as u64, Relaxed);
                 if !is_failing {

@@ -204,6 +204,7 @@ async fn status_over_tls(
         ..Pem::default()
     };
     let tls = ClientTls::from_pem(&pem, server_name, false).unwrap();
+
     let mut stream = tls
         .connect(TcpStream::connect(web.addr).await.unwrap())
         .await

@@ -36,6 +36,7 @@ async fn admin_api_toggles_plugins_and_logging_as_in_mosn() {
             ),
             1,
         );
+
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("mosn.json");
     std::fs::write(&file, text).unwrap();
@@ -47,6 +48,7 @@ async fn admin_api_toggles_plugins_and_logging_as_in_mosn() {
     let line = |enable, on| (200, format!("name:sh,enable:{enable},on:{on}\n"));
     assert_eq!(status("all").await, line(true, false));
     assert_eq!(status("nobody").await.0, 400);
+
     let enabled = admin_request(admin, "GET /api/v1/plugin?enable=sh", "").await;
     assert_eq!(enabled, (200, "enable sh success\n".to_owned()));
     eventually_value_async(
@@ -54,6 +56,7 @@ async fn admin_api_toggles_plugins_and_logging_as_in_mosn() {
         |status| *status == line(true, true),
     )
     .await;
+
     let disabled = admin_request(admin, "GET /api/v1/plugin?disable=sh", "").await;
     assert_eq!(disabled, (200, "disable sh success\n".to_owned()));
     assert_eq!(status("sh").await, line(false, false));
@@ -83,6 +86,7 @@ async fn admin_api_toggles_plugins_and_logging_as_in_mosn() {
         let response = admin_request(admin, &format!("POST /api/v1/{page}"), body).await;
         assert_eq!(response, (code, expected_body.to_owned()), "{page} {body}");
     }
+
     assert_eq!(
         (level.borrow().level, level.borrow().is_off),
         ("DEBUG", true)

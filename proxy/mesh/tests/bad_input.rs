@@ -14,6 +14,7 @@ async fn host_disconnect_mid_frame_fails_only_its_pending_calls() {
     let proxy = start_proxy(&[addr], "", "");
     let mut caller = DubboPeer::connect(proxy.addr).await;
     let mut bystander = DubboPeer::connect(proxy.addr).await;
+
     for round in 0..3 {
         caller.send(&dubbo_request(round, b"x")).await;
         let mut failing_host = DubboPeer::new(listener.accept().await.unwrap().0);
@@ -21,10 +22,12 @@ async fn host_disconnect_mid_frame_fails_only_its_pending_calls() {
         let full_response = dubbo_response(id, &[b'N'; 100]);
         failing_host.send(&full_response[..50]).await;
         drop(failing_host);
+
         let (id, status, text) = caller.receive_failure().await;
         assert_eq!((id, status), (round, 60));
         assert!(text.contains("lost before the response arrived"), "{text}");
     }
+
     bystander.send(&dubbo_request(9, b"x")).await;
     let mut healthy_host = DubboPeer::new(listener.accept().await.unwrap().0);
     let (_, id, _) = healthy_host.receive().await.unwrap();
@@ -37,9 +40,11 @@ async fn unknown_and_duplicate_responses_are_dropped() {
     let (listener, addr) = bind_host().await;
     let proxy = start_proxy(&[addr], "", "");
     let mut caller = DubboPeer::connect(proxy.addr).await;
+
     caller.send(&dubbo_request(1, b"x")).await;
     let mut host = DubboPeer::new(listener.accept().await.unwrap().0);
     let (_, id, _) = host.receive().await.unwrap();
+
     // Send an unknown ID, an out-of-range ID, the real response and a duplicate.
     let responses = [
         dubbo_response(id + 1, b"wrong"),
@@ -49,6 +54,7 @@ async fn unknown_and_duplicate_responses_are_dropped() {
     ];
     host.send(&responses.concat()).await;
     assert_eq!(caller.receive().await.unwrap().2, b"right");
+
     caller.send(&dubbo_request(2, b"x")).await;
     let (_, id, _) = host.receive().await.unwrap();
     host.send(&dubbo_response(id, b"right")).await;
@@ -62,14 +68,17 @@ async fn unknown_and_duplicate_responses_are_dropped() {
 async fn oversized_request_is_rejected_and_the_connection_stays_open() {
     let proxy = start_proxy(&[echo_host().await], "", "");
     let mut caller = DubboPeer::connect(proxy.addr).await;
+
     let mut huge = dubbo_request(5, b"x");
     let bytes: u32 = 65 << 20;
     huge[12..16].copy_from_slice(&bytes.to_be_bytes());
     let sent = huge.len() - 16;
+
     caller.send(&huge).await;
     let (id, status, text) = caller.receive_failure().await;
     assert_eq!((id, status), (5, 70));
     assert!(text.contains("too large"), "{text}");
+
     let rest = vec![0; 1 << 20];
     let mut remaining_bytes = bytes as usize - sent;
     while remaining_bytes > 0 {
@@ -77,6 +86,7 @@ async fn oversized_request_is_rejected_and_the_connection_stays_open() {
         caller.send(&rest[..count]).await;
         remaining_bytes -= count;
     }
+
     caller.send(&dubbo_request(6, b"x")).await;
     assert_eq!(caller.receive().await.unwrap().1, 6);
 }
@@ -85,6 +95,7 @@ async fn oversized_request_is_rejected_and_the_connection_stays_open() {
 async fn invalid_framing_closes_only_the_offending_connection() {
     let proxy = start_proxy(&[echo_host().await], "", "");
     let mut bystander = DubboPeer::connect(proxy.addr).await;
+
     for garbage in [
         &b"GET / HTTP/1.1\r\n\r\n"[..],
         b"\xda\xbb\xc2\0\0\0\0\0\0\0\0\x01\xff\xff\xff\xff",
@@ -95,6 +106,7 @@ async fn invalid_framing_closes_only_the_offending_connection() {
         caller.send(garbage).await;
         assert_eq!(caller.receive().await, None);
     }
+
     bystander.send(&dubbo_request(2, b"x")).await;
     assert_eq!(bystander.receive().await.unwrap().1, 2);
 }
@@ -103,6 +115,7 @@ async fn invalid_framing_closes_only_the_offending_connection() {
 async fn undecodable_body_fails_with_no_route() {
     let proxy = start_proxy(&[echo_host().await], "", "");
     let mut caller = DubboPeer::connect(proxy.addr).await;
+
     let mut frame = Vec::new();
     write_event(
         &mut frame,
@@ -111,6 +124,7 @@ async fn undecodable_body_fails_with_no_route() {
         3,
         b"\xff\xff\xff",
     );
+
     caller.send(&frame).await;
     let (id, status, text) = caller.receive_failure().await;
     assert_eq!((id, status), (3, 60));
@@ -123,9 +137,11 @@ async fn stalled_host_applies_backpressure_to_the_caller() {
     let (listener, addr) = bind_host().await;
     let proxy = start_proxy(&[addr], "", "");
     let mut caller = DubboPeer::connect(proxy.addr).await;
+
     let frame = dubbo_request(1, &vec![7; 1 << 20]);
     let mut sent = 0;
     let mut host_connection = None;
+
     while timeout(Duration::from_secs(2), caller.stream.write_all(&frame))
         .await
         .is_ok()
@@ -136,6 +152,7 @@ async fn stalled_host_applies_backpressure_to_the_caller() {
         sent += 1;
         assert!(sent < 64, "the proxy takes everything");
     }
+
     assert!(sent > 0);
 }
 
@@ -158,6 +175,7 @@ async fn send_until_closed(proxy: &Proxy, mut make_chunk: impl FnMut(u32) -> Vec
         let mut discarded = vec![0; 1 << 16];
         while matches!(reader.read(&mut discarded).await, Ok(1..)) {}
     });
+
     let mut sent = 0;
     let preface = [
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
@@ -165,6 +183,7 @@ async fn send_until_closed(proxy: &Proxy, mut make_chunk: impl FnMut(u32) -> Vec
     ]
     .concat();
     writer.write_all(&preface).await.unwrap();
+
     for number in 0.. {
         let chunk = make_chunk(number);
         if reading.is_finished() || writer.write_all(&chunk).await.is_err() {
@@ -191,12 +210,14 @@ async fn http2_floods_close_only_their_own_connection() {
         ),
     })
     .await;
+
     send_until_closed(&proxy, |number| {
         let stream = number * 2 + 1;
         let request = http2_frame(1, 5, stream, HEADERS);
         [request, http2_frame(3, 0, stream, &8u32.to_be_bytes())].concat()
     })
     .await;
+
     let mut sender = connect_http2(proxy.addr).await;
     let request = hyper::Request::get("http://x/")
         .body(http_body_util::Empty::<bytes::Bytes>::new())

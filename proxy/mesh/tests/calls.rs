@@ -14,6 +14,7 @@ use crate::support::*;
 async fn responses_are_matched_to_their_caller_and_request() {
     let hosts = [echo_host().await, echo_host().await];
     let proxy = start_proxy(&hosts, "", "");
+
     let mut callers = Vec::new();
     for caller in 0..20u64 {
         let addr = proxy.addr;
@@ -29,6 +30,7 @@ async fn responses_are_matched_to_their_caller_and_request() {
                     .map(|&id| dubbo_request(id, content(id).as_bytes()))
                     .collect();
                 peer.send(&requests.concat()).await;
+
                 let mut pending_ids = ids;
                 while !pending_ids.is_empty() {
                     let (kind, id, body) = peer.receive().await.unwrap();
@@ -43,6 +45,7 @@ async fn responses_are_matched_to_their_caller_and_request() {
             }
         }));
     }
+
     for caller in callers {
         caller.await.unwrap();
     }
@@ -52,6 +55,7 @@ async fn responses_are_matched_to_their_caller_and_request() {
 async fn calls_fail_over_when_a_host_refuses_connections() {
     let closed_addr = ([127, 0, 0, 1], free_port()).into();
     let proxy = start_proxy(&[closed_addr, echo_host().await], "", "");
+
     let started_at = Instant::now();
     for id in 0..20 {
         let mut peer = DubboPeer::connect(proxy.addr).await;
@@ -59,6 +63,7 @@ async fn calls_fail_over_when_a_host_refuses_connections() {
         let (kind, ..) = peer.receive().await.unwrap();
         assert_eq!(kind, Kind::Response { status: 20 });
     }
+
     assert!(
         started_at.elapsed() < Duration::from_secs(5),
         "{:?}",
@@ -89,12 +94,15 @@ async fn draining_host_gets_no_new_calls_and_completes_pending_ones() {
     let (listener, addr) = bind_host().await;
     let proxy = start_proxy(&[addr], "", "");
     let mut caller = DubboPeer::connect(proxy.addr).await;
+
     caller.send(&dubbo_request(1, b"first")).await;
     let mut old_connection = DubboPeer::new(listener.accept().await.unwrap().0);
     let (_, first_id, _) = old_connection.receive().await.unwrap();
+
     let mut readonly = Vec::new();
     diwan_dubbo::write_readonly(&mut readonly, 99);
     old_connection.send(&readonly).await;
+
     // A new connection for the next call shows that the event has been processed.
     let mut new_connection = loop {
         caller.send(&dubbo_request(2, b"second")).await;
@@ -107,9 +115,11 @@ async fn draining_host_gets_no_new_calls_and_completes_pending_ones() {
             }
         }
     };
+
     let (_, second_id, _) = new_connection.receive().await.unwrap();
     new_connection.send(&dubbo_response(second_id, b"N")).await;
     assert_eq!(caller.receive().await.unwrap().1, 2);
+
     old_connection.send(&dubbo_response(first_id, b"N")).await;
     assert_eq!(caller.receive().await.unwrap().1, 1);
     assert_eq!(
@@ -130,6 +140,7 @@ async fn possibly_executed_call_is_retried_only_with_a_retry_policy() {
     ] {
         let (listener, addr) = bind_host().await;
         let proxy = start_proxy(&[addr, echo_host().await], "", route);
+
         // One of the first two calls reaches the host that then disconnects.
         let mut caller = DubboPeer::connect(proxy.addr).await;
         caller
@@ -138,6 +149,7 @@ async fn possibly_executed_call_is_retried_only_with_a_retry_policy() {
         let mut failing_host = DubboPeer::new(listener.accept().await.unwrap().0);
         let (_, _, body) = failing_host.receive().await.unwrap();
         drop((failing_host, listener));
+
         let mut statuses = Vec::new();
         for _ in 0..2 {
             let Some((Kind::Response { status }, _, response)) = caller.receive().await else {
@@ -146,6 +158,7 @@ async fn possibly_executed_call_is_retried_only_with_a_retry_policy() {
             assert!(status != 20 || response == body);
             statuses.push(status);
         }
+
         statuses.sort_unstable();
         assert_eq!(statuses, [20, expected]);
     }
@@ -163,14 +176,17 @@ async fn each_call_has_a_line_in_the_access_log() {
     let text = std::fs::read_to_string(proxy.file()).unwrap();
     std::fs::write(proxy.file(), text.replace(r#""bind_port": true"#, &logs)).unwrap();
     proxy.restart().await;
+
     let mut caller = DubboPeer::connect(proxy.addr).await;
     caller.send(&dubbo_request(1, b"x")).await;
     assert_eq!(caller.receive_status().await, 20);
+
     let mut unreadable = Vec::new();
     let kind = Kind::Request { two_way: true };
     diwan_dubbo::write_event(&mut unreadable, kind, 2, 3, b"\xff");
     caller.send(&unreadable).await;
     assert_eq!(caller.receive_status().await, 60);
+
     let expected = "dubbo 200 false com.x.Echo c -\ndubbo 404 true - - -\n";
     let read_log = async || std::fs::read_to_string(&log).unwrap_or_default();
     eventually_value_async(read_log, |text| text == expected).await;
@@ -194,6 +210,7 @@ async fn route_adds_headers_to_bolt_responses() {
     let add = r#", "response_headers_to_add": [{"header": {"key": "zone", "value": "b"}}]"#;
     let port = free_port();
     let text = dubbo_configuration(port, &[host], "", add).replace(r#""dubbo""#, r#""bolt""#);
+
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("mosn.json");
     std::fs::write(&file, text).unwrap();

@@ -84,6 +84,7 @@ fn each_configuration_error_is_reported_with_its_location() {
         ),
         ("[", "[,", false, "expected a value, found ','"),
     ];
+
     for (from, to, is_valid, expected) in cases {
         let text = valid_configuration().replacen(from, to, 1);
         assert_ne!(text, valid_configuration(), "{from}");
@@ -96,6 +97,7 @@ fn each_configuration_error_is_reported_with_its_location() {
             "{to}: {diagnostics:#?}"
         );
     }
+
     assert_eq!(
         check_configuration(&valid_configuration(), "mosn.json"),
         (true, vec![])
@@ -127,6 +129,7 @@ cluster_manager:
   - name: c
     hosts: [{address: '127.0.0.1:22080'}]
 ";
+
     let expected = "mosn.yaml:17: servers[0].listeners[0].filter_chains[0].filters[0].config.unknown: has no effect";
     assert_eq!(
         check_configuration(yaml, "mosn.yaml"),
@@ -138,6 +141,7 @@ cluster_manager:
 async fn invalid_reload_keeps_the_running_configuration() {
     let proxy = start_proxy(&[echo_host().await], "", "");
     let mut caller = DubboPeer::connect(proxy.addr).await;
+
     let file = proxy.file();
     let text = std::fs::read_to_string(&file).unwrap();
     std::fs::write(
@@ -146,11 +150,14 @@ async fn invalid_reload_keeps_the_running_configuration() {
             .replace("\"c\"", "7"),
     )
     .unwrap();
+
     assert!(proxy.mesh.reload().is_err());
     caller.send(&dubbo_request(1, b"x")).await;
     assert_eq!(caller.receive_status().await, 20);
+
     std::fs::write(&file, text.replace("com.x.Echo", "com.x.Other")).unwrap();
     proxy.mesh.reload().unwrap();
+
     // Workers switch to the new configuration asynchronously.
     for id in 2.. {
         caller.send(&dubbo_request(id, b"x")).await;

@@ -73,6 +73,7 @@ async fn only_valid_tokens_are_admitted() {
     ))
     .await;
     let valid = ed25519_token(1, json!({}));
+
     let echoed = web
         .get("/", &[("authorization", &valid), ("x-user", "root")])
         .await
@@ -81,6 +82,7 @@ async fn only_valid_tokens_are_admitted() {
         (&echoed["x-user"], &echoed["authorization"]),
         (&json!("ann"), &Value::Null)
     );
+
     assert_eq!(
         web.get(&format!("/?access_token={}", &valid[7..]), &[])
             .await
@@ -93,12 +95,14 @@ async fn only_valid_tokens_are_admitted() {
             .status,
         200
     );
+
     for path in ["/open/", "/maybe"] {
         assert_eq!(
             web.get(path, &[("x-user", "root")]).await.json()["x-user"],
             Value::Null
         );
     }
+
     let forged = [
         (ed25519_token(2, json!({})), 401),
         (ed25519_token(1, json!({ "exp": 1000 })), 401),
@@ -116,6 +120,7 @@ async fn only_valid_tokens_are_admitted() {
         (hmac_token(signing_key(1).public_key().as_ref()), 401),
         ("Bearer token".to_owned(), 401),
     ];
+
     for (token, status) in &forged {
         let reply = web
             .get(
@@ -129,6 +134,7 @@ async fn only_valid_tokens_are_admitted() {
             "Bearer error=\"invalid_token\""
         );
     }
+
     assert_eq!(
         web.get("/open/../secret", &[]).await.text(),
         "Jwt is missing\n"
@@ -140,9 +146,11 @@ async fn only_valid_tokens_are_admitted() {
             .headers()["grpc-status"],
         "16"
     );
+
     let mut consumer = DubboPeer::connect(web.addr).await;
     consumer.send(&dubbo_request(1, b"")).await;
     assert!(consumer.receive_failure().await.2.starts_with("401|"));
+
     web.expect_metric("downstream_jwt_denied_total", forged.len() as u64 + 3)
         .await;
     assert!(
@@ -165,6 +173,7 @@ async fn remote_keys_are_cached_and_follow_a_rotation() {
         json!({ "http_uri": { "uri": format!("http://{}/keys", issuer.await), "timeout": "30s" } }),
     ))
     .await;
+
     let status = async |token: String| web.get("/", &[("authorization", &token)]).await.status;
     assert_eq!(
         [
@@ -174,11 +183,13 @@ async fn remote_keys_are_cached_and_follow_a_rotation() {
         [200; 2]
     );
     assert_eq!(downloads.load(Relaxed), 1);
+
     assert_eq!(
         status(hmac_token(b"secret")).await,
         401,
         "a published secret proves nothing"
     );
+
     seed.store(2, Relaxed);
     with_timeout(async { while status(ed25519_token(2, json!({}))).await != 200 {} }).await;
     assert_eq!(status(ed25519_token(1, json!({}))).await, 401);
@@ -203,6 +214,7 @@ fn invalid_jwt_filter_configuration_is_rejected() {
 async fn responses_are_compressed_for_callers_that_accept_it() {
     let web = WebProxy::with_filters(json!([{ "type": "gzip", "config": { "content_types": ["application/json"], "content_length": 1000 } }])).await;
     let long_text = "text ".repeat(100_000);
+
     for (accepted, body, is_compressed) in [
         ("gzip, deflate, br", &*long_text, true),
         ("*;q=0.5", &long_text, true),
@@ -223,6 +235,7 @@ async fn responses_are_compressed_for_callers_that_accept_it() {
             is_compressed,
             "{accepted}"
         );
+
         if is_compressed {
             assert!(reply.body.len() < 5000 && reply.headers["vary"] == "accept-encoding");
             let mut plain = Vec::new();
@@ -241,6 +254,7 @@ async fn a_compressed_stream_is_not_delayed() {
     let web = WebProxy::start(
         &json!({ "clusters": [cluster_config("app", &[host.addr])], "filters": [{ "type": "gzip" }] }),
     );
+
     let request = hyper::Request::get("http://a/")
         .header("accept-encoding", "gzip")
         .body(())
@@ -249,6 +263,7 @@ async fn a_compressed_stream_is_not_delayed() {
         .await
         .send_request(request, true)
         .unwrap();
+
     let mut accepted = host.next_stream().await;
     let mut events = accepted
         .respond
@@ -261,6 +276,7 @@ async fn a_compressed_stream_is_not_delayed() {
         )
         .unwrap();
     events.send_data("first".into(), false).unwrap();
+
     let (mut body, mut decoder) = (
         with_timeout(response).await.unwrap().into_body(),
         flate2::write::GzDecoder::new(Vec::new()),
@@ -281,6 +297,7 @@ async fn a_host_with_many_errors_is_ejected() {
     let web = WebProxy::start(
         &json!({ "clusters": [cluster_config("app", &[json_echo_host().await, failing_host])], "filters": filters }),
     );
+
     let mut successes = 0;
     with_timeout(async {
         while successes < 20 {
@@ -303,6 +320,7 @@ async fn a_host_with_many_errors_is_ejected() {
             peer.send(&frame).await;
         }
     });
+
     let web = WebProxy::start(
         &json!({ "clusters": [cluster_config("app", &[echo_host().await, busy_host])], "filters": filters }),
     );
@@ -330,10 +348,12 @@ async fn sampled_requests_are_reported_to_zipkin() {
             .unwrap();
         Response::default()
     });
+
     let config = json!({ "service_name": "edge", "reporter": "http", "sample_rate": 1, "addresses": [format!("http://{}/api/v2/spans", collector.await)], "http": { "batch_size": 1 } });
     let web = WebProxy::start(
         &json!({ "clusters": [cluster_config("app", &[json_echo_host().await])], "tracing": { "enable": true, "driver": "Zipkin", "config": config } }),
     );
+
     web.get("/skipped", &[("x-b3-sampled", "0")]).await;
     web.get(
         "/joined?q",
@@ -344,6 +364,7 @@ async fn sampled_requests_are_reported_to_zipkin() {
     )
     .await;
     web.get("/new", &[("x-b3-traceid", "nonsense")]).await;
+
     let (joined_span, new_span) = (
         with_timeout(received.recv()).await.unwrap(),
         with_timeout(received.recv()).await.unwrap(),
@@ -380,6 +401,7 @@ async fn invalid_json_arguments_are_rejected_before_forwarding() {
         json!([{ "type": "transcoder", "config": { "type": "json2dubbo", "methods": [method] } }]),
     )
     .await;
+
     let deep = "[".repeat(100_000);
     let cases = [
         ("POST /pay", "[1", 400, "invalid JSON"),
@@ -403,6 +425,7 @@ async fn invalid_json_arguments_are_rejected_before_forwarding() {
         ("GET /pay", "", 405, "POST"),
         ("POST /other", "", 404, "no method"),
     ];
+
     for (line, body, status, message) in cases {
         let (method, path) = line.split_once(' ').unwrap();
         let reply = send_http1(web.addr, method, path, &[], body).await;
@@ -412,6 +435,7 @@ async fn invalid_json_arguments_are_rejected_before_forwarding() {
             reply.text()
         );
     }
+
     web.expect_metric("downstream_transcode_failed_total", cases.len() as u64)
         .await;
     web.expect_metric("upstream_connection_total", 0).await;

@@ -22,6 +22,7 @@ async fn listeners_and_hosts_can_be_unix_sockets() {
     let directory = tempfile::tempdir().unwrap();
     let (host, proxy_socket) = (directory.path().join("host"), directory.path().join("own"));
     let listener = UnixListener::bind(&host).unwrap();
+
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             tokio::spawn(async move {
@@ -30,6 +31,7 @@ async fn listeners_and_hosts_can_be_unix_sockets() {
             });
         }
     });
+
     let mut proxy = proxy_for_tcp(&["127.0.0.1:1".parse().unwrap()]).await;
     // Simulate a socket file left behind by a killed process.
     drop(std::os::unix::net::UnixListener::bind(&proxy_socket).unwrap());
@@ -39,12 +41,14 @@ async fn listeners_and_hosts_can_be_unix_sockets() {
         &format!("unix:{}\"", host.display()),
     )
     .await;
+
     let unix_address = format!(
         "\"network\": \"unix\", \"address\": \"{}\"",
         proxy_socket.display()
     );
     let address = format!("\"address\": \"{}\"", proxy.addr);
     edit_config_and_restart(&mut proxy, &address, &unix_address).await;
+
     for _ in 0..2 {
         let mut stream = UnixStream::connect(&proxy_socket).await.unwrap();
         stream.write_all(b"hello").await.unwrap();
@@ -62,6 +66,7 @@ async fn circuit_breakers_limit_requests_and_connections() {
     let hosts = format!("\"hosts\": [{{\"address\": \"{addr}\"}}]");
     let hosts_with_limit = |limit: &str| format!("{hosts}, \"circuit_breakers\": [{{{limit}}}]");
     edit_config_and_restart(&mut proxy, &hosts, &hosts_with_limit("\"max_requests\": 2")).await;
+
     let mut caller = DubboPeer::connect(proxy.addr).await;
     for id in 1..=3 {
         caller.send(&dubbo_request(id, b"x")).await;
@@ -94,12 +99,14 @@ async fn dns_refresh_with_the_same_addresses_keeps_the_connection() {
     let cluster = "\"name\": \"c\", \"type\": \"STRICT_DNS\", \"dns_refresh_rate\": \"100ms\"";
     edit_config_and_restart(&mut proxy, "\"name\": \"c\"", cluster).await;
     edit_config_and_restart(&mut proxy, &addr.to_string(), &host_name).await;
+
     let mut caller = DubboPeer::connect(proxy.addr).await;
     caller.send(&dubbo_request(1, b"x")).await;
     let mut upstream = DubboPeer::new(listener.accept().await.unwrap().0);
     let (_, id, body) = upstream.receive().await.unwrap();
     upstream.send(&dubbo_response(id, &body)).await;
     assert_eq!(caller.receive_status().await, 20);
+
     // The name resolves to the same addresses, so the connection is kept.
     sleep(Duration::from_millis(400)).await;
     caller.send(&dubbo_request(2, b"x")).await;
@@ -123,6 +130,7 @@ async fn a_host_whose_certificate_has_expired_gets_no_calls() {
     for (expiry_year, expected) in [(4000, 20), (2001, 60)] {
         let (certificate, key) = localhost_certificate(expiry_year);
         let mut tls_proxy = start_proxy(&[echo_host().await], "", "");
+
         let json = |text: &str| serde_json::to_string(text).unwrap();
         let context = format!(
             "\"tls_context\": {{\"status\": true, \"cert_chain\": {}, \"private_key\": {}}}, \"filters\"",
@@ -130,11 +138,13 @@ async fn a_host_whose_certificate_has_expired_gets_no_calls() {
             json(&key)
         );
         edit_config_and_restart(&mut tls_proxy, "\"filters\"", &context).await;
+
         let context = format!(
             ", \"tls_context\": {{\"status\": true, \"server_name\": \"localhost\", \"ca_cert\": {}}}",
             json(&certificate)
         );
         let plain_proxy = start_proxy(&[tls_proxy.addr], &context, "");
+
         let mut caller = DubboPeer::connect(plain_proxy.addr).await;
         caller.send(&dubbo_request(1, b"x")).await;
         let (_, status, text) = caller.receive_failure().await;

@@ -18,6 +18,7 @@ use crate::support::*;
 /// Starts a host that echoes each request in its response.
 async fn http_echo_host() -> SocketAddr {
     let (listener, addr) = bind_host().await;
+
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             tokio::spawn(async move {
@@ -31,6 +32,7 @@ async fn http_echo_host() -> SocketAddr {
                     let Some(head) = text.find("\r\n\r\n") else {
                         continue;
                     };
+
                     let length = text
                         .split("content-length: ")
                         .nth(1)
@@ -41,6 +43,7 @@ async fn http_echo_host() -> SocketAddr {
                     } else {
                         received.len() >= head + 4 + length
                     };
+
                     if is_complete {
                         let response = format!(
                             "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{text}",
@@ -53,11 +56,13 @@ async fn http_echo_host() -> SocketAddr {
             });
         }
     });
+
     addr
 }
 
 pub async fn proxy_for_http() -> Proxy {
     let mut proxy = start_proxy(&[http_echo_host().await], "", "");
+
     let file = proxy.file();
     let text = std::fs::read_to_string(&file).unwrap();
     let text = text.replace("\"dubbo\"", "\"Http1\"");
@@ -69,6 +74,7 @@ pub async fn proxy_for_http() -> Proxy {
         ),
     )
     .unwrap();
+
     proxy.restart().await;
     proxy
 }
@@ -87,6 +93,7 @@ pub async fn proxy_for_http2() -> Proxy {
             tokio::spawn(serving);
         }
     });
+
     let mut proxy = start_proxy(&[addr], "", "");
     let text = std::fs::read_to_string(proxy.file()).unwrap();
     let text = text.replace("\"dubbo\"", "\"Http2\"").replace(
@@ -94,6 +101,7 @@ pub async fn proxy_for_http2() -> Proxy {
         r#""prefix": "/""#,
     );
     std::fs::write(proxy.file(), text).unwrap();
+
     proxy.restart().await;
     proxy
 }
@@ -132,6 +140,7 @@ async fn ambiguous_requests_are_rejected_or_normalized() {
         b"GET / HTTP/1.1\r\nHost: x\r\nA : b\r\n\r\n",
         b"\x16\x03\x01\x02\0",
     ];
+
     for request in invalid_requests {
         let response = send_raw_request(proxy.addr, request).await;
         assert!(
@@ -139,6 +148,7 @@ async fn ambiguous_requests_are_rejected_or_normalized() {
             "{response}"
         );
     }
+
     // `Content-Length` together with chunked encoding could be used for request smuggling.
     let smuggled = b"POST /one HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n";
     let response = send_raw_request(proxy.addr, smuggled).await;
@@ -188,6 +198,7 @@ async fn large_and_chunked_bodies_are_forwarded() {
 #[tokio::test]
 async fn grpc_callers_receive_errors_as_grpc_status() {
     let mut proxy = proxy_for_http().await;
+
     let text = std::fs::read_to_string(proxy.file()).unwrap();
     std::fs::write(
         proxy.file(),
@@ -195,6 +206,7 @@ async fn grpc_callers_receive_errors_as_grpc_status() {
     )
     .unwrap();
     proxy.restart().await;
+
     let request = b"POST /x.Y/z HTTP/1.1\r\nHost: x\r\nContent-Type: application/grpc\r\nContent-Length: 0\r\n\r\n";
     let response = send_raw_request(proxy.addr, request).await;
     assert!(

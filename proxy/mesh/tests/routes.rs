@@ -19,6 +19,7 @@ async fn every_form_of_condition_matches_as_in_mosn() {
     ]});
     let expression = r#"conditional(request.method == "GET" && !(request.headers["a"] == 'b'), request.path.startsWith("/x"), false) || request.host.matches("^t.?$")"#;
     let service = json!({ "name": "service", "value": "^com[.]", "regex": true });
+
     // Each case has a condition, requests that match, and requests that do not.
     let cases: [(Value, &[&str], &[&str]); 11] = [
         (Value::Null, &["GET /any"], &[]),
@@ -73,6 +74,7 @@ async fn every_form_of_condition_matches_as_in_mosn() {
             &["GET /x a=b", "GET /y", "PUT /x"],
         ),
     ];
+
     for (conditions, matching, non_matching) in cases {
         let web = WebProxy::start(&json!({ "routes": [direct_route(&conditions, "")] }));
         for (requests, expected) in [(matching, 200), (non_matching, 404)] {
@@ -102,6 +104,7 @@ async fn virtual_hosts_rank_by_name_and_then_by_port() {
             .map(|domain| json!({ "domains": [domain], "routers": [direct_route(&Value::Null, domain)] }));
         WebProxy::start(&json!({ "virtual_hosts": hosts.collect::<Vec<_>>() }))
     };
+
     let web = hosts(&[
         "*",
         "*.x.com",
@@ -111,6 +114,7 @@ async fn virtual_hosts_rank_by_name_and_then_by_port() {
         "c.x.com:*",
         "c.x.com:82",
     ]);
+
     for (authority, expected) in [
         ("A.x.com", "a.x.com"),
         ("d.x.com", "*.x.com"),
@@ -128,6 +132,7 @@ async fn virtual_hosts_rank_by_name_and_then_by_port() {
             "{authority}"
         );
     }
+
     assert_eq!(
         hosts(&["*.x.com", "a.x.com"])
             .get("/", &[("host", "a.x.com:80")])
@@ -149,10 +154,12 @@ async fn added_headers_append_by_default_and_resolve_variables() {
         ],
         "response_headers_to_add": [add("set-cookie", "b=2"), add("code", "%response_code%")],
     }});
+
     let virtual_host = json!({ "domains": ["*"], "routers": [route], "request_headers_to_add": [add("joined", "outer")], "request_headers_to_remove": ["Dropped"] });
     let web = WebProxy::start(
         &json!({ "clusters": [cluster_config("app", &[app])], "virtual_hosts": [virtual_host] }),
     );
+
     let reply = web
         .get(
             "/?a=x%0d%0aforged:%201",
@@ -164,6 +171,7 @@ async fn added_headers_append_by_default_and_resolve_variables() {
             ],
         )
         .await;
+
     let echoed = reply.json();
     assert_eq!(
         [&echoed["joined"], &echoed["set"], &echoed["literal"]],
@@ -174,6 +182,7 @@ async fn added_headers_append_by_default_and_resolve_variables() {
         [&echoed["dropped"], &echoed["argument"], &echoed["forged"]],
         [&Value::Null; 3]
     );
+
     assert_eq!(
         reply
             .headers
@@ -183,6 +192,7 @@ async fn added_headers_append_by_default_and_resolve_variables() {
         ["a=1", "b=2"]
     );
     assert_eq!(reply.headers["code"], "200");
+
     assert_eq!(web.get("/", &[("to", "other")]).await.status, 404);
 }
 
@@ -199,9 +209,11 @@ async fn the_host_gets_the_checked_path_unless_the_route_rewrites_it() {
         ),
         json!({ "route": { "cluster_name": "app" } }),
     ];
+
     let web = WebProxy::start(
         &json!({ "clusters": [cluster_config("app", &[json_echo_host().await])], "routes": routes }),
     );
+
     for (sent, expected) in [
         ("//a/%2e/b%2Fc?q=%20", "/a/b%2Fc?q=%20"),
         ("/api/a%2Fb?q", "/v1/a%2Fb?q"),
@@ -224,12 +236,14 @@ async fn http1_messages_are_forwarded_byte_for_byte() {
     let web = WebProxy::start(&json!({ "clusters": [cluster_config("app", &[addr])] }));
     let request = "GET /find?q={\"a\":<1>} HTTP/1.1\r\nX-b: 1\r\nHOST: a\r\nx-B: 2\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nquery\r\n0\r\nSum: 5\r\n\r\n";
     let response = "HTTP/1.1 299 Quite Fine\r\ncontent-LENGTH: 2\r\nETag: x\r\n\r\nok";
+
     let mut caller = TcpStream::connect(web.addr).await.unwrap();
     // The second request is pipelined, and both use one connection to the host.
     caller
         .write_all(request.repeat(2).as_bytes())
         .await
         .unwrap();
+
     let mut upstream = with_timeout(listener.accept()).await.unwrap().0;
     for interim in ["", "HTTP/1.1 103 Early Hints\r\n\r\n"] {
         assert_eq!(read_until(&mut upstream, "5\r\n\r\n").await, request);
@@ -244,6 +258,7 @@ async fn http1_messages_are_forwarded_byte_for_byte() {
 #[tokio::test]
 async fn malformed_requests_get_an_error_and_a_counter() {
     let web = WebProxy::with_filters(json!([])).await;
+
     let chunked = "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n";
     let heads = [
         (
@@ -272,6 +287,7 @@ async fn malformed_requests_get_an_error_and_a_counter() {
             431,
         ),
     ];
+
     let bodies = [
         "1\nx\r\n0\r\n\r\n",
         "1\r\nxy\r\n0\r\n\r\n",
@@ -280,6 +296,7 @@ async fn malformed_requests_get_an_error_and_a_counter() {
         "11111111111111111\r\n",
     ]
     .map(|body| (format!("{chunked}{body}"), 400));
+
     for (request, status) in heads.iter().chain(&bodies) {
         let mut caller = TcpStream::connect(web.addr).await.unwrap();
         caller.write_all(request.as_bytes()).await.unwrap();
@@ -289,6 +306,7 @@ async fn malformed_requests_get_an_error_and_a_counter() {
             "{line} for {request:.80}"
         );
     }
+
     web.expect_metric("downstream_framing_lost{listener", heads.len() as u64)
         .await;
     web.expect_metric("downstream_request_400_total{listener", bodies.len() as u64)
@@ -303,6 +321,7 @@ async fn other_protocols_fall_back_to_tcp() {
         "proxy": { "fallback_for_unknown_protocol": true },
         "network_filter": { "type": "tcp_proxy", "config": { "cluster": "other" } },
     }));
+
     assert_eq!(web.get("/", &[]).await.status, 200);
     let mut caller = TcpStream::connect(web.addr).await.unwrap();
     caller.write_all(b"PING\r\n").await.unwrap();

@@ -39,6 +39,7 @@ async fn bolt_host() -> (SocketAddr, Arc<AtomicU32>) {
     let (listener, addr) = bind_host().await;
     let executed = Arc::new(AtomicU32::new(0));
     let count = executed.clone();
+
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let count = count.clone();
@@ -55,6 +56,7 @@ async fn bolt_host() -> (SocketAddr, Arc<AtomicU32>) {
             });
         }
     });
+
     (addr, executed)
 }
 
@@ -67,6 +69,7 @@ async fn shutdown_responds_to_every_executed_call() {
     let text = std::fs::read_to_string(proxy.file()).unwrap();
     std::fs::write(proxy.file(), text.replace("\"dubbo\"", "\"bolt\"")).unwrap();
     proxy.restart().await;
+
     let mut callers = Vec::new();
     for _ in 0..20 {
         let mut stream = TcpStream::connect(proxy.addr).await.unwrap();
@@ -92,9 +95,11 @@ async fn shutdown_responds_to_every_executed_call() {
             0
         }));
     }
+
     // Wait until calls are in flight on all connections.
     eventually_value_async(async || executed.load(Relaxed), |calls| *calls >= 200).await;
     proxy.mesh.stop().await;
+
     let mut completed = 0;
     for caller in callers {
         completed += caller.await.unwrap();

@@ -40,23 +40,27 @@ async fn start_with_mirror(filters: Value) -> (WebProxy, ScriptedHost, ScriptedH
 async fn bidirectional_stream_is_retried_mirrored_and_size_limited() {
     let filters = json!([{ "type": "mirror" }, { "type": "payload_limit", "config": { "max_entity_size": 10 } }]);
     let (web, mut primary, mut mirror) = start_with_mirror(filters).await;
+
     let (response, mut upload) = start_grpc_call(web.addr).await;
     upload.send_data("one".into(), false).unwrap();
     let mut failing = primary.next_stream().await;
     assert_eq!(read_at_least(failing.request.body_mut(), 3).await, b"one");
     failing.respond_with_status(503);
+
     let (mut second, mut mirrored) = (primary.next_stream().await, mirror.next_stream().await);
     assert_eq!(read_at_least(second.request.body_mut(), 3).await, b"one");
     let mut download = second.start_grpc_response();
     download.send_data("reply".into(), false).unwrap();
     let mut body = with_timeout(response).await.unwrap().into_body();
     assert_eq!(read_at_least(&mut body, 5).await, b"reply");
+
     upload.send_data("two".into(), false).unwrap();
     assert_eq!(read_at_least(second.request.body_mut(), 3).await, b"two");
     assert_eq!(
         read_at_least(mirrored.request.body_mut(), 6).await,
         b"onetwo"
     );
+
     upload.send_data("too much".into(), false).unwrap();
     assert_eq!(read_at_least(&mut body, 1).await, b"");
     assert_eq!(
@@ -75,9 +79,11 @@ async fn bidirectional_stream_is_retried_mirrored_and_size_limited() {
 async fn a_large_body_is_not_retried_and_a_stalled_mirror_does_not_block_it() {
     const BYTES: usize = 5 << 20;
     let (web, mut primary, mut mirror) = start_with_mirror(json!([{ "type": "mirror" }])).await;
+
     let (response, mut upload) = start_grpc_call(web.addr).await;
     upload.send_data(vec![7; BYTES].into(), false).unwrap();
     upload.send_trailers(grpc_trailers(0)).unwrap();
+
     let (mut attempt, _stalled) = (primary.next_stream().await, mirror.next_stream().await);
     assert_eq!(
         read_at_least(attempt.request.body_mut(), usize::MAX)
@@ -89,6 +95,7 @@ async fn a_large_body_is_not_retried_and_a_stalled_mirror_does_not_block_it() {
         attempt.request.body_mut().trailers().await.unwrap(),
         Some(grpc_trailers(0))
     );
+
     attempt.respond_with_status(503);
     assert_eq!(with_timeout(response).await.unwrap().status(), 503);
 }
@@ -126,10 +133,12 @@ async fn call_stays_active_until_its_trailers_and_is_counted_by_grpc_status() {
     let web = WebProxy::start(
         &json!({ "clusters": [limited], "routes": [{ "route": { "cluster_name": "until_last_byte" } }] }),
     );
+
     let (response, _upload) = start_grpc_call(web.addr).await;
     let mut accepted = primary.next_stream().await;
     let mut download = accepted.start_grpc_response();
     let mut body = with_timeout(response).await.unwrap().into_body();
+
     assert_eq!(
         with_timeout(start_grpc_call(web.addr).await.0)
             .await
@@ -139,6 +148,7 @@ async fn call_stays_active_until_its_trailers_and_is_counted_by_grpc_status() {
     );
     web.expect_metric("upstream_request_active{cluster", 1)
         .await;
+
     download.send_trailers(grpc_trailers(4)).unwrap();
     assert_eq!(
         with_timeout(body.trailers()).await.unwrap(),
@@ -152,6 +162,7 @@ async fn call_stays_active_until_its_trailers_and_is_counted_by_grpc_status() {
     ] {
         web.expect_metric(series, value).await;
     }
+
     // A caller that cancels frees its permit, and the host sees the cancellation.
     let (_response, mut upload) = start_grpc_call(web.addr).await;
     let mut accepted = primary.next_stream().await;
@@ -169,6 +180,7 @@ async fn call_stays_active_until_its_trailers_and_is_counted_by_grpc_status() {
 async fn streams_beyond_the_limit_of_a_host_get_more_connections() {
     let mut primary = ScriptedHost::start(2).await;
     let web = WebProxy::start(&json!({ "clusters": [cluster_config("app", &[primary.addr])] }));
+
     let (mut calls, mut accepted) = (Vec::new(), Vec::new());
     for _ in 0..5 {
         calls.push(start_grpc_call(web.addr).await);
@@ -176,6 +188,7 @@ async fn streams_beyond_the_limit_of_a_host_get_more_connections() {
     for _ in 0..5 {
         accepted.push(primary.next_stream().await);
     }
+
     assert_eq!(
         accepted.iter().map(|stream| stream.connection).max(),
         Some(2)
@@ -204,15 +217,18 @@ async fn only_unprocessed_requests_are_retried_without_a_policy() {
 async fn request_that_races_with_goaway_is_retried() {
     const SETTINGS: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
     const GOAWAY: &[u8] = b"\0\0\x08\x07\0\0\0\0\0\0\0\0\0\0\0\0\0";
+
     let (listener, addr) = bind_host().await;
     let web = WebProxy::start(
         &json!({ "clusters": [cluster_config("app", &[addr])], "proxy": { "upstream_protocol": "Http2" } }),
     );
+
     let reply = tokio::spawn(send_http1(web.addr, "POST", "/", &[], "payment"));
     let mut first = with_timeout(listener.accept()).await.unwrap().0;
     first.write_all(SETTINGS).await.unwrap();
     read_until(&mut first, "payment").await;
     first.write_all(GOAWAY).await.unwrap();
+
     let mut second = h2::server::handshake(with_timeout(listener.accept()).await.unwrap().0)
         .await
         .unwrap();
@@ -223,6 +239,7 @@ async fn request_that_races_with_goaway_is_retried() {
         respond,
         connection: 1,
     };
+
     assert_eq!(
         read_at_least(accepted.request.body_mut(), 7).await,
         b"payment"
@@ -235,6 +252,7 @@ async fn request_that_races_with_goaway_is_retried() {
 async fn callers_that_do_not_read_leave_a_shared_connection_usable() {
     let mut primary = ScriptedHost::start(100).await;
     let web = WebProxy::start(&json!({ "clusters": [cluster_config("app", &[primary.addr])] }));
+
     let (mut stalled, large) = (Vec::new(), Bytes::from(vec![0; 8 << 20]));
     for _ in 0..8 {
         let (caller, mut accepted) = (start_grpc_call(web.addr).await, primary.next_stream().await);
@@ -242,6 +260,7 @@ async fn callers_that_do_not_read_leave_a_shared_connection_usable() {
         download.send_data(large.clone(), false).unwrap();
         stalled.push((caller, accepted, download));
     }
+
     let ((response, _upload), mut accepted) =
         (start_grpc_call(web.addr).await, primary.next_stream().await);
     assert_eq!(accepted.connection, 0);
@@ -262,8 +281,10 @@ async fn a_stalled_stream_of_tiny_frames_leaves_its_connection_open() {
     // The frames fit into the proxy's window, but they are more than `h2` buffers.
     const FRAMES: usize = 280_000;
     const HOST_WINDOW: usize = 65_535;
+
     let mut primary = ScriptedHost::start(100).await;
     let web = WebProxy::start(&json!({ "clusters": [cluster_config("app", &[primary.addr])] }));
+
     let stream = TcpStream::connect(web.addr).await.unwrap();
     let mut builder = h2::client::Builder::new();
     let handshake = builder
@@ -272,12 +293,14 @@ async fn a_stalled_stream_of_tiny_frames_leaves_its_connection_open() {
     let (mut caller, mut connection) = handshake.await.unwrap();
     let mut pings = connection.ping_pong().unwrap();
     tokio::spawn(connection);
+
     let request = Request::post("http://test/x.Y/z").body(()).unwrap();
     let (_response, mut upload) = caller.send_request(request, false).unwrap();
     let mut accepted = primary.next_stream().await;
     upload
         .send_data(vec![0; HOST_WINDOW].into(), false)
         .unwrap();
+
     let tiny_payloads: Vec<u8> = (0..FRAMES).map(|index| index as u8).collect();
     for byte in &tiny_payloads {
         upload.reserve_capacity(1000);
@@ -289,6 +312,7 @@ async fn a_stalled_stream_of_tiny_frames_leaves_its_connection_open() {
         }
         upload.send_data(vec![*byte].into(), false).unwrap();
     }
+
     // The response proves that the proxy has read the frames, while the host has read none.
     with_timeout(pings.ping(h2::Ping::opaque())).await.unwrap();
     upload.send_trailers(grpc_trailers(0)).unwrap();
@@ -310,6 +334,7 @@ async fn http_versions_are_converted_both_ways_with_large_headers() {
     let outer = WebProxy::start(
         &json!({ "clusters": [cluster_config("app", &[inner.addr])], "routes": routes }),
     );
+
     let echoed = send_http1(
         outer.addr,
         "GET",
@@ -328,6 +353,7 @@ async fn http_versions_are_converted_both_ways_with_large_headers() {
         ],
         ["/a?b", "shop", &large, "query"]
     );
+
     let head = send_http1(outer.addr, "HEAD", "/", &[], "").await;
     assert!(head.body.is_empty() && head.headers["content-length"] != "0");
 
@@ -352,6 +378,7 @@ async fn early_response_is_forwarded_and_its_truncation_is_visible() {
     let (listener, addr) = bind_host().await;
     let web = WebProxy::start(&json!({ "clusters": [cluster_config("app", &[addr])] }));
     let mut caller = TcpStream::connect(web.addr).await.unwrap();
+
     caller
         .write_all(b"PUT / HTTP/1.1\r\nContent-Length: 4\r\nExpect: 100-continue\r\n\r\n")
         .await
@@ -360,6 +387,7 @@ async fn early_response_is_forwarded_and_its_truncation_is_visible() {
         read_until(&mut caller, "\r\n\r\n").await,
         "HTTP/1.1 100 Continue\r\n\r\n"
     );
+
     caller.write_all(b"ha").await.unwrap();
     let mut upstream = with_timeout(listener.accept()).await.unwrap().0;
     read_until(&mut upstream, "\r\nha").await;
@@ -372,6 +400,7 @@ async fn early_response_is_forwarded_and_its_truncation_is_visible() {
             .await
             .starts_with("HTTP/1.1 413")
     );
+
     drop(upstream);
     let mut rest = Vec::new();
     with_timeout(tokio::io::copy(&mut caller, &mut rest))

@@ -118,6 +118,7 @@ impl DubboPeer {
                 }
                 continue;
             }
+
             let read = self.stream.read_buf(&mut self.buffer);
             match timeout(wait_timeout(), read)
                 .await
@@ -159,6 +160,7 @@ pub async fn bind_host() -> (TcpListener, SocketAddr) {
 /// Starts a host that echoes each request's body, responding to each batch in reverse order.
 pub async fn echo_host() -> SocketAddr {
     let (listener, addr) = bind_host().await;
+
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             tokio::spawn(async move {
@@ -172,6 +174,7 @@ pub async fn echo_host() -> SocketAddr {
                         }
                         peer.buffer.drain(..bytes);
                     }
+
                     responses.reverse();
                     if peer.stream.write_all(&responses.concat()).await.is_err() {
                         return;
@@ -180,5 +183,6 @@ pub async fn echo_host() -> SocketAddr {
             });
         }
     });
+
     addr
 }

@@ -37,11 +37,13 @@ async fn half_closed_connection_still_receives_the_remaining_data() {
     let proxy = proxy_for_tcp(&[tcp_echo_host().await]).await;
     let mut stream = TcpStream::connect(proxy.addr).await.unwrap();
     let sent: Vec<u8> = (0..5_000_000u32).map(|n| n as u8).collect();
+
     let (mut reader, mut writer) = stream.split();
     let writing = async {
         writer.write_all(&sent).await.unwrap();
         writer.shutdown().await.unwrap();
     };
+
     let mut received = Vec::new();
     let (read, ()) = tokio::join!(reader.read_to_end(&mut received), writing);
     read.unwrap();

@@ -32,6 +32,7 @@ impl BackgroundLoad {
             calls: Arc::default(),
             callers: Vec::new(),
         };
+
         let mut callers = Vec::new();
         for _ in 0..20 {
             let mut peer = DubboPeer::connect(proxy.addr).await;
@@ -41,6 +42,7 @@ impl BackgroundLoad {
                     if stop.load(Relaxed) {
                         return;
                     }
+
                     let ids = round * 5..round * 5 + 5;
                     let requests: Vec<_> = ids.clone().map(|id| dubbo_request(id, b"x")).collect();
                     // Send in two parts, so that the second may arrive after a handover.
@@ -49,6 +51,7 @@ impl BackgroundLoad {
                     peer.send(first).await;
                     tokio::task::yield_now().await;
                     peer.send(second).await;
+
                     for _ in ids.clone() {
                         let response = peer.receive().await.expect("the connection was lost");
                         assert!(
@@ -61,6 +64,7 @@ impl BackgroundLoad {
                 }
             }));
         }
+
         Self { callers, ..load }
     }
 
@@ -102,6 +106,7 @@ async fn hot_upgrade_loses_no_call_and_no_connection() {
     let file = enable_hot_upgrade(&proxy);
     proxy.restart().await;
     let load = BackgroundLoad::start(&proxy).await;
+
     for _ in 0..3 {
         load.wait_for_progress().await;
         let started_at = Instant::now();
@@ -115,6 +120,7 @@ async fn hot_upgrade_loses_no_call_and_no_connection() {
             started_at.elapsed()
         );
     }
+
     load.wait_for_progress().await;
     load.stop_and_join().await;
 }
@@ -126,6 +132,7 @@ async fn old_process_keeps_serving_if_the_new_one_crashes() {
     proxy.restart().await;
     let load = BackgroundLoad::start(&proxy).await;
     let socket = proxy.file().with_file_name("diwan-mesh.sock");
+
     for sends_ready in [false, true] {
         load.wait_for_progress().await;
         let mut new_process = UnixStream::connect(&socket).unwrap();
@@ -138,6 +145,7 @@ async fn old_process_keeps_serving_if_the_new_one_crashes() {
         drop(new_process);
         load.wait_for_progress().await;
     }
+
     // New callers are also served.
     BackgroundLoad::start(&proxy).await.stop_and_join().await;
     load.stop_and_join().await;
@@ -148,6 +156,7 @@ async fn http_connections_move_between_two_requests() {
     let mut proxy = proxy_for_http().await;
     let file = enable_hot_upgrade(&proxy);
     proxy.restart().await;
+
     let stop = Arc::new(AtomicBool::new(false));
     let mut callers = Vec::new();
     for caller in 0..10 {
@@ -166,6 +175,7 @@ async fn http_connections_move_between_two_requests() {
                 stream.write_all(first.as_bytes()).await.unwrap();
                 tokio::task::yield_now().await;
                 stream.write_all(second.as_bytes()).await.unwrap();
+
                 let mut response = Vec::new();
                 loop {
                     assert!(
@@ -190,11 +200,13 @@ async fn http_connections_move_between_two_requests() {
                         break;
                     }
                 }
+
                 count += 1;
             }
             count
         }));
     }
+
     for _ in 0..3 {
         sleep(Duration::from_millis(200)).await;
         let (new_mesh, _) = Mesh::start(&file).unwrap();
@@ -203,6 +215,7 @@ async fn http_connections_move_between_two_requests() {
             .await
             .unwrap();
     }
+
     sleep(Duration::from_millis(200)).await;
     stop.store(true, Relaxed);
     for caller in callers {
@@ -228,6 +241,7 @@ async fn tcp_connections_are_handed_over_with_their_buffered_data() {
     let mut proxy = proxy_for_tcp(&[tcp_echo_host().await]).await;
     let file = enable_hot_upgrade(&proxy);
     proxy.restart().await;
+
     let stop = Arc::new(AtomicBool::new(false));
     let mut callers = Vec::new();
     for caller in 0..10u8 {
@@ -245,6 +259,7 @@ async fn tcp_connections_are_handed_over_with_their_buffered_data() {
             writer.shutdown().await.unwrap();
             sent
         });
+
         let reading = tokio::spawn(async move {
             let (mut received, mut chunk) = (0u64, vec![0; 1 << 16]);
             loop {
@@ -258,10 +273,13 @@ async fn tcp_connections_are_handed_over_with_their_buffered_data() {
                 }
             }
         });
+
         callers.push((writing, reading));
     }
+
     hot_upgrade(&mut proxy, &file, 3).await;
     stop.store(true, Relaxed);
+
     for (writing, reading) in callers {
         let sent = writing.await.unwrap();
         assert!(sent > 100_000);
@@ -274,6 +292,7 @@ async fn tcp_connections_are_handed_over_with_their_buffered_data() {
 async fn slow_host() -> (SocketAddr, oneshot::Sender<()>) {
     let (listener, addr) = bind_host().await;
     let (release_response, release_signal) = oneshot::channel();
+
     tokio::spawn(async move {
         let mut release_signal = Some(release_signal);
         while let Ok((stream, _)) = listener.accept().await {
@@ -302,6 +321,7 @@ async fn slow_host() -> (SocketAddr, oneshot::Sender<()>) {
             });
         }
     });
+
     (addr, release_response)
 }
 
@@ -312,10 +332,12 @@ async fn pending_responses_reach_a_handed_over_connection() {
     let mut proxy = start_proxy(&[addr], "", "");
     let file = enable_hot_upgrade(&proxy);
     proxy.restart().await;
+
     let mut caller = DubboPeer::connect(proxy.addr).await;
     caller.send(&dubbo_request(1, b"slow")).await;
     caller.send(&dubbo_request(2, b"x")).await;
     assert_eq!(caller.receive().await.unwrap().1, 2);
+
     let (new_mesh, _) = Mesh::start(&file).unwrap();
     let old_mesh = std::mem::replace(&mut proxy.mesh, new_mesh);
     // Meanwhile, the new process serves other requests.
@@ -324,12 +346,14 @@ async fn pending_responses_reach_a_handed_over_connection() {
         assert_eq!(caller.receive().await.unwrap().1, id);
         sleep(Duration::from_millis(5)).await;
     }
+
     release_response.send(()).unwrap();
     let (kind, id, body) = caller.receive().await.unwrap();
     assert_eq!(
         (kind, id, &*body),
         (Kind::Response { status: 20 }, 1, &b"late"[..])
     );
+
     old_mesh.wait_until_replaced().await;
     caller.send(&dubbo_request(50, b"x")).await;
     assert_eq!(caller.receive().await.unwrap().1, 50);
@@ -344,10 +368,12 @@ async fn upgrade_with_pending_call(route: &str) -> (Proxy, DubboPeer, oneshot::S
     let wait_max = r#""graceful_timeout": "100ms", "processor""#;
     std::fs::write(&file, text.replace(r#""processor""#, wait_max)).unwrap();
     proxy.restart().await;
+
     let mut caller = DubboPeer::connect(proxy.addr).await;
     caller.send(&dubbo_request(1, b"slow")).await;
     caller.send(&dubbo_request(2, b"x")).await;
     assert_eq!(caller.receive().await.unwrap().1, 2);
+
     let (new_mesh, _) = Mesh::start(&file).unwrap();
     let old_mesh = std::mem::replace(&mut proxy.mesh, new_mesh);
     old_mesh.wait_until_replaced().await;
@@ -401,6 +427,7 @@ async fn http2_clients_reconnect_without_losing_requests() {
     let mut proxy = proxy_for_http2().await;
     let file = enable_hot_upgrade(&proxy);
     proxy.restart().await;
+
     let (stop, addr) = (Arc::new(AtomicBool::new(false)), proxy.addr);
     let mut callers = Vec::new();
     for _ in 0..5 {
@@ -411,6 +438,7 @@ async fn http2_clients_reconnect_without_losing_requests() {
                 if sender.ready().await.is_err() {
                     (sender, connections) = (connect_http2(addr).await, connections + 1);
                 }
+
                 let request = hyper::Request::get("http://x/")
                     .body(http_body_util::Empty::<bytes::Bytes>::new())
                     .unwrap();
@@ -427,8 +455,10 @@ async fn http2_clients_reconnect_without_losing_requests() {
             (count, connections)
         }));
     }
+
     hot_upgrade(&mut proxy, &file, 2).await;
     stop.store(true, Relaxed);
+
     for caller in callers {
         let (count, connections) = caller.await.unwrap();
         assert!(
@@ -443,14 +473,17 @@ async fn tls_callers_lose_no_in_flight_call() {
     let (certificate, key) = crate::hosts::localhost_certificate(4000);
     let json = |text: &str| serde_json::to_string(text).unwrap();
     let mut tls_proxy = start_proxy(&[echo_host().await], "", "");
+
     let context = format!(
         "\"tls_context\": {{\"status\": true, \"cert_chain\": {}, \"private_key\": {}}}, \"filters\"",
         json(&certificate),
         json(&key)
     );
     crate::hosts::edit_config_and_restart(&mut tls_proxy, "\"filters\"", &context).await;
+
     let file = enable_hot_upgrade(&tls_proxy);
     tls_proxy.restart().await;
+
     // Dubbo consumers receive a read-only event. A second proxy acts as the consumer here and
     // reconnects.
     let context = format!(
@@ -458,11 +491,13 @@ async fn tls_callers_lose_no_in_flight_call() {
         json(&certificate)
     );
     let plain_proxy = start_proxy(&[tls_proxy.addr], &context, "");
+
     let load = BackgroundLoad::start(&plain_proxy).await;
     for _ in 0..2 {
         load.wait_for_progress().await;
         hot_upgrade(&mut tls_proxy, &file, 1).await;
     }
+
     load.wait_for_progress().await;
     load.stop_and_join().await;
 }

@@ -32,11 +32,13 @@ fn setup_with_host(host: &ScriptedHost, module: &NamedTempFile) -> Value {
 async fn a_filter_changes_pauses_and_responds_to_requests() {
     let module = compile_module(MODULE);
     let web = WebProxy::with_filters(wasm_filters(&module)).await;
+
     let reply = web.get("/", &[("do", "pause")]).await;
     assert_eq!(
         (&reply.json()["n"], reply.headers["n"].to_str().unwrap()),
         (&json!("V"), "11V")
     );
+
     let long_body = "x".repeat(300_000);
     assert_eq!(
         send_http1(web.addr, "PUT", "/", &[], &long_body)
@@ -44,12 +46,14 @@ async fn a_filter_changes_pauses_and_responds_to_requests() {
             .json()["body"],
         format!("V{long_body}")
     );
+
     assert_eq!(
         send_http1(web.addr, "PUT", "/", &[], &"x".repeat(9 << 20))
             .await
             .status,
         413
     );
+
     let reply = web.get("/", &[("do", "send")]).await;
     assert_eq!((reply.status, reply.text()), (403, "requests".to_owned()));
     web.expect_metric(&format!("wasm_requests{{plugin={:?}", module.path()), 4)
@@ -60,6 +64,7 @@ async fn a_filter_changes_pauses_and_responds_to_requests() {
 async fn a_failing_filter_fails_only_its_own_request() {
     let (module, mut host) = (compile_module(MODULE), ScriptedHost::start(10).await);
     let web = WebProxy::start(&setup_with_host(&host, &module));
+
     let mut in_flight = Vec::new();
     for (action, message) in [
         ("trap", "unreachable"),
@@ -77,16 +82,19 @@ async fn a_failing_filter_fails_only_its_own_request() {
             reply.text()
         );
     }
+
     // The instance that reached its memory limit is replaced for new requests.
     in_flight.push((
         tokio::spawn(send_http1(web.addr, "GET", "/", &[], "")),
         host.next_stream().await,
     ));
+
     // The counts in memory and in the global include no failed request.
     for ((reply, accepted), expected) in in_flight.into_iter().zip(["33V", "33V", "33V", "11V"]) {
         accepted.respond_with_status(200);
         assert_eq!(reply.await.unwrap().headers["n"], expected);
     }
+
     web.expect_metric("downstream_wasm_failed_total", 3).await;
     // Undoing a callback does not repeat the effects of earlier ones.
     web.expect_metric(&format!("wasm_requests{{plugin={:?}", module.path()), 7)
@@ -104,16 +112,19 @@ async fn a_reload_replaces_the_module_for_new_requests_only() {
             .unwrap()
             .0
     };
+
     let (old_response, held_stream) = (start(), host.next_stream().await);
     std::fs::write(&module, b"broken").unwrap();
     assert!(web.mesh.reload().is_err());
     web.expect_metric("config_reload_failed_total", 1).await;
+
     std::fs::write(
         &module,
         wat::parse_str(MODULE.replace("\"V\"", "\"W\"")).unwrap(),
     )
     .unwrap();
     web.reload(&setup_with_host(&host, &module));
+
     // The worker switches to the new configuration asynchronously.
     let new_version = loop {
         let response = start();
@@ -123,6 +134,7 @@ async fn a_reload_replaces_the_module_for_new_requests_only() {
             break version;
         }
     };
+
     held_stream.respond_with_status(200);
     assert_eq!(new_version, "11W");
     assert!(
@@ -138,6 +150,7 @@ async fn a_filter_sees_and_changes_the_attachments_of_dubbo() {
     let web = WebProxy::start(
         &json!({ "clusters": [cluster_config("app", &[addr])], "filters": wasm_filters(&module) }),
     );
+
     let mut consumer = DubboPeer::connect(web.addr).await;
     consumer.send(&dubbo_request(1, b"argument")).await;
     let mut provider = DubboPeer::new(with_timeout(listener.accept()).await.unwrap().0);
@@ -146,6 +159,7 @@ async fn a_filter_sees_and_changes_the_attachments_of_dubbo() {
         RequestBody::new(2, &body).attachment("n").unwrap().unwrap(),
         "V"
     );
+
     provider
         .send(&dubbo_response(id, b"\x94\x02okH\x01a\x91\x01b\x01cZ"))
         .await;
@@ -168,6 +182,7 @@ async fn a_filter_sees_and_changes_the_attachments_of_dubbo() {
 fn check_reports_invalid_modules() {
     let valid = wat::parse_str(MODULE).unwrap();
     let modified_module = |from: &str, to: &str| compile_module(&MODULE.replace(from, to));
+
     for (module, message) in [
         (
             temp_file(MODULE.as_bytes()),
@@ -205,6 +220,7 @@ fn check_reports_invalid_modules() {
         let errors = check_setup(&json!({ "filters": wasm_filters(&module) })).unwrap_err();
         assert!(errors.contains(message), "{errors}");
     }
+
     let module = modified_module("proxy_define_metric", "proxy_grpc_call");
     let warnings = check_setup(&json!({ "filters": wasm_filters(&module) })).unwrap();
     assert!(

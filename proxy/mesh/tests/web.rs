@@ -56,6 +56,7 @@ fn write_configuration(
         .into_iter()
         .chain(setup.get("network_filter").cloned())
         .collect();
+
     let configuration = json!({
         "servers": [{
             "processor": 1,
@@ -66,6 +67,7 @@ fn write_configuration(
         "admin": { "address": { "socket_address": { "port_value": admin.port() } } },
         "tracing": setup["tracing"],
     });
+
     let file = directory.path().join("mosn.json");
     std::fs::write(&file, configuration.to_string()).unwrap();
     file.to_str().unwrap().to_owned()
@@ -161,6 +163,7 @@ pub async fn send_http1(
     let stream = TokioIo::new(TcpStream::connect(addr).await.unwrap());
     let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
     tokio::spawn(connection);
+
     let default_host =
         (!headers.iter().any(|(name, _)| *name == "host")).then_some(&("host", "test"));
     let request = Request::builder().method(method).uri(target);
@@ -170,6 +173,7 @@ pub async fn send_http1(
         .fold(request, |request, (name, value)| {
             request.header(*name, *value)
         });
+
     let response = with_timeout(
         sender.send_request(
             request
@@ -178,6 +182,7 @@ pub async fn send_http1(
         ),
     )
     .await;
+
     let (parts, body) = response.unwrap().into_parts();
     HttpResponse {
         status: parts.status.as_u16(),
@@ -191,6 +196,7 @@ pub async fn start_http1_host(
     respond: impl Fn(Request<Bytes>) -> Response<String> + Clone + Send + Sync + 'static,
 ) -> SocketAddr {
     let (listener, addr) = bind_host().await;
+
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let respond = respond.clone();
@@ -206,6 +212,7 @@ pub async fn start_http1_host(
                     Ok::<_, Infallible>(respond(Request::from_parts(parts, body)))
                 }
             });
+
             tokio::spawn(
                 hyper::server::conn::http1::Builder::new()
                     .max_headers(1000)
@@ -213,6 +220,7 @@ pub async fn start_http1_host(
             );
         }
     });
+
     addr
 }
 
@@ -279,6 +287,7 @@ pub struct ScriptedHost {
 impl ScriptedHost {
     pub async fn start(streams_max: u32) -> Self {
         let ((listener, addr), (accepted, streams)) = (bind_host().await, unbounded_channel());
+
         tokio::spawn(async move {
             for connection in 0.. {
                 let (stream, accepted) = (listener.accept().await.unwrap().0, accepted.clone());
@@ -300,6 +309,7 @@ impl ScriptedHost {
                 });
             }
         });
+
         Self { addr, streams }
     }
 

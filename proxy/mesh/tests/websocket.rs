@@ -22,6 +22,7 @@ async fn send_handshake(
         .write_all([HANDSHAKE, early_data].concat().as_bytes())
         .await
         .unwrap();
+
     let mut upstream = with_timeout(listener.accept()).await.unwrap().0;
     let head = read_until(&mut upstream, "\r\n\r\n").await.to_lowercase();
     assert!(
@@ -35,15 +36,18 @@ async fn send_handshake(
         .all(|part| head.contains(part)),
         "{head}"
     );
+
     (caller, upstream)
 }
 
 async fn open_websocket(proxy: SocketAddr, listener: &TcpListener) -> (TcpStream, TcpStream) {
     let (mut caller, mut upstream) = send_handshake(proxy, listener, "early").await;
+
     let response = format!(
         "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: {ACCEPT}\r\n\r\nhello"
     );
     upstream.write_all(response.as_bytes()).await.unwrap();
+
     let head = read_until(&mut caller, "\r\n\r\nhello").await;
     assert!(
         head.starts_with("HTTP/1.1 101")
@@ -62,10 +66,12 @@ async fn frames_flow_both_ways_over_http1_and_http2() {
     let outer = WebProxy::start(
         &json!({ "clusters": [cluster_config("app", &[inner.addr])], "proxy": { "upstream_protocol": "Http2" } }),
     );
+
     for web in [&inner, &outer] {
         let (mut caller, mut upstream) = open_websocket(web.addr, &listener).await;
         caller.write_all(b"ping").await.unwrap();
         assert_eq!(read_until(&mut upstream, "ping").await, "ping");
+
         upstream.write_all(b"bye").await.unwrap();
         drop(upstream);
         let mut rest = String::new();
@@ -94,12 +100,14 @@ async fn a_half_open_websocket_is_closed_and_counted() {
 async fn nothing_is_tunnelled_without_an_accepted_websocket() {
     let (listener, addr) = bind_host().await;
     let web = WebProxy::start(&json!({ "clusters": [cluster_config("app", &[addr])] }));
+
     let (mut caller, mut upstream) =
         send_handshake(web.addr, &listener, "GET /admin HTTP/1.1\r\n\r\n").await;
     upstream
         .write_all(b"HTTP/1.1 403 No\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
         .await
         .unwrap();
+
     assert!(
         read_until(&mut caller, "\r\n\r\n")
             .await

@@ -117,6 +117,7 @@ fn shard_role(rules: &Rules, names: &LogicalNames, source: usize, table: &[u8]) 
     let is_this_node = |node: &crate::rules::DataNode| {
         node.source == source && node.table.as_bytes().eq_ignore_ascii_case(table)
     };
+
     match rules.table_index(&logical) {
         Some(index) => match rules.tables[index].nodes.iter().position(is_this_node) {
             Some(0) => ShardRole::Representative,
@@ -144,10 +145,12 @@ impl CatalogRead {
             schema_column,
             table_column,
         } = self.view;
+
         let mut sql = format!("SELECT * FROM information_schema.{name} WHERE {schema_column} ");
         if name.starts_with("SCHEMATA") {
             return Some(sql + "IN (DATABASE(), 'information_schema')");
         }
+
         let is_this_database =
             |requested: &String| requested.trim_end().eq_ignore_ascii_case(database);
         if self
@@ -157,6 +160,7 @@ impl CatalogRead {
         {
             return None;
         }
+
         sql += "= DATABASE()";
         if let Some(tables) = &self.tables {
             let mut physical = Vec::new();
@@ -164,6 +168,8 @@ impl CatalogRead {
                 let nodes = rules
                     .table_index(table)
                     .map(|index| &rules.tables[index].nodes[..]);
+
+                // Only `TABLES` needs all shards, because it adds up their sizes.
                 let count = if *name == "TABLES" { usize::MAX } else { 1 };
                 let nodes = nodes.unwrap_or_default().iter().take(count);
                 physical.extend(nodes.map(|node| string_literal(node.table.as_bytes())));
@@ -173,6 +179,7 @@ impl CatalogRead {
             physical.dedup();
             sql += &format!(" AND {table_column} IN ({})", physical.join(", "));
         }
+
         Some(sql)
     }
 
@@ -189,6 +196,7 @@ impl CatalogRead {
         let value = |row: &Row, name: &str| row.get(column_index(name)?).cloned().flatten();
         let table = value(&row, "TABLE_NAME").or_else(|| value(&row, "EVENT_OBJECT_TABLE"));
         let referenced = value(&row, "REFERENCED_TABLE_NAME");
+
         let role = table.as_ref().map_or(ShardRole::Representative, |table| {
             shard_role(rules, names, source, table)
         });
@@ -196,6 +204,7 @@ impl CatalogRead {
         if role == ShardRole::Hidden || role == ShardRole::Further && !is_tables {
             return;
         }
+
         for (column, value) in columns.iter().zip(&mut row) {
             let Some(value) = value else { continue };
             let logical = match (&**column, &table) {
@@ -228,12 +237,14 @@ impl CatalogRead {
                 *value = logical;
             }
         }
+
         if !is_tables && !self.view.name.starts_with("SCHEMATA") {
             if collected.seen.insert(row.clone()) {
                 collected.rows.push(row);
             }
             return;
         }
+
         let key = vec![
             value(&row, self.view.schema_column),
             value(&row, "TABLE_NAME"),
@@ -242,6 +253,7 @@ impl CatalogRead {
             collected.positions.insert(key, collected.rows.len());
             return collected.rows.push(row);
         };
+
         for column in SIZE_COLUMNS.iter().filter_map(|name| column_index(name)) {
             let sizes =
                 [&collected.rows[index], &row].map(|row| parse_number(row.get(column)?.as_ref()));

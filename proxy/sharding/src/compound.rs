@@ -33,11 +33,13 @@ impl BlockNesting {
         if !is_block && !is_stored_program(lexed) {
             return false;
         }
+
         for index in self.examined..lexed.tokens.len() {
             let follows = |word: &str| index > 0 && lexed.token_is(index - 1, word);
             if lexed.kind(index) != Some(TokenKind::Word) || follows(".") || follows("END") {
                 continue;
             }
+
             let is_any = |index: usize, words: &[&str]| lexed.token_is_any(index, words);
             if is_any(index, &["BEGIN", "CASE"]) {
                 self.depth += 1;
@@ -52,6 +54,7 @@ impl BlockNesting {
                     || lexed.token_is(index, "REPEAT") && !lexed.token_is(index + 1, "(");
             }
         }
+
         self.examined = lexed.tokens.len();
         self.depth > 0 || self.is_unbounded
     }

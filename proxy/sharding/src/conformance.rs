@@ -43,6 +43,7 @@ fn parse_range(kind: &str, text: &str) -> (Bound<Key>, Bound<Key>) {
     let inner = &text[1..text.len() - 1];
     let (low, high) = inner.split_once("..").unwrap();
     let kind = if kind.is_empty() { "int" } else { kind };
+
     let bound = |value: &str, is_closed: bool| match value {
         "-∞" | "+∞" => Bound::Unbounded,
         value if is_closed => Bound::Included(parse_key(kind, value)),
@@ -66,6 +67,7 @@ fn algorithms_match_shardingsphere() {
             .iter()
             .map(|entry| (entry.key.clone(), scalar_text(&entry.node)))
             .collect();
+
         let targets: Vec<Arc<str>> = line
             .get("targets")
             .unwrap()
@@ -77,6 +79,7 @@ fn algorithms_match_shardingsphere() {
             prefix: "t_".to_owned(),
             digits: 1,
         };
+
         let algorithm = Algorithm::read(&kind, &properties);
         for case in line.get("cases").unwrap().items() {
             count += 1;
@@ -89,11 +92,13 @@ fn algorithms_match_shardingsphere() {
                 scalar_text(java_type),
                 scalar_text(input)
             );
+
             if scalar_text(case_kind) == "setup" {
                 assert!(algorithm.is_err(), "{case_label}");
                 continue;
             }
             let algorithm = algorithm.as_ref().unwrap();
+
             if scalar_text(case_kind) == "range" {
                 let (low, high) = parse_range(&scalar_text(java_type), &scalar_text(input));
                 let actual = algorithm
@@ -111,11 +116,13 @@ fn algorithms_match_shardingsphere() {
                 assert_eq!(actual, expected, "{case_label}");
                 continue;
             }
+
             if scalar_text(java_type) == "null" {
                 // NULL cannot be represented as a key here.
                 assert_eq!(error.as_deref(), Some("NullShardingValueException"));
                 continue;
             }
+
             let key = parse_key(&scalar_text(java_type), &scalar_text(input));
             let column = if properties.iter().any(|(_, item)| item.contains("other")) {
                 "x"
@@ -138,6 +145,7 @@ fn algorithms_match_shardingsphere() {
             }
         }
     }
+
     assert_eq!(count, 421);
 }
 
@@ -168,6 +176,7 @@ const TABLES: [(&str, &[&str]); 16] = [
 
 fn test_schema() -> Schema {
     let mut schema = Schema::default();
+
     for (table, columns) in TABLES {
         for suffix in ["", "_0", "_1"] {
             let physical = format!("{table}{suffix}");
@@ -175,6 +184,7 @@ fn test_schema() -> Schema {
                 let (name, kind) = column.split_once(' ').unwrap();
                 let is_text = kind.starts_with("varchar");
                 let is_hidden = name == "status" && table.starts_with("t_account");
+
                 let row = [
                     Some(physical.as_bytes()),
                     Some(name.as_bytes()),
@@ -189,6 +199,7 @@ fn test_schema() -> Schema {
             }
         }
     }
+
     schema
 }
 
@@ -293,9 +304,11 @@ fn rewritten_statements_match_shardingsphere() {
             ..Options::default()
         },
     );
+
     let mut used = vec![false; KNOWN_DIFFERENCES.len()];
     let mut differing = Vec::new();
     let mut count = 0;
+
     for case in parse_json_lines(include_str!("../tests/data/rewrite.jsonl")) {
         count += 1;
         let (id, sql) = (
@@ -304,6 +317,7 @@ fn rewritten_statements_match_shardingsphere() {
         );
         let parameters = case.get("parameters").map(Node::items).unwrap_or_default();
         let parameters: Vec<Value> = parameters.iter().map(parameter_value).collect();
+
         let expected: Vec<(String, Vec<Value>)> = case
             .get("outputs")
             .unwrap()
@@ -320,6 +334,7 @@ fn rewritten_statements_match_shardingsphere() {
                 )
             })
             .collect();
+
         let actual = planner.plan(sql.as_bytes(), &parameters, &Context::default());
         let actual: Result<Vec<(String, Vec<Value>)>, String> = match actual {
             Ok(plan) => match plan.action {
@@ -338,6 +353,7 @@ fn rewritten_statements_match_shardingsphere() {
             },
             Err(rejection) => Err(rejection.to_string()),
         };
+
         // One case has a parameter that its statement does not use.
         let is_same = actual.as_ref().is_ok_and(|actual| {
             // The planner analyses the same physical tables, but each only once.
@@ -351,6 +367,7 @@ fn rewritten_statements_match_shardingsphere() {
                     unnamed == expected.0 && (actual.1 == expected.1 || !sql.contains('?'))
                 })
         });
+
         let exception = KNOWN_DIFFERENCES
             .iter()
             .position(|(end, _)| id.ends_with(end));
@@ -366,6 +383,7 @@ fn rewritten_statements_match_shardingsphere() {
             )),
         }
     }
+
     assert!(
         differing.is_empty(),
         "{} differ:\n{}",

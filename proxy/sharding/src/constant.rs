@@ -54,6 +54,7 @@ impl Constants<'_> {
         if !is_negative {
             return Some(literal);
         }
+
         match literal {
             Literal::Integer(value) => Some(Literal::Integer(-value)),
             Literal::Decimal(digits, scale) => Some(Literal::Decimal(-digits, scale)),
@@ -171,6 +172,7 @@ fn parse_decimal(text: &[u8]) -> Option<Literal> {
     if !is_digits(unsigned) || !is_digits(fraction) || unsigned.is_empty() && fraction.is_empty() {
         return None;
     }
+
     let digits = format!("{integer_part}{fraction}").parse().ok()?;
     Some(match fraction.len() {
         0 => Literal::Integer(digits),
@@ -197,6 +199,7 @@ fn matching_integer_key(literal: &Literal) -> KeyMatch {
             None => return KeyMatch::Anything,
         },
     };
+
     value.map_or(KeyMatch::Nothing, |value| {
         KeyMatch::Key(Key::from_integer(value))
     })
@@ -212,6 +215,7 @@ pub(crate) fn matching_keys(
     if *literal == Literal::Null {
         return KeyMatch::Nothing;
     }
+
     let Some(column) = column else {
         return match literal {
             Literal::Text(text) => match String::from_utf8(text.clone()) {
@@ -224,6 +228,7 @@ pub(crate) fn matching_keys(
             },
         };
     };
+
     match (&column.class, literal) {
         (TypeClass::Integer { .. } | TypeClass::Decimal(0), _) => {
             let is_narrow = column.class == TypeClass::Integer { is_narrow: true };
@@ -234,6 +239,7 @@ pub(crate) fn matching_keys(
                 key_match => key_match,
             }
         }
+
         (TypeClass::Decimal(scale), Literal::Text(text)) => {
             match parse_decimal(text.trim_ascii()) {
                 Some(number) => matching_keys(&number, Some(column), wants_text),
@@ -243,6 +249,7 @@ pub(crate) fn matching_keys(
                 }
             }
         }
+
         (TypeClass::Decimal(scale), Literal::Integer(_) | Literal::Decimal(..)) => {
             let (digits, literal_scale) = match literal {
                 Literal::Decimal(digits, literal_scale) => (*digits, *literal_scale),
@@ -260,8 +267,10 @@ pub(crate) fn matching_keys(
                 },
             }
         }
+
         (TypeClass::Double, Literal::Integer(value)) => KeyMatch::Key(Key::Double(*value as f64)),
         (TypeClass::Double, Literal::Double(value)) => KeyMatch::Key(Key::Double(*value)),
+
         (
             TypeClass::Text {
                 is_exact,
@@ -285,10 +294,12 @@ pub(crate) fn matching_keys(
                 _ => KeyMatch::Anything,
             }
         }
+
         (TypeClass::Binary, Literal::Text(text)) => match std::str::from_utf8(text) {
             Ok(text) => KeyMatch::Key(Key::Text(text.to_owned())),
             Err(_) => KeyMatch::Anything,
         },
+
         (TypeClass::Time { has_clock, .. }, Literal::Text(text)) => {
             let time = std::str::from_utf8(text)
                 .ok()
@@ -306,6 +317,7 @@ pub(crate) fn matching_keys(
                 Some(time) => KeyMatch::Key(Key::Time(time)),
             }
         }
+
         // A string column is compared with a number numerically, so both '07' and '7' equal 7.
         _ => KeyMatch::Anything,
     }
@@ -341,11 +353,13 @@ pub(crate) fn stored_key(
             }
             text
         }
+
         (Some(TypeClass::Time { digits, .. }), Literal::Text(text))
             if is_rounded(text, *digits) =>
         {
             return Err("has more fractional digits than the column and would be rounded");
         }
+
         (
             Some(TypeClass::Time {
                 has_clock: false, ..
@@ -360,6 +374,7 @@ pub(crate) fn stored_key(
             let text = date.to_string().bytes().take(DATE_BYTES).collect();
             return stored_key(&Literal::Text(text), column, wants_text);
         }
+
         _ => {
             return match matching_keys(literal, column, wants_text) {
                 KeyMatch::Key(key) => Ok(key),
@@ -368,6 +383,7 @@ pub(crate) fn stored_key(
             };
         }
     };
+
     Ok(Key::Text(text))
 }
 

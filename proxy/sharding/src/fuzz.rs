@@ -42,6 +42,7 @@ fn build_planner(rules: &str) -> Option<Planner> {
     let root = parse(rules, true).ok()?;
     let rules: Vec<&Node> = root.get("rules")?.items().iter().collect();
     let (rules, _) = Rules::read(&rules, &["ds_0", "ds_1"]);
+
     let mut schema = Schema::default();
     for source in ["ds_0", "ds_1"] {
         for table in ["t_a_0", "t_a_1", "t_b_0", "t_b_1", "t_c"] {
@@ -51,6 +52,7 @@ fn build_planner(rules: &str) -> Option<Planner> {
             }
         }
     }
+
     let options = Options {
         database: "bank".to_owned(),
         schema,
@@ -73,6 +75,7 @@ pub fn fuzz_all(data: &[u8]) {
         collation: if mode & 4 != 0 { 28 } else { 45 },
         ..Context::default()
     };
+
     let _ = first_statement(sql, &context);
     if let Ok(Some(crate::DistSql::Change(change))) = crate::DistSql::parse(sql, &context)
         && let Ok(mut root) = parse(RULES, true)
@@ -81,12 +84,14 @@ pub fn fuzz_all(data: &[u8]) {
         let _ = crate::describe_table_rules(&root);
         let _ = build_planner(&crate::write_yaml(&root));
     }
+
     let parameters = [
         Value::Integer(7),
         Value::Text(b"7".to_vec()),
         Value::Double(7.0),
         Value::Null,
     ];
+
     static PLANNER: LazyLock<Option<Planner>> = LazyLock::new(|| build_planner(RULES));
     if let Some(planner) = &*PLANNER {
         let _ = planner.prepare(sql, &context);
@@ -102,6 +107,7 @@ pub fn fuzz_all(data: &[u8]) {
         let _ = planner.write_step(sql, &parameters, &context);
         let _ = planner.names().definition(sql);
         planner.names().write_column(sql, &mut Vec::new());
+
         if let Ok(plan) = planner.plan(sql, &parameters, &context)
             && let Action::Run { parts, merge } = plan.action
         {
@@ -111,9 +117,11 @@ pub fn fuzz_all(data: &[u8]) {
             }
         }
     }
+
     if let Some(planner) = std::str::from_utf8(sql).ok().and_then(build_planner) {
         let _ = planner.plan(b"SELECT * FROM t_a WHERE id = 1", &[], &context);
     }
+
     let _ = crate::json_expression(sql);
     let mut schema = Schema::default();
     schema.add("ds_0", &[Some(b"v"), Some(b"id"), Some(b"int")]);
@@ -136,11 +144,13 @@ fn merge_rows(merge: &crate::RowMerge, parts: usize, data: &[u8]) {
         collation: if index.is_multiple_of(2) { 63 } else { 45 },
         ..Column::default()
     };
+
     for format in [Format::Text, Format::Binary] {
         let columns: Vec<Column> = (0..8).map(column).collect();
         let Ok(mut merger) = Merger::new(merge, &vec![columns; parts], format, 1 << 16) else {
             continue;
         };
+
         let mut rows = data.chunks(11);
         // Each step consumes a row, ends a part or emits a row, which bounds the number of steps.
         for _ in 0..2 * data.len() + 4 * parts + 100 {
@@ -166,6 +176,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         diwan_document::Value::Text(sql) => Some(sql.replace("t_account_detail", "t_b")),
         _ => None,
     });
+
     let names = [
         ("t_account", "t_a"),
         ("account_id", "id"),
@@ -178,6 +189,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             .iter()
             .fold(sql, |sql, (from, to)| sql.replace(from, to))
     });
+
     sql.chain([RULES, RULE_CHANGE].map(str::to_owned))
         .map(|text| [b"\0", text.as_bytes()].concat())
         .collect()

@@ -48,12 +48,14 @@ impl Template {
             if start > 0 {
                 parts.push(TemplatePart::Text(rest[..start].to_owned()));
             }
+
             let body = &rest[start..];
             let body = &body[body.find('{').unwrap_or_default() + 1..];
             let (expression, consumed) = Expression::read(body)?;
             parts.push(TemplatePart::Expression(expression));
             rest = &body[consumed..];
         }
+
         if !rest.is_empty() {
             parts.push(TemplatePart::Text(rest.to_owned()));
         }
@@ -89,6 +91,7 @@ impl Template {
                     value => vec![value.to_string()],
                 },
             };
+
             if texts.len().saturating_mul(choices.len()) > NAMES_MAX {
                 return Err(format!(
                     "the expression expands to more than {NAMES_MAX} names"
@@ -120,6 +123,7 @@ impl Template {
                 .filter(|part| *part != TemplatePart::Text(String::new()))
                 .collect()
         };
+
         normalize(self, uses[0]) == normalize(other, uses[1])
     }
 
@@ -149,6 +153,7 @@ pub(crate) fn expand_names(text: &str) -> Result<Vec<String>, String> {
             ));
         }
     }
+
     Ok(names)
 }
 
@@ -167,6 +172,7 @@ fn split_top_level_commas(text: &str) -> Vec<&str> {
             _ => {}
         }
     }
+
     parts.push(&text[from..]);
     parts
 }
@@ -197,6 +203,7 @@ mod tests {
             ("t_${[1, 2] + [3]}", &["t_1", "t_2", "t_3"]),
             ("ds.t_$->{['x','y']}_${7}", &["ds.t_x_7", "ds.t_y_7"]),
         ];
+
         for (text, names) in cases {
             if names.is_empty() {
                 assert!(expand_names(text).is_err(), "{text}")
@@ -204,6 +211,7 @@ mod tests {
                 assert_eq!(expand_names(text).unwrap(), names, "{text}")
             }
         }
+
         assert!(expand_names("t_${0..99999999}").is_err());
         let largest = i128::MAX;
         assert!(expand_names(&format!("t_${{-{largest}..{largest}}}")).is_err());

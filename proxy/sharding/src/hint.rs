@@ -36,6 +36,7 @@ impl<'a> Hint<'a> {
             sources,
             ..Self::default()
         };
+
         for range in &lexed.hints {
             let text = String::from_utf8_lossy(&lexed.sql[range.clone()]);
             let text = text.trim_end_matches("*/");
@@ -49,6 +50,7 @@ impl<'a> Hint<'a> {
                 hint.apply_hint(key.trim(), value.trim())?;
             }
         }
+
         Ok(hint)
     }
 
@@ -60,6 +62,7 @@ impl<'a> Hint<'a> {
             Some((table, name)) => (Some(table.to_lowercase()), name),
             None => (None, key),
         };
+
         match name.to_ascii_uppercase().replace('_', "").as_str() {
             "DATASOURCENAME" => match self.sources.iter().position(|source| **source == *value) {
                 Some(index) => self.source = Some(index),
@@ -79,6 +82,7 @@ impl<'a> Hint<'a> {
             }
             _ => return reject(format!("unknown key {key}")),
         }
+
         Ok(())
     }
 

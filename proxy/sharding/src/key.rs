@@ -102,6 +102,7 @@ impl fmt::Display for Key {
             Self::Int(value) => write!(f, "{value}"),
             Self::Long(value) => write!(f, "{value}"),
             Self::Big(value) => write!(f, "{value}"),
+
             Self::Double(value) => match value.abs() {
                 0.0 | 1e-3..1e7 => write!(f, "{value:?}"),
                 _ => {
@@ -114,6 +115,7 @@ impl fmt::Display for Key {
                     }
                 }
             },
+
             Self::Decimal(digits, scale) => {
                 let scale = *scale as usize;
                 let text = format!("{:0>1$}", digits.unsigned_abs(), scale + 1);
@@ -124,6 +126,7 @@ impl fmt::Display for Key {
                     _ => write!(f, "{sign}{integer_digits}.{fraction_digits}"),
                 }
             }
+
             Self::Text(text) => f.write_str(text),
             Self::Time(time) => {
                 write!(
@@ -135,6 +138,7 @@ impl fmt::Display for Key {
                     time.hour(),
                     time.minute()
                 )?;
+
                 match (time.second(), time.subsec_nanosecond()) {
                     (0, 0) => Ok(()),
                     (second, 0) => write!(f, ":{second:02}"),

@@ -102,9 +102,11 @@ impl<'a> Lexed<'a> {
                 end: sql.len(),
             },
         };
+
         if u32::try_from(sql.len()).is_err() {
             return Err(Rejection::syntax("the statement is longer than 4 GiB"));
         }
+
         lexer.run()?;
         Ok(lexer.lexed)
     }
@@ -180,6 +182,7 @@ impl<'a> Lexed<'a> {
         let Some((&quote, rest)) = text.split_first() else {
             return Vec::new();
         };
+
         let inner = &rest[..rest.len().saturating_sub(1)];
         let mut value = Vec::with_capacity(inner.len());
         let mut bytes = inner.iter().copied();
@@ -205,6 +208,7 @@ impl<'a> Lexed<'a> {
                 }
             }
         }
+
         value
     }
 
@@ -249,12 +253,14 @@ impl Lexer<'_> {
         if kind == TokenKind::Parameter {
             self.lexed.parameters.push(tokens.len());
         }
+
         if tokens.len() >= TOKENS_MAX {
             return Err(Rejection::unsupported(
                 format!("the statement has more than {TOKENS_MAX} tokens"),
                 "Split it into smaller statements",
             ));
         }
+
         tokens.push(Token {
             kind,
             start: start as u32,
@@ -271,6 +277,7 @@ impl Lexer<'_> {
                 self.position += 1;
                 continue;
             }
+
             if self.skip_comment()? {
                 continue;
             }
@@ -279,6 +286,7 @@ impl Lexer<'_> {
                 self.in_executable_comment = false;
                 continue;
             }
+
             let kind = match byte {
                 b';' if !self.blocks.is_open(&self.lexed) => {
                     self.lexed.end = start;
@@ -312,8 +320,10 @@ impl Lexer<'_> {
                     TokenKind::Sign
                 }
             };
+
             self.push_token(kind, start)?;
         }
+
         if self.in_executable_comment {
             Err(self.unterminated_error("comment", 0))
         } else {
@@ -344,9 +354,11 @@ impl Lexer<'_> {
             self.position += end;
             return Ok(true);
         }
+
         if !rest.starts_with(b"/*") {
             return Ok(false);
         }
+
         let code = rest
             .strip_prefix(b"/*!")
             .or_else(|| rest.strip_prefix(b"/*M!"));
@@ -362,6 +374,8 @@ impl Lexer<'_> {
             let version = String::from_utf8_lossy(&code[..digits])
                 .parse::<u32>()
                 .unwrap_or(0);
+
+            // MariaDB skips comments for MySQL 5.7 and later, while MySQL skips those for MariaDB.
             self.lexed.is_ambiguous |= rest[2] == b'!' && (50_700..100_000).contains(&version)
                 || rest[2] == b'M'
                 || version >= 100_000;
@@ -369,6 +383,7 @@ impl Lexer<'_> {
             self.in_executable_comment = true;
             return Ok(true);
         }
+
         let end = rest.windows(2).skip(2).position(|pair| pair == b"*/");
         let end = end.ok_or_else(|| self.unterminated_error("comment", self.position))? + 4;
         let text = rest[2..end].trim_ascii_start();
@@ -379,6 +394,7 @@ impl Lexer<'_> {
         if has_prefix(b"SHARDINGSPHERE_HINT:") || has_prefix(b"ShardingSphere hint:") {
             self.lexed.hints.push(self.position..self.position + end);
         }
+
         self.position += end;
         Ok(true)
     }
@@ -391,6 +407,7 @@ impl Lexer<'_> {
     ) -> Result<TokenKind, Rejection> {
         let start = self.position;
         self.position += 1;
+
         while self.position < self.sql.len() {
             let byte = self.peek(0);
             if byte == b'\\' && may_escape && self.has_backslashes {
@@ -405,6 +422,7 @@ impl Lexer<'_> {
                 self.skip_character();
             }
         }
+
         Err(self.unterminated_error("quoted string", start))
     }
 
@@ -445,6 +463,7 @@ impl Lexer<'_> {
         if after_point {
             return self.lex_word();
         }
+
         let prefix = self.sql.get(start..start + 2).unwrap_or_default();
         if prefix == b"0x" || prefix == b"0b" {
             let is_digit = |byte: u8| match prefix[1] {
@@ -460,6 +479,7 @@ impl Lexer<'_> {
             }
             self.position = start;
         }
+
         self.skip_digits();
         let mut kind = TokenKind::Integer;
         if self.peek(0) == b'.' {
@@ -467,6 +487,7 @@ impl Lexer<'_> {
             self.skip_digits();
             kind = TokenKind::Decimal;
         }
+
         if matches!(self.peek(0), b'e' | b'E') {
             let sign = usize::from(matches!(self.peek(1), b'+' | b'-'));
             if self.peek(1 + sign).is_ascii_digit() {
@@ -475,6 +496,7 @@ impl Lexer<'_> {
                 kind = TokenKind::Float;
             }
         }
+
         match kind {
             TokenKind::Integer if is_identifier_byte(self.peek(0)) => self.lex_word(),
             kind => Ok(kind),
@@ -490,6 +512,7 @@ impl Lexer<'_> {
             }
             _ => TokenKind::UserVariable,
         };
+
         match self.peek(0) {
             quote @ (b'`' | b'\'' | b'"') => self.lex_quoted(quote, quote != b'`', kind),
             _ => {
@@ -598,6 +621,7 @@ mod tests {
             ("zoë", &[(Word, "zoë")]),
             ("", &[]),
         ];
+
         for (sql, tokens) in cases {
             let tokens: Vec<_> = tokens
                 .iter()
@@ -621,6 +645,7 @@ mod tests {
                 (TokenKind::Text, "'b\\'".into())
             ]
         );
+
         // 0x95 0x5C is one character of gbk.
         let sql = b"'\x95\x5c' a";
         let gbk = Context {
@@ -629,6 +654,7 @@ mod tests {
         };
         assert_eq!(Lexed::read(sql, &gbk).unwrap().tokens.len(), 2);
         assert!(Lexed::read(sql, &Context::default()).is_err());
+
         for unterminated in ["'a", "`a", "/* a", "\"a", "'a\\'", "/*!50000 a"] {
             assert!(
                 Lexed::read(unterminated.as_bytes(), &Context::default()).is_err(),
@@ -662,6 +688,7 @@ mod tests {
             let actual = first_statement(sql.as_bytes(), &Context::default());
             assert_eq!(actual, (first.as_bytes(), rest.as_bytes()), "{sql}");
         }
+
         for unsplit in [
             "a 'x;",
             "CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW IF 1 THEN DO 1; END IF",

@@ -68,6 +68,7 @@ impl LogicalNames {
                 }
             }
         }
+
         let mut databases = physical.to_vec();
         databases.retain(|name| name != database && !name.is_empty());
         databases.dedup();
@@ -109,6 +110,7 @@ impl LogicalNames {
         {
             return Some([logical.as_bytes(), rest].concat());
         }
+
         let suffixed = name
             .strip_suffix(table)
             .and_then(|rest| rest.strip_suffix(b"_"));
@@ -139,6 +141,7 @@ impl LogicalNames {
         else {
             return out.extend_from_slice(payload);
         };
+
         let logical = self.logical_table(table);
         let alias = if alias == table { logical } else { alias };
         for text in [catalog, self.logical_database(database), alias, logical] {
@@ -160,15 +163,18 @@ impl LogicalNames {
     fn replace_physical_names(&self, text: &[u8], skips_strings: bool) -> Vec<u8> {
         let is_name =
             |byte: &u8| byte.is_ascii_alphanumeric() || b"_$-".contains(byte) || *byte >= 0x80;
+
         let mut out = Vec::with_capacity(text.len());
         // The first physical table in the text is the one that owns the constraints.
         let mut owner: Option<&[u8]> = None;
         let (mut rest, mut is_in_string) = (text, false);
+
         while let Some(first) = rest.first() {
             let length = rest.iter().take_while(|byte| is_name(byte)).count();
             let (word, after) = rest.split_at(length.max(1));
             rest = after;
             is_in_string ^= skips_strings && *first == b'\'';
+
             if length == 0 || is_in_string {
                 out.extend_from_slice(word);
             } else if self.tables.contains_key(word) {
@@ -186,6 +192,7 @@ impl LogicalNames {
                 out.extend_from_slice(word);
             }
         }
+
         out
     }
 }

@@ -268,6 +268,7 @@ impl Planner {
             }
             _ => format!("SELECT 1 FROM {} LIMIT 1", quote_identifier(physical)),
         };
+
         PlacementCheck {
             table: table.to_owned(),
             source: source.clone(),
@@ -291,6 +292,7 @@ impl Planner {
                 .describe_mismatch(row)
                 .map(|cause| format!("in {location}, {cause}"));
         }
+
         let (Requirement::RoutesTo(expected), Some(index)) =
             (check.requirement, self.rules.table_index(&check.table))
         else {
@@ -305,6 +307,7 @@ impl Planner {
         let columns = schema
             .table(&check.source, &check.physical)
             .map_or(&[][..], |table| &table.columns);
+
         let column = |name: &str| {
             columns
                 .iter()

@@ -90,12 +90,14 @@ pub(crate) fn table_edits(names: &NameResolver<'_, '_>) -> Vec<Edit> {
         let MemberKind::Table { location, .. } = names.members[mention.member].kind else {
             return None;
         };
+
         let name = lexed.byte_range(mention.name.name, mention.name.name + 1);
         let start = match mention.name.database {
             Some(_) if names.is_in_other_database(mention.name) => return None,
             Some(database) => lexed.byte_range(database, database + 1).start,
             None => name.start,
         };
+
         match location {
             TableLocation::Sharded(_) => {
                 let quote = lexed.sql[name.start];
@@ -112,6 +114,7 @@ pub(crate) fn table_edits(names: &NameResolver<'_, '_>) -> Vec<Edit> {
             _ => None,
         }
     };
+
     names.mentions.iter().filter_map(edit).collect()
 }
 
@@ -120,6 +123,7 @@ impl<'a> Rewriter<'a> {
         let sort =
             |edits: &mut Vec<Edit>| edits.sort_by_key(|edit| (edit.range.start, edit.range.end));
         sort(&mut tables);
+
         let hints = lexed.hints.iter().map(|range| Edit {
             range: range.clone(),
             replacement: Vec::new(),
@@ -131,6 +135,7 @@ impl<'a> Rewriter<'a> {
             .chain(hints)
             .collect();
         sort(&mut edits);
+
         Self {
             lexed,
             tables,
@@ -141,6 +146,7 @@ impl<'a> Rewriter<'a> {
     /// Rewrites a byte range of the statement for a shard.
     pub(crate) fn write(&self, range: Range<usize>, tables: PhysicalNames<'_>) -> Written {
         let mut written = Written::default();
+
         // Skip a leading hint together with the whitespace after it.
         let start = match self.lexed.hints.first() {
             Some(hint) if self.lexed.sql[..hint.start].trim_ascii().is_empty() => {
@@ -150,6 +156,7 @@ impl<'a> Rewriter<'a> {
             _ => 0,
         };
         let start = start.max(range.start);
+
         self.write_range(start..range.end, tables, &mut written);
         written
     }
@@ -177,11 +184,13 @@ impl<'a> Rewriter<'a> {
         let edits = edits[first..]
             .iter()
             .take_while(|edit| edit.range.start <= range.end);
+
         for edit in edits {
             // Skip edits that lie inside an already replaced range.
             if edit.range.start < offset || edit.range.end > range.end {
                 continue;
             }
+
             self.copy_unchanged(offset..edit.range.start, written);
             for part in &edit.replacement {
                 match part {
@@ -201,6 +210,7 @@ impl<'a> Rewriter<'a> {
             }
             offset = edit.range.end;
         }
+
         self.copy_unchanged(offset..range.end, written);
     }
 

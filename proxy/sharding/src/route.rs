@@ -68,6 +68,7 @@ impl TableRouter<'_, '_> {
     ) -> Vec<bool> {
         let table = self.table;
         let mut selected = vec![false; table.nodes.len()];
+
         let constraints_of = |strategy: &Strategy| -> Vec<KeyConstraints> {
             let wants_text = matches!(strategy, Strategy::Columns(_, algorithm) if matches!(**algorithm, Algorithm::Inline(_)));
             let columns = strategy.columns().iter();
@@ -79,6 +80,7 @@ impl TableRouter<'_, '_> {
             constraints_of(&table.by_source),
             constraints_of(&table.by_table),
         );
+
         let by_source = match table.by_source {
             Strategy::None => vec![true; table.layout.len()],
             _ => self.choose_targets(
@@ -89,6 +91,7 @@ impl TableRouter<'_, '_> {
                 true,
             ),
         };
+
         for (group, is_chosen) in table.layout.iter().zip(by_source) {
             if !is_chosen {
                 continue;
@@ -107,6 +110,7 @@ impl TableRouter<'_, '_> {
                 selected[*node] = is_chosen;
             }
         }
+
         selected
     }
 
@@ -121,6 +125,7 @@ impl TableRouter<'_, '_> {
             Some(literal) => matching_keys(&literal, column, wants_text),
             None => KeyMatch::Anything,
         };
+
         let mut constraints = KeyConstraints::default();
         for limit in limits {
             match limit {
@@ -170,6 +175,7 @@ impl TableRouter<'_, '_> {
         is_source: bool,
     ) -> Vec<bool> {
         let all_targets = vec![true; targets.len()];
+
         match strategy {
             Strategy::None => all_targets,
             Strategy::Hint(algorithm) => {
@@ -177,6 +183,7 @@ impl TableRouter<'_, '_> {
                 if values.is_empty() {
                     return all_targets;
                 }
+
                 let mut chosen = vec![false; targets.len()];
                 for value in values {
                     if let Ok(Some(index)) =
@@ -205,6 +212,7 @@ impl TableRouter<'_, '_> {
         if table.nodes.len() == 1 {
             return Ok(0);
         }
+
         let group = match table.layout.len() {
             1 => 0,
             _ => self.target_for_row(
@@ -216,6 +224,7 @@ impl TableRouter<'_, '_> {
             )?,
         };
         let group = &table.layout[group];
+
         let index = match group.tables.len() {
             1 => 0,
             _ => self.target_for_row(
@@ -239,6 +248,7 @@ impl TableRouter<'_, '_> {
     ) -> Result<usize, Rejection> {
         let table = &self.table.name;
         let reject = |reason: String, remedy: &str| Err(Rejection::unsupported(reason, remedy));
+
         let (keys, algorithm): (Vec<(&str, Key)>, _) = match strategy {
             Strategy::None => {
                 return reject(
@@ -246,6 +256,7 @@ impl TableRouter<'_, '_> {
                     "Configure a databaseStrategy or tableStrategy for the table",
                 );
             }
+
             Strategy::Hint(algorithm) => {
                 let [key] = self.hint.hinted_keys(table, is_source) else {
                     let level = if is_source { "DATABASE" } else { "TABLE" };
@@ -259,6 +270,7 @@ impl TableRouter<'_, '_> {
                 };
                 (vec![("value", key.clone())], algorithm)
             }
+
             Strategy::Columns(names, algorithm) => {
                 let wants_text = matches!(**algorithm, Algorithm::Inline(_));
                 let mut keys = Vec::with_capacity(names.len());
@@ -285,6 +297,7 @@ impl TableRouter<'_, '_> {
                 (keys, algorithm)
             }
         };
+
         let keys: Vec<(&str, &Key)> = keys.iter().map(|(name, key)| (*name, key)).collect();
         let describe_keys = || {
             let texts: Vec<String> = keys
@@ -293,6 +306,7 @@ impl TableRouter<'_, '_> {
                 .collect();
             texts.join(", ")
         };
+
         match algorithm.target_for_keys(naming, targets, &keys) {
             Ok(Some(index)) => Ok(index),
             Ok(None) => reject(
@@ -339,6 +353,7 @@ fn choose_by_single_key(
             *chosen &= allowed;
         }
     };
+
     for values in &constraints.values {
         let mut selected = vec![false; targets.len()];
         for value in values {
@@ -355,6 +370,7 @@ fn choose_by_single_key(
         }
         restrict(&selected);
     }
+
     let unbounded = [Bound::Unbounded];
     let or_unbounded = |bounds: &'_ [Bound<Key>]| {
         if bounds.is_empty() {
@@ -374,6 +390,7 @@ fn choose_by_single_key(
             }
         }
     }
+
     chosen
 }
 
@@ -385,6 +402,7 @@ fn choose_by_composite_key(
     constraints: &[KeyConstraints],
 ) -> Vec<bool> {
     let all_targets = vec![true; targets.len()];
+
     let mut combinations: Vec<Vec<&Key>> = vec![Vec::new()];
     for constraints in constraints {
         let Some(values) = constraints.values.iter().min_by_key(|values| values.len()) else {
@@ -395,6 +413,7 @@ fn choose_by_composite_key(
         {
             return all_targets;
         }
+
         let keys = values.iter().filter_map(|value| match value {
             KeyMatch::Key(key) => Some(key),
             _ => None,
@@ -405,6 +424,7 @@ fn choose_by_composite_key(
             .flat_map(|prefix| keys.iter().map(|key| [&prefix[..], &[*key]].concat()))
             .collect();
     }
+
     let mut chosen = vec![false; targets.len()];
     for keys in combinations {
         let keys: Vec<(&str, &Key)> = names.iter().map(|name| &**name).zip(keys).collect();

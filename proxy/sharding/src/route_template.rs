@@ -140,6 +140,7 @@ impl RouteTemplate {
         if sql.len().saturating_mul(node_count) > TEMPLATE_BYTES_MAX {
             return None;
         }
+
         Some(Self {
             sql: sql.to_vec(),
             schema: schema.clone(),
@@ -200,6 +201,7 @@ impl RouteTemplate {
             .iter()
             .map(|&index| parameter(index))
             .collect();
+
         let constants = Constants {
             lexed: &self.placeholders,
             parameters: &values?,

@@ -142,6 +142,7 @@ impl TypeClass {
         let kind = kind.to_ascii_lowercase();
         let name = kind.split(['(', ' ']).next().unwrap_or_default();
         let is_unsigned = kind.contains("unsigned");
+
         match name {
             "tinyint" | "smallint" | "mediumint" | "year" => Self::Integer { is_narrow: true },
             "int" | "integer" => Self::Integer {
@@ -204,10 +205,12 @@ impl Schema {
             let value = row.get(index).copied().flatten().unwrap_or_default();
             String::from_utf8_lossy(value).into_owned()
         };
+
         let (table, name) = (text(0), text(1));
         if table.is_empty() || name.is_empty() {
             return;
         }
+
         let extra = text(6).to_ascii_lowercase();
         let collation = text(3);
         let default = text(7).to_ascii_uppercase();
@@ -223,6 +226,7 @@ impl Schema {
             is_auto_increment: extra.contains("auto_increment"),
             is_invisible: extra.contains("invisible"),
         };
+
         let tables = self.sources.entry(source.into()).or_default();
         tables
             .entry(table.to_lowercase())
@@ -237,6 +241,7 @@ impl Schema {
         let text =
             |index: usize| Some(String::from_utf8_lossy(row.get(index).copied()??).to_lowercase());
         let Some(name) = text(1) else { return };
+
         let Some(table) = text(0) else {
             if text(2).as_deref() == Some("2") {
                 let function = self.functions.entry(name.clone()).or_default();
@@ -249,6 +254,7 @@ impl Schema {
             self.programs.entry(name).or_insert_with(|| source.into());
             return;
         };
+
         let tables = self.sources.get_mut(source);
         let Some(table) = tables.and_then(|tables| tables.get_mut(&table)) else {
             return;
@@ -270,6 +276,7 @@ impl Schema {
                 column.collation.clear();
             }
         }
+
         table.names.insert(name);
     }
 
@@ -292,6 +299,7 @@ impl Schema {
                 }
             }
         }
+
         self
     }
 

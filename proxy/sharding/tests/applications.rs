@@ -83,6 +83,7 @@ fn shop_planner(rules: &str) -> Planner {
             }
         }
     }
+
     for (name, body) in FUNCTIONS {
         schema.add_name(
             "ds_1",
@@ -275,6 +276,7 @@ fn ddl_guard_selects_the_rows_that_the_change_would_misplace() {
         ("sale ADD FOREIGN KEY (id) REFERENCES person (id)", None),
     ] {
         let guard = plan_sql(&format!("ALTER TABLE {change}")).unwrap().guard;
+
         let actual = guard.map(|guard| {
             normalized_sql(&guard.parts[0].sql)
                 .split_once(" WHERE ")
@@ -364,6 +366,7 @@ fn write_limit_is_split_by_the_rows_selected_per_shard() {
         &[],
         &Context::default(),
     );
+
     let Ok(Some(WriteStep::Limit(mut write))) = step else {
         panic!("{step:?}")
     };
@@ -372,6 +375,7 @@ fn write_limit_is_split_by_the_rows_selected_per_shard() {
     for shard in ["1000001", "1000000", "1000001"] {
         write.count_row(shard).unwrap();
     }
+
     assert_eq!(
         describe_parts(&write.into_plan()),
         [
@@ -414,6 +418,7 @@ fn a_page_limits_the_first_table_only_if_no_join_removes_rows() {
         let sql = format!("SELECT s.*, p.code name FROM sale s {rest} LIMIT 20, 10");
         let federation =
             shop_planner(RULES).federate(sql.as_bytes(), &[], &Context::default(), true);
+
         let page = federation
             .unwrap()
             .unwrap()

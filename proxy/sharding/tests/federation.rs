@@ -10,12 +10,14 @@ fn federation_queries(sql: &str) -> Vec<String> {
         .federate(sql.as_bytes(), &[], &Context::default(), true)
         .unwrap()
         .unwrap();
+
     let text = |sql: &[u8]| {
         String::from_utf8_lossy(sql)
             .split_whitespace()
             .collect::<Vec<_>>()
             .join(" ")
     };
+
     let fragments = federation
         .fragments
         .iter()
@@ -33,6 +35,7 @@ fn federation_queries(sql: &str) -> Vec<String> {
             FragmentRows::Table { query, .. } | FragmentRows::Subquery(query) => text(&query.sql),
             FragmentRows::Catalog(_) => fragment.origin.clone(),
         });
+
     fragments.chain([text(&federation.query.sql)]).collect()
 }
 
@@ -107,6 +110,7 @@ fn an_uncorrelated_subquery_is_replaced_with_its_value() {
         average.query.sql,
         b"SELECT SUM(amount), COUNT(amount) FROM entry LIMIT 10001"
     );
+
     let replaced = average.substitute(
         &[Column::default(), Column::default()],
         &[vec!["1.50".into(), "7".into()]],

@@ -39,6 +39,7 @@ fn add_tables(source: &str, tables: &[&str], schema: &mut Schema) {
             } else {
                 "utf8mb4_general_ci"
             };
+
             let row = [table, column, kind, collation, "NO", "", extra];
             schema.add(source, &row.map(|value| Some(value.as_bytes())));
         }

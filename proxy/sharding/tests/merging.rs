@@ -28,6 +28,7 @@ fn numbers_planner() -> Planner {
             &mut tables,
         );
     }
+
     let options = Options {
         schema: tables,
         ..Options::default()
@@ -91,6 +92,7 @@ fn run_merge(
         Format::Text,
         bytes_max,
     )?;
+
     let mut parts: Vec<_> = parts.iter().map(|rows| rows.iter()).collect();
     let (mut out, mut consumed, mut held_max) = (Vec::new(), 0usize, 0);
     loop {
@@ -122,10 +124,12 @@ fn merged_aggregates_keep_scale_and_null_semantics() {
         vec![text_row(&["0.500000", "2", "1.00"])],
         vec![text_row(&["NULL", "0", "NULL"])],
     ];
+
     assert_eq!(
         run_merge(&average, &columns, &parts, 1 << 16).unwrap().0,
         [text_row(&["0.666667"])]
     );
+
     let empty_parts = vec![vec![text_row(&["NULL", "0", "NULL"])]; 3];
     assert_eq!(
         run_merge(&average, &columns, &empty_parts, 1 << 16)
@@ -160,6 +164,7 @@ fn group_concat_is_rejected_beyond_the_server_length_limit() {
         vec![text_row(&["NULL"])],
         vec![text_row(&["3.00"])],
     ];
+
     // The column lengths that MariaDB reports for a group_concat_max_len of 1024 and of 8.
     for (length, fits) in [(16 * 1024, true), (16 * 8, false)] {
         let column = Column {
@@ -186,8 +191,10 @@ fn merger_rejects_excess_memory_malformed_rows_and_mixed_types() {
     let rows = (0..1000)
         .map(|number| text_row(&[&number.to_string(), "1"]))
         .collect();
+
     let rejection = run_merge(&groups, &columns, &[rows], 10_000).unwrap_err();
     assert_eq!(rejection.number, 1038);
+
     for malformed in [
         &b"\x05ab"[..],
         b"",
@@ -202,6 +209,7 @@ fn merger_rejects_excess_memory_malformed_rows_and_mixed_types() {
             2027
         );
     }
+
     let mismatched = [
         vec![result_column("n", LONGLONG, 0)],
         vec![result_column("n", NEWDECIMAL, 2)],

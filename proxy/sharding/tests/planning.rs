@@ -47,6 +47,7 @@ pub fn bank_planner() -> Planner {
         ];
         add_tables(source, &common_tables, &mut tables);
     }
+
     for number in 0..4 {
         add_tables(
             "ds_0",
@@ -68,6 +69,7 @@ pub fn bank_planner() -> Planner {
         &mut tables,
     );
     add_tables("ds_2", &["branch: id int; name varchar(50)"], &mut tables);
+
     let options = Options {
         database: "bank".to_owned(),
         schema: tables,
@@ -115,6 +117,7 @@ fn equal_keys_of_different_parameter_types_select_the_same_shard() {
             "{key:?}"
         );
     }
+
     // The server compares '7abc' as the number 7, so all shards are queried.
     let scattered = plan_sql(&planner, sql, &[Value::Text(b"7abc".to_vec())]).unwrap();
     assert_eq!(describe_parts(&scattered).len(), 3);
@@ -149,6 +152,7 @@ fn where_conditions_select_the_matching_shards() {
         ("id = 1 AND (owner = 'a' OR owner = 'b')", &[1]),
         ("id = (SELECT 1)", &[0, 1, 2]),
     ];
+
     for (condition, sources) in cases {
         let plan = plan_sql(
             &planner,
@@ -177,6 +181,7 @@ fn string_and_time_keys_are_routed_by_collation_and_type() {
             .count()
             + 1
     };
+
     assert_eq!(count("SELECT seat FROM ticket WHERE code = 'Ab1'"), 1);
     assert_eq!(count("SELECT seat FROM ticket WHERE code = 7"), 4);
     assert_eq!(count("SELECT text FROM log WHERE at = '2026-07-01'"), 1);
@@ -188,6 +193,7 @@ fn string_and_time_keys_are_routed_by_collation_and_type() {
         count("SELECT text FROM log WHERE at > '2026-12-31 23:59:59'"),
         2
     );
+
     // In latin1, these bytes are two characters and not the key 'ë'.
     let latin1 = Context {
         collation: 8,
@@ -204,6 +210,7 @@ fn string_and_time_keys_are_routed_by_collation_and_type() {
             shards
         );
     }
+
     let rejection =
         plan_sql(&planner, "INSERT INTO log VALUES ('2031-01-01', 'a')", &[]).unwrap_err();
     assert!(
@@ -227,6 +234,7 @@ fn only_colocated_joins_and_mergeable_queries_run_on_shards() {
         .len(),
         1
     );
+
     for sql in [
         "SELECT * FROM account a LEFT JOIN entry e ON a.id = e.account_id",
         "SELECT * FROM account a JOIN currency c ON c.code = a.owner",
@@ -241,6 +249,7 @@ fn only_colocated_joins_and_mergeable_queries_run_on_shards() {
             "{sql}"
         );
     }
+
     for (sql, reason) in [
         (
             "SELECT * FROM account a, entry e",
@@ -309,6 +318,7 @@ fn only_colocated_joins_and_mergeable_queries_run_on_shards() {
         assert_eq!(rejection.number, 1235);
         assert!(!rejection.remedy.is_empty(), "{sql}: {rejection}");
     }
+
     for having in [
         "c > 1",
         "COUNT(*) > 1",
@@ -326,6 +336,7 @@ fn only_colocated_joins_and_mergeable_queries_run_on_shards() {
             "{statements:?}"
         );
     }
+
     // Each group is contained in one shard.
     let grouped_by_key = "SELECT account_id, SUM(amount) / COUNT(*) FROM entry GROUP BY account_id HAVING COUNT(*) > 1";
     assert_eq!(
@@ -442,6 +453,7 @@ fn inserted_rows_are_routed_by_key_and_get_generated_keys() {
             ..
         }
     ));
+
     let generated = plan_sql(
         &planner,
         "INSERT INTO entry (account_id, amount) VALUES (?, 5)",
@@ -454,11 +466,13 @@ fn inserted_rows_are_routed_by_key_and_get_generated_keys() {
         describe_parts(&generated),
         ["ds_1: INSERT INTO entry (account_id, amount, id) VALUES (?, 5, ?)"]
     );
+
     let named = "INSERT INTO account (id, balance) VALUES (1, 2) AS new ON DUPLICATE KEY UPDATE balance = new.balance";
     assert_eq!(
         describe_parts(&plan_sql(&planner, named, &[]).unwrap()),
         [format!("ds_1: {named}")]
     );
+
     assert!(plan_sql(&planner, "INSERT INTO entry () VALUES ()", &[]).is_err());
     let requested = plan_sql(&planner, "INSERT INTO entry VALUES (NULL, 1, 5)", &[]).unwrap();
     let key = requested.generated_key.unwrap();
@@ -468,6 +482,7 @@ fn inserted_rows_are_routed_by_key_and_get_generated_keys() {
             "ds_1: INSERT INTO entry (`id`, `account_id`, `amount`) VALUES ({key}, 1, 5)"
         )]
     );
+
     for (sql, reason) in [
         (
             "INSERT INTO account (owner) VALUES ('a')",
@@ -501,6 +516,7 @@ fn inserted_rows_are_routed_by_key_and_get_generated_keys() {
         let rejection = plan_sql(&planner, sql, &[]).unwrap_err();
         assert!(rejection.to_string().contains(reason), "{sql}: {rejection}");
     }
+
     let broadcast = plan_sql(&planner, "INSERT INTO currency VALUES (1, 'EUR')", &[]).unwrap();
     assert!(
         matches!(&broadcast.action, Action::Run { parts, merge: Merge::Copies { generates_keys: false } } if parts.len() == 3)
@@ -517,6 +533,7 @@ fn updates_and_deletes_run_on_all_shards_that_may_match() {
     );
     assert_eq!(count("UPDATE account SET balance = 0 WHERE owner = 'a'"), 3);
     assert_eq!(count("UPDATE account SET id = 4 WHERE id = 1"), 1);
+
     let saved = plan_sql(&planner, "UPDATE account SET id = 5 WHERE id = 1", &[]).unwrap();
     assert_eq!(
         describe_parts(&saved),
@@ -526,7 +543,9 @@ fn updates_and_deletes_run_on_all_shards_that_may_match() {
         saved.guard.unwrap().parts[0].sql,
         b"SELECT 1 FROM account WHERE (id = 1) AND NOT (id <=> (5)) LIMIT 1 FOR UPDATE"
     );
+
     assert_eq!(count("DELETE FROM account"), 3);
+
     for (sql, reason) in [
         ("DELETE FROM account wher id = 1", "near 'id = 1'"),
         ("DELETE FROM account WHERE owner = 'a' LIMIT 1", "LIMIT"),
@@ -564,6 +583,7 @@ fn session_functions_and_qualifiers_are_rewritten_for_the_shards() {
             .replace("_3", ""),
         "ds: SELECT ticket.seat + 1 AS `ticket.seat + 1` FROM ticket WHERE code = 'a'"
     );
+
     assert_eq!(
         first_part("/* SHARDINGSPHERE_HINT: DATA_SOURCE_NAME=ds_2 */CALL p()"),
         "ds_2: CALL p()"
@@ -576,6 +596,7 @@ fn session_functions_and_qualifiers_are_rewritten_for_the_shards() {
         first_part("LOCK TABLES account WRITE, bank.person p READ LOCAL"),
         "ds_0: LOCK TABLES `account` WRITE, person p READ LOCAL"
     );
+
     assert!(plan_sql(&planner, "SELECT 1; DELETE FROM account", &[]).is_err());
     assert!(
         plan_sql(&planner, "CREATE USER a", &[])
@@ -607,6 +628,7 @@ fn ddl_runs_on_every_shard_of_a_table() {
         describe_parts(&create_plan)[3],
         "ds_0: CREATE TABLE IF NOT EXISTS ticket_3 (code INT)"
     );
+
     assert_eq!(
         describe_parts(&plan_sql(&planner, "ALTER TABLE currency ADD x INT", &[]).unwrap()).len(),
         3
@@ -619,6 +641,7 @@ fn ddl_runs_on_every_shard_of_a_table() {
         describe_parts(&plan_sql(&planner, "SHOW TABLES LIKE 'ticket'", &[]).unwrap()).len(),
         3
     );
+
     assert_eq!(
         describe_parts(&plan_sql(&planner, "DROP TABLE log, person", &[]).unwrap()),
         [
@@ -627,6 +650,7 @@ fn ddl_runs_on_every_shard_of_a_table() {
             "ds_0: DROP TABLE  person"
         ]
     );
+
     for sql in [
         "CREATE TABLE x SELECT * FROM account",
         "ALTER TABLE account RENAME TO b",
@@ -652,6 +676,7 @@ fn prepare_returns_the_parameter_count_and_a_describe_query() {
             &b"SELECT owner FROM account WHERE id = ? LIMIT ?"[..]
         )
     );
+
     assert_eq!(
         planner
             .prepare(b"UPDATE account SET owner = ?", &context)

@@ -68,5 +68,6 @@ fn the_queries_of_shardingspheres_suite_are_allowed() {
         assert_eq!(outcome, Ok(()), "{sql}");
         count += 1;
     }
+
     assert!(count > 100);
 }

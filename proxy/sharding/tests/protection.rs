@@ -122,6 +122,7 @@ fn ciphertexts_equal_those_of_shardingsphere() {
             Ok(Some(literal.trim_matches('\'').into()))
         );
     }
+
     assert!(rule.apply(b"hello").is_err());
 }
 
@@ -196,6 +197,7 @@ fn masks_hide_the_configured_characters() {
             COLUMN,
             &format!("{kind}, props: {{{properties}, replace-char: '*'}}"),
         );
+
         assert_eq!(
             value_rule(&planner, "phone").apply(value.as_bytes()),
             Ok(Some(expected.into())),
@@ -259,6 +261,7 @@ fn unsupported_rules_are_fatal_errors() {
             &Vec::from_iter(root.get("rules").unwrap().items()),
             &["ds_0"],
         );
+
         assert!(
             diagnostics
                 .iter()

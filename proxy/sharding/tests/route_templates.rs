@@ -50,6 +50,7 @@ fn reuses_plans(planner: &Planner, sql: &str) -> bool {
     let Some(template) = planner.route_template(sql.as_bytes(), &context) else {
         return false;
     };
+
     let mut values: Vec<Value> = (-2..9).map(Value::Integer).collect();
     values.extend([
         Value::Null,
@@ -76,6 +77,7 @@ fn reuses_plans(planner: &Planner, sql: &str) -> bool {
             is_reused |= stored.is_some();
         }
     }
+
     is_reused
 }
 

@@ -138,6 +138,7 @@ fn only_changes_that_could_misplace_rows_need_checks() {
 
     let successors = SOURCES.map(|name| (name.into(), name.into())).into();
     let single = |source: &str| format!("rules: [!SINGLE {{tables: [{source}.item]}}]");
+
     for (old, new, expected) in [
         (
             create_rule(&modulo_rule(2)),
@@ -322,6 +323,7 @@ fn lookup_also_reads_the_midnight_shard_used_by_earlier_releases() {
             &[],
             &Context::default(),
         );
+
         let diwan_sharding::Action::Run { parts, .. } = plan.unwrap().action else {
             panic!("{sql}");
         };

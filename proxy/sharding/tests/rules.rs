@@ -40,6 +40,7 @@ fn typical_rules_are_parsed_without_diagnostics() {
 - !BROADCAST {tables: [t_config]}
 - !SINGLE {tables: ['*.*', ds_1.t_user], defaultDataSource: ds_1}
 ";
+
     assert_eq!(rule_diagnostics(rules), Vec::<String>::new());
 }
 
@@ -87,6 +88,7 @@ fn invalid_rules_are_reported_with_their_line() {
         ),
         ("- !SHADOW {}\n", "2: rules: unsupported rule !SHADOW"),
     ];
+
     for (rules, expected) in cases {
         assert_eq!(
             rule_diagnostics(rules).first().map(|message| &**message),

@@ -15,6 +15,7 @@ async fn start_cluster_with_admin() -> Cluster {
     };
     let cluster = Cluster::with_options(1, options);
     let node = &cluster.nodes[0];
+
     let first_admin_request = node.request_text(
         "10.0.0.1",
         "POST",
@@ -23,6 +24,7 @@ async fn start_cluster_with_admin() -> Cluster {
         "password=mine",
     );
     assert_eq!(first_admin_request.await.0, 403);
+
     for (is_allowed, status) in [(false, 400), (true, 200)] {
         let user =
             json!({ "password": "nacos", "admin": true, "allow_short_password": is_allowed });
@@ -34,6 +36,7 @@ async fn start_cluster_with_admin() -> Cluster {
             status
         );
     }
+
     cluster
 }
 
@@ -56,6 +59,7 @@ async fn send_with_token(node: &Node, token: &str, request: &str) -> (u16, Value
 async fn role_permissions_apply_until_the_member_or_permission_is_removed() {
     let mut cluster = start_cluster_with_admin().await;
     let admin = log_in(&cluster.nodes[0], "nacos", "nacos").await;
+
     // Each step is followed by the statuses of ann's publish in `dev` and in `prod`.
     for (request, status, expected) in [
         (
@@ -131,6 +135,7 @@ async fn role_permissions_apply_until_the_member_or_permission_is_removed() {
             "{request}"
         );
         cluster.restart(0);
+
         for (tenant, expected) in ["dev", "prod"].into_iter().zip(expected) {
             let form =
                 format!("tenant={tenant}&dataId=x&group=g&content=1&username=ann&password=a");
@@ -144,6 +149,7 @@ async fn role_permissions_apply_until_the_member_or_permission_is_removed() {
             assert_eq!(publish.await.0, expected, "{tenant} after {request}");
         }
     }
+
     let permission = json!({ "role": "team", "resource": "prod:*:*", "action": "r" });
     for (route, pointer, expected) in [
         (
@@ -184,9 +190,11 @@ async fn role_permissions_apply_until_the_member_or_permission_is_removed() {
 async fn users_change_only_their_own_password() {
     let cluster = start_cluster_with_admin().await;
     let node = &cluster.nodes[0];
+
     let admin = log_in(node, "nacos", "nacos").await;
     send_with_token(node, &admin, "POST v1/auth/users?username=ann&password=a").await;
     let ann = log_in(node, "ann", "a").await;
+
     for (caller, name, status) in [
         (&ann, "nacos", 403),
         (&ann, "ann", 200),
@@ -195,6 +203,7 @@ async fn users_change_only_their_own_password() {
         let request = format!("PUT v1/auth/users?username={name}&newPassword=new");
         assert_eq!(send_with_token(node, caller, &request).await.0, status);
     }
+
     assert_eq!(log_in(node, "ann", "a").await, "");
     // The administrator has kept the role.
     for (password, status) in [("nacos", 403), ("new", 200)] {
@@ -204,6 +213,7 @@ async fn users_change_only_their_own_password() {
             status
         );
     }
+
     assert_eq!(
         node.request_json("POST", "/nacos/v3/auth/user/admin").await["code"],
         409
@@ -230,6 +240,7 @@ async fn roles_need_a_log_version_that_all_nodes_support() {
 async fn the_history_lists_a_deletion_with_the_deleted_value() {
     let mut cluster = start_cluster_with_admin().await;
     let admin = log_in(&cluster.nodes[0], "nacos", "nacos").await;
+
     for (method, content) in [("POST", "a"), ("POST", "b"), ("DELETE", ""), ("POST", "c")] {
         let request = format!("{method} v1/cs/configs?dataId=x&group=g&content={content}");
         assert_eq!(
@@ -237,8 +248,10 @@ async fn the_history_lists_a_deletion_with_the_deleted_value() {
             200
         );
     }
+
     cluster.restart(0);
     let (node, history) = (&cluster.nodes[0], "GET v1/cs/history?dataId=x&group=g");
+
     let mut records = Vec::new();
     for record in send_with_token(node, &admin, history).await.1["pageItems"]
         .as_array()
@@ -248,5 +261,6 @@ async fn the_history_lists_a_deletion_with_the_deleted_value() {
         let record = send_with_token(node, &admin, &request).await.1;
         records.push([record["opType"].clone(), record["content"].clone()]);
     }
+
     assert_eq!(records, [["I", "c"], ["D", "b"], ["U", "b"], ["I", "a"]]);
 }

@@ -21,6 +21,7 @@ async fn keys_keep_the_order_of_the_file() {
     let node = &cluster.nodes[0];
     publish_item(node, "public/default/chain", "z=shared\nb=shared").await;
     publish_item(node, "shop/default/chain", "y=own\nz=own\na=own").await;
+
     let expected = r#"{"z":"own","b":"shared","y":"own","a":"own"}"#;
     let response = node
         .request_json("GET", "/configs/shop/default/chain")
@@ -44,6 +45,7 @@ async fn letter_case_and_the_properties_suffix_are_ignored() {
     publish_item(node, "public/default/FX.apollo", "from=shared").await;
     publish_item(node, "shop/East/db", "from=lower").await;
     publish_item(node, "shop/East/DB", "from=upper").await;
+
     for (name, expected) in [
         ("shop/default/application", "suffixed"),
         ("SHOP/default/Application.PROPERTIES", "suffixed"),
@@ -54,6 +56,7 @@ async fn letter_case_and_the_properties_suffix_are_ignored() {
         let response = node.request_json("GET", &format!("/configs/{name}")).await;
         assert_eq!(response["configurations"]["from"], expected, "{name}");
     }
+
     // Another spelling of the application's ID does not avoid its access key.
     node.request_json("PUT", "/config/v1/access-keys/shop")
         .await;

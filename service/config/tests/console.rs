@@ -7,11 +7,13 @@ async fn history_search_and_namespace_routes_match_nacos() {
     for value in ["a=1", "a=2", "a=3"] {
         node.publish(value, None).await;
     }
+
     let request = async |method: &str, path: &str| {
         let (status, body) = node.request_text("10.0.0.1", method, path, &[], "").await;
         let body: serde_json::Value = serde_json::from_str(&body).unwrap_or(body.into());
         (status, body)
     };
+
     let (_, page) = request(
         "GET",
         "/nacos/v1/cs/history?search=accurate&dataId=limits&group=g&pageSize=2",
@@ -22,6 +24,7 @@ async fn history_search_and_namespace_routes_match_nacos() {
         (&3.into(), &2.into()),
         "{page}"
     );
+
     let id = page["pageItems"][0]["id"].as_str().unwrap();
     let (_, previous) = request(
         "GET",
@@ -29,6 +32,7 @@ async fn history_search_and_namespace_routes_match_nacos() {
     )
     .await;
     assert_eq!(previous["data"]["content"], "a=2", "{previous}");
+
     let (_, search_result) =
         request("GET", "/nacos/v1/cs/configs?search=blur&dataId=lim*&group=").await;
     assert_eq!(
@@ -39,6 +43,7 @@ async fn history_search_and_namespace_routes_match_nacos() {
     let create_path = "/nacos/v1/console/namespaces?customNamespaceId=team&namespaceName=The+team&namespaceDesc=x";
     assert_eq!(request("POST", create_path).await, (200, true.into()));
     assert_eq!(request("POST", create_path).await, (200, false.into()));
+
     let (_, namespaces) = request("GET", "/nacos/v2/console/namespace/list").await;
     let names: Vec<_> = namespaces["data"]
         .as_array()
@@ -48,6 +53,7 @@ async fn history_search_and_namespace_routes_match_nacos() {
         .collect();
     assert_eq!(names, ["public", "The team"]);
     assert_eq!(namespaces["data"][0]["configCount"], 1);
+
     assert_eq!(
         request("DELETE", "/nacos/v1/console/namespaces?namespaceId=team")
             .await

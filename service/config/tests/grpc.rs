@@ -61,11 +61,13 @@ impl TestServer {
         let (client_end, server_end) = duplex(1 << 20);
         let peer = "10.0.0.1:1000".parse().unwrap();
         self.accept.send((server_end, peer)).unwrap();
+
         let mut client_end = Some(TokioIo::new(client_end));
         let connector = tower::service_fn(move |_: http::Uri| {
             let client_end = client_end.take().ok_or(std::io::ErrorKind::NotConnected);
             async move { client_end.map_err(std::io::Error::from) }
         });
+
         let endpoint = Endpoint::from_static("http://node");
         let channel = endpoint.connect_with_connector(connector).await.unwrap();
         let grpc = Grpc::new(channel).max_encoding_message_size(usize::MAX);
@@ -124,11 +126,13 @@ impl TestClient {
     async fn open_stream(&mut self, ip: &str) -> PushStream {
         let (sender, outgoing) = mpsc::channel(10);
         sender.send(setup_request(ip)).await.unwrap();
+
         self.grpc.ready().await.unwrap();
         let path = http::uri::PathAndQuery::from_static("/BiRequestStream/requestBiStream");
         let codec = ProstCodec::<Payload, Payload>::default();
         let outgoing = Request::new(ReceiverStream::new(outgoing));
         let pushes = self.grpc.streaming(outgoing, path, codec).await.unwrap();
+
         let mut stream = PushStream {
             sender,
             pushes: pushes.into_inner(),
@@ -185,6 +189,7 @@ async fn a_second_setup_request_does_not_change_the_client_identity() {
 async fn oversized_requests_are_rejected_and_the_connection_stays_usable() {
     let server = TestServer::start();
     let (mut client, _stream) = server.listening_client("10.0.0.1", "").await;
+
     let context = json!({ "dataId": "d", "group": "g" });
     let listen = json!({ "listen": true, "configListenContexts": vec![context; 100_000] });
     let response = client.call("ConfigBatchListenRequest", &listen).await;
@@ -198,6 +203,7 @@ async fn oversized_requests_are_rejected_and_the_connection_stays_usable() {
     let response = client.call("ConfigPublishRequest", &publish).await.unwrap();
     assert_eq!(response["message"], "invalid content, over 4194304");
     assert_eq!(server.rejection_count("too_large"), 1);
+
     publish["content"] = "x".repeat(11 << 20).into();
     let rejected = client.call("ConfigPublishRequest", &publish).await;
     assert_eq!(rejected.unwrap_err().code(), tonic::Code::ResourceExhausted);
@@ -212,6 +218,7 @@ async fn oversized_requests_are_rejected_and_the_connection_stays_usable() {
 async fn unknown_and_malformed_requests_get_an_error_and_are_counted() {
     let server = TestServer::start();
     let (mut client, _stream) = server.listening_client("10.0.0.1", "").await;
+
     for (class, json, code, reason) in [
         ("McpRequest", json!({}), 302, "unknown"),
         (
@@ -250,6 +257,7 @@ async fn an_unresponsive_client_is_probed_and_disconnected() {
 async fn a_client_that_responds_to_probes_stays_connected() {
     let server = TestServer::start();
     let (_client, mut stream) = server.listening_client("10.0.0.1", "").await;
+
     for _ in 0..100 {
         let (class, json) = stream.next_push().await.unwrap();
         assert_eq!(class, "ClientDetectionRequest");
@@ -258,6 +266,7 @@ async fn a_client_that_responds_to_probes_stays_connected() {
         let response = Payload::new("ClientDetectionResponse", response.into());
         stream.sender.send(response).await.unwrap();
     }
+
     server.publish("a=1").await;
     assert_eq!(
         stream.next_push().await.unwrap().0,
@@ -319,14 +328,17 @@ async fn an_operator_lists_and_redirects_connections() {
     let (_first, mut first) = server.listening_client("10.0.0.1", "").await;
     let (_second, mut second) = server.listening_client("10.0.0.2", "").await;
     let node = &server.cluster.nodes[0];
+
     let connections = node
         .request_json("GET", "/nacos/v2/core/loader/current")
         .await;
     let (id, oldest) = connections.as_object().unwrap().iter().next().unwrap();
     assert_eq!(oldest["metaInfo"]["clientIp"], "10.0.0.1");
+
     let keep_one = "/nacos/v2/core/loader/reloadCurrent?count=1";
     assert_eq!(node.request_json("GET", keep_one).await, "success");
     assert_eq!(second.next_push().await.unwrap().0, "ConnectResetRequest");
+
     let route = "/nacos/v3/admin/core/loader/reloadClient";
     let redirect = format!("{route}?connectionId={id}&redirectAddress=127.0.0.2:8848");
     assert_eq!(node.request_json("POST", &redirect).await["code"], 0);
@@ -343,10 +355,12 @@ async fn the_metrics_of_clients_that_respond_are_returned() {
     let node = &server.cluster.nodes[0];
     let (_first, mut stream) = server.listening_client("10.0.0.1", "").await;
     let _silent = server.listening_client("10.0.0.1", "").await;
+
     let load = node
         .request_json("GET", "/nacos/v3/admin/core/loader/cluster")
         .await;
     assert_eq!(load["data"]["detail"][0]["sdkConCount"], 2);
+
     let route = "/nacos/v1/cs/metrics/cluster?ip=10.0.0.1&dataId=limits&group=g";
     let respond = async {
         let (class, request) = stream.next_push().await.unwrap();
@@ -357,6 +371,7 @@ async fn the_metrics_of_clients_that_respond_are_returned() {
         let response = Payload::new("ClientConfigMetricResponse", response.to_string().into());
         stream.sender.send(response).await.unwrap();
     };
+
     let (metrics, ()) = tokio::join!(node.request_json("GET", route), respond);
     assert_eq!(metrics, json!({ "id": "text" }));
 }
@@ -375,6 +390,7 @@ async fn a_peer_that_stops_responding_is_disconnected() {
             .send((server_end, "127.0.0.1:1".parse().unwrap()))
             .unwrap();
         client_end.write_all(sent).await.unwrap();
+
         let start = tokio::time::Instant::now();
         timeout(LONG_TIMEOUT, client_end.read_to_end(&mut Vec::new()))
             .await

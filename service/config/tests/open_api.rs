@@ -12,6 +12,7 @@ const KEY_QUERY: &str = "dataId=limits&group=g&groupName=g";
 async fn each_route_has_the_fields_of_its_version() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
+
     let publish =
         format!("/nacos/v1/cs/configs?{KEY_QUERY}&appName=shop&config_tags=a,b&desc=text");
     for (content, beta_ips) in [("old", ""), ("new", ""), ("beta", "10.0.0.7")] {
@@ -19,10 +20,12 @@ async fn each_route_has_the_fields_of_its_version() {
         node.request_text("10.0.0.1", "POST", &publish, &headers, &body)
             .await;
     }
+
     let poll = format!("Listening-Configs=limits%02g%02{}%01", md5_of("new"));
     let listener = "/nacos/v1/cs/configs/listener";
     node.request_text("10.0.0.2", "POST", listener, &[], &poll)
         .await;
+
     let md5 = || json!(md5_of("new"));
     for (route, pointer, expected) in [
         ("v1/console/health/liveness?", "", json!("OK")),
@@ -138,6 +141,7 @@ async fn each_route_has_the_fields_of_its_version() {
 async fn invalid_requests_get_the_error_of_nacos_and_change_nothing() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
+
     for (request, status, code) in [
         ("POST v2/cs/config?dataId=a&group=g", 400, 10_000),
         ("POST v2/cs/config?group=g&content=x", 400, 10_000),
@@ -209,6 +213,7 @@ async fn invalid_requests_get_the_error_of_nacos_and_change_nothing() {
             "{request}"
         );
     }
+
     let invalid = "/nacos/v1/cs/configs?dataId=a&group=g&type=json&content=%7B";
     let message = node.request_json("POST", invalid).await.to_string();
     assert!(message.contains("config.validate_format"), "{message}");
@@ -234,12 +239,15 @@ async fn readiness_needs_a_leader() {
 async fn a_namespace_created_without_an_id_gets_a_random_uuid() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
+
     let route = "/nacos/v1/console/namespaces";
     let create = format!("{route}?customNamespaceId=&namespaceName=dev");
     assert_eq!(node.request_json("POST", &create).await, true);
+
     let namespaces = node.request_json("GET", route).await;
     let id = namespaces["data"][1]["namespace"].as_str().unwrap();
     assert!(id.split('-').map(str::len).eq([8, 4, 4, 4, 12]), "{id}");
+
     for (id, exists) in [(id, true), ("other", false), ("", false)] {
         let check = format!("{route}?checkNamespaceIdExist=true&customNamespaceId={id}");
         assert_eq!(node.request_json("GET", &check).await, exists);
@@ -264,10 +272,12 @@ async fn names_that_nacos_2_2_stores_are_accepted() {
 async fn a_capacity_keeps_the_limits_that_an_update_omits() {
     let cluster = Cluster::new(2);
     cluster.nodes[0].publish("value", None).await;
+
     for (node, change) in cluster.nodes.iter().zip(["quota=1", "maxSize=2"]) {
         let route = format!("/nacos/v1/cs/capacity?group=g&{change}");
         assert_eq!(node.request_json("POST", &route).await["data"], true);
     }
+
     for (scope, expected) in [
         ("groupName=g", [1, 1, 2, 1024]),
         ("groupName=other", [0, 200, 102_400, 1024]),
@@ -289,22 +299,26 @@ async fn the_history_includes_the_archive() {
         entries_max: 100,
     };
     let archive = Archive::new(directory.path().join("archive"), retention).ok();
+
     let options = ClusterOptions {
         archive,
         ..ClusterOptions::default()
     };
     let cluster = Cluster::with_options(1, options);
     let node = &cluster.nodes[0];
+
     for number in 1..=15 {
         node.publish(&format!("value {number}"), None).await;
         let other_publish = format!("/nacos/v1/cs/configs?dataId=other&group=g&content={number}");
         node.request_json("POST", &other_publish).await;
     }
+
     let route = format!("/nacos/v1/cs/history?{KEY_QUERY}");
     let page = node
         .request_json("GET", &format!("{route}&pageNo=2&pageSize=14"))
         .await;
     assert_eq!(page["totalCount"], 15);
+
     let id = page["pageItems"][0]["id"].as_str().unwrap();
     let oldest = node.request_json("GET", &format!("{route}&nid={id}")).await;
     assert_eq!(oldest["content"], "value 1");

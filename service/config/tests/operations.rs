@@ -17,6 +17,7 @@ async fn stopping_a_beta_keeps_the_live_value() {
     let ips = [("betaIps", "10.0.0.7")];
     node.request_text("10.0.0.1", "POST", V1_PATH, &ips, "content=beta")
         .await;
+
     let path = format!("{V1_PATH}&beta=true");
     let beta = node.request_json("GET", &path).await["data"].take();
     assert_eq!([&beta["content"], &beta["betaIps"]], ["beta", "10.0.0.7"]);
@@ -24,6 +25,7 @@ async fn stopping_a_beta_keeps_the_live_value() {
         .request_json("GET", &format!("{V1_PATH}&show=all"))
         .await;
     assert_eq!(details["content"], "live");
+
     for _ in 0..2 {
         let stopped = json!({ "code": 200, "message": "stop beta ok", "data": true });
         assert_eq!(node.request_json("DELETE", &path).await, stopped);
@@ -37,6 +39,7 @@ async fn an_unsupported_operation_changes_nothing() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
     node.publish("live", None).await;
+
     let selectors = [
         "beta=TRUE",
         "delType=ids&ids=1",
@@ -44,6 +47,7 @@ async fn an_unsupported_operation_changes_nothing() {
         "import=true",
         "grayName=beta",
     ];
+
     for route in [V1_PATH, V2_PATH, V3_PATH] {
         for method in ["POST", "DELETE"] {
             let is_supported = |selector: &str| match method {
@@ -68,6 +72,7 @@ async fn an_unsupported_operation_changes_nothing() {
             }
         }
     }
+
     let path = format!("{V2_PATH}&beta=true");
     assert_eq!(
         node.request_text("10.0.0.1", "DELETE", &path, &[], "")
@@ -75,6 +80,7 @@ async fn an_unsupported_operation_changes_nothing() {
             .0,
         400
     );
+
     let other_tenant_form =
         "--b\r\nContent-Disposition: form-data; name=\"tenant\"\r\n\r\nother\r\n--b--";
     node.request_text("10.0.0.1", "DELETE", V1_PATH, &[], other_tenant_form)
@@ -86,12 +92,14 @@ async fn an_unsupported_operation_changes_nothing() {
 async fn compare_and_set_creates_a_missing_value_on_nacos_routes_only() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
+
     let compare_and_set = async |md5: &str, content: &str| {
         let body = format!("content={content}");
         node.request_text("10.0.0.1", "POST", V1_PATH, &[("casMd5", md5)], &body)
             .await
             .1
     };
+
     let admin = "/config/v1/items/public/g/limits";
     let body = r#"{"content":"x","expected_md5":"0"}"#;
     assert_eq!(
@@ -100,10 +108,12 @@ async fn compare_and_set_creates_a_missing_value_on_nacos_routes_only() {
             .0,
         409
     );
+
     let (first, second) = tokio::join!(compare_and_set("0", "a"), compare_and_set("0", "a"));
     assert!((first == "true") != (second == "true"), "{first} {second}");
     assert_eq!(compare_and_set("0", "b").await, "false");
     assert_eq!(compare_and_set(&md5_of("a"), "c").await, "true");
+
     node.request_text("10.0.0.1", "DELETE", V1_PATH, &[], "")
         .await;
     assert_eq!(compare_and_set(&md5_of("c"), "d").await, "true");

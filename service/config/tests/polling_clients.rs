@@ -38,6 +38,7 @@ async fn apollo_clients_are_listed_with_their_release_between_polls() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
     node.publish("a=1", None).await;
+
     let read_path = "/configs/public/g/limits?ip=10.0.0.9&label=canary";
     assert_eq!(
         node.request_text("127.0.0.1", "GET", read_path, &[], "")
@@ -53,11 +54,13 @@ async fn apollo_clients_are_listed_with_their_release_between_polls() {
     };
     node.publish("a=2", Some(canary)).await;
     assert_eq!(watcher_releases(node).await, [(1.into(), false)]);
+
     // The client is notified and reads from another node. Its polls do not carry its label.
     assert_eq!(apollo_long_poll(node, 1).await, 200);
     assert_eq!(watcher_releases(node).await, [(1.into(), false)]);
     assert_eq!(apollo_long_poll(node, 2).await, 304);
     assert_eq!(watcher_releases(node).await, [(2.into(), true)]);
+
     sleep(Duration::from_secs(5)).await;
     assert_eq!(watcher_releases(node).await, [(2.into(), true)]);
     sleep(Duration::from_secs(60)).await;

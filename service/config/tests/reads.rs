@@ -20,6 +20,7 @@ const READ_PATHS: [&str; 9] = [
 async fn only_a_node_with_a_leader_reports_a_miss() {
     let cluster = Cluster::new(2);
     let (leader, node) = (&cluster.nodes[0], &cluster.nodes[1]);
+
     let expect_status = async |status: u16| {
         for path in READ_PATHS {
             assert_eq!(
@@ -29,7 +30,9 @@ async fn only_a_node_with_a_leader_reports_a_miss() {
             );
         }
     };
+
     expect_status(404).await;
+
     cluster.set_cut_off(1, true);
     leader.publish("a=1", None).await;
     let namespace = "/nacos/v1/console/namespaces?customNamespaceId=team";
@@ -37,6 +40,7 @@ async fn only_a_node_with_a_leader_reports_a_miss() {
         .request_text("10.0.0.1", "POST", namespace, &[], "")
         .await;
     expect_status(503).await;
+
     for selector in ["search=accurate", "beta=true", "show=all"] {
         let path = format!("{}&{selector}", READ_PATHS[0]);
         assert_eq!(
@@ -52,6 +56,7 @@ async fn only_a_node_with_a_leader_reports_a_miss() {
             503
         );
     }
+
     cluster.set_cut_off(1, false);
     // A value that the node has is served without a leader.
     cluster.set_cut_off(1, true);
@@ -66,6 +71,7 @@ async fn a_long_poll_reports_a_deletion_only_with_a_leader() {
     leader
         .request_text("10.0.0.1", "DELETE", READ_PATHS[0], &[], "")
         .await;
+
     let body = format!("Listening-Configs=limits%02g%02{}%01", md5_of("a=1"));
     let poll = async || {
         node.request_text(
@@ -77,10 +83,13 @@ async fn a_long_poll_reports_a_deletion_only_with_a_leader() {
         )
         .await
     };
+
     assert_eq!(poll().await, (200, "limits%02g%01".to_owned()));
+
     cluster.set_cut_off(1, true);
     leader.publish("a=1", None).await;
     assert_eq!(poll().await.0, 503);
+
     cluster.set_cut_off(1, false);
     assert_eq!(poll().await, (200, String::new()));
 }
@@ -93,13 +102,16 @@ async fn writes_are_applied_during_a_scan() {
         let path = format!("/nacos/v1/cs/configs?dataId={number:04}&group=g&content=x");
         node.request_text("10.0.0.1", "POST", &path, &[], "").await;
     };
+
     for number in 0..600 {
         put(number).await;
     }
+
     let caller = crate::cluster::unrestricted_caller();
     let mut scan = node.configuration.scan(&caller);
     let first = scan.next();
     put(600).await;
+
     let names = first.into_iter().chain(scan).map(|(key, _)| key.data_id);
     assert!(names.eq((0..=600).map(|number| format!("{number:04}"))));
 }

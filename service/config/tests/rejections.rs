@@ -12,6 +12,7 @@ use crate::cluster::Cluster;
 async fn rejected_requests_get_an_error_message_and_are_counted() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
+
     let add_access_key = Command::Users(UserChange::AccessKey {
         application: "shop".to_owned(),
         secret: Some("secret".to_owned()),
@@ -20,6 +21,7 @@ async fn rejected_requests_get_an_error_message_and_are_counted() {
         .apply_change(&crate::cluster::unrestricted_caller(), add_access_key)
         .await
         .unwrap();
+
     let large = "x".repeat(CONTENT_BYTES_MAX + 1);
     let configs_path = "/nacos/v1/cs/configs";
     let listener_path = "/nacos/v1/cs/configs/listener";
@@ -104,11 +106,13 @@ async fn rejected_requests_get_an_error_message_and_are_counted() {
             .snapshot()
             .into_iter()
             .collect();
+
         let response = node
             .request_text("10.0.0.1", method, path, &[], &body)
             .await;
         assert_eq!(response.0, status, "{path}: {}", response.1);
         assert!(response.1.contains(message), "{path}: {}", response.1);
+
         for (name, count) in node.configuration.rejections().snapshot() {
             let increment = u64::from(name == reason);
             assert_eq!(count, before[name] + increment, "{path}: {name}");

@@ -77,6 +77,7 @@ fn test_key() -> Key {
 fn compare_and_set_with_an_outdated_md5_is_rejected() {
     let mut log = TestLog::new();
     log.publish("one", None).unwrap();
+
     let compare_and_set = |expected: &str, content: &str| {
         Command::Publish(Publish {
             key: test_key(),
@@ -86,6 +87,7 @@ fn compare_and_set_with_an_outdated_md5_is_rejected() {
             content: content.into(),
         })
     };
+
     log.apply(compare_and_set("one", "two")).unwrap();
     let rejected = log.apply(compare_and_set("one", "three"));
     assert_eq!(rejected, Err(Rejection::Changed(md5_of("two"))));
@@ -97,15 +99,18 @@ fn a_rollback_restores_content_and_metadata() {
     let mut log = TestLog::new();
     log.publish("good", None).unwrap();
     log.publish("bad", None).unwrap();
+
     let rollback = |number| Command::Rollback {
         key: test_key(),
         number,
         author: "operator".into(),
     };
+
     log.apply(rollback(None)).unwrap();
     let release = log.release_seen_by("10.0.0.1").unwrap();
     assert_eq!((&*release.content, release.number), ("good", 3));
     assert_eq!(release.about.description, "about good");
+
     let missing = log.apply(rollback(Some(9)));
     assert!(
         matches!(missing, Err(Rejection::NotFound(_))),
@@ -117,6 +122,7 @@ fn a_rollback_restores_content_and_metadata() {
 fn a_rollout_can_be_widened_halted_and_promoted() {
     let mut log = TestLog::new();
     log.publish("old", None).unwrap();
+
     let ips: Vec<String> = (0..1_000)
         .map(|n| format!("10.0.{}.{}", n / 250, n % 250))
         .collect();
@@ -126,6 +132,7 @@ fn a_rollout_can_be_widened_halted_and_promoted() {
             .filter(|ip| log.content_seen_by(ip).as_deref() == Some("new"));
         matching.cloned().collect::<Vec<_>>()
     };
+
     log.publish("new", Some(("rollout", Audience::Percent(10))))
         .unwrap();
     let ten_percent = clients_with_new_value(&log);
@@ -134,6 +141,7 @@ fn a_rollout_can_be_widened_halted_and_promoted() {
         "{}",
         ten_percent.len()
     );
+
     let gray = || "rollout".to_owned();
     log.apply(Command::Widen {
         key: test_key(),
@@ -146,6 +154,7 @@ fn a_rollout_can_be_widened_halted_and_promoted() {
         (400..600).contains(&fifty_percent.len())
             && ten_percent.iter().all(|ip| fifty_percent.contains(ip))
     );
+
     log.apply(Command::Remove {
         key: test_key(),
         gray: Some(gray()),
@@ -177,6 +186,7 @@ fn a_snapshot_restores_the_whole_state() {
     for number in 0..15 {
         log.publish(&format!("käse {number} 🧀\0"), None).unwrap();
     }
+
     let ips = ["10.0.0.1".parse().unwrap()].into();
     log.publish("beta", Some(("beta", Audience::Ips(ips))))
         .unwrap();
@@ -186,11 +196,13 @@ fn a_snapshot_restores_the_whole_state() {
         author: String::new(),
     })
     .unwrap();
+
     let mut bytes = Vec::new();
     Configs::snapshot(&log.state)(&mut bytes).unwrap();
     let restored = Configs::restore(&log.state, &mut &bytes[..], &mut Vec::new()).unwrap();
     assert!(restored == *log.state.lock());
     assert_eq!(restored.item(&test_key()).unwrap().earlier.len(), 10);
+
     for length in 0..bytes.len() {
         // A truncated snapshot can be restored only if the cut falls on a configuration boundary.
         let truncated = Configs::restore(&log.state, &mut &bytes[..length], &mut Vec::new());
@@ -203,6 +215,7 @@ fn identical_values_are_stored_once_in_memory_and_in_snapshots() {
     let mut log = TestLog::new();
     let long_value = "a=1\n".repeat(10_000);
     let mut snapshot_sizes = Vec::new();
+
     for version in [1, 2] {
         log.version = version;
         for value in [&long_value, "short", &long_value, "short", &long_value] {
@@ -215,10 +228,12 @@ fn identical_values_are_stored_once_in_memory_and_in_snapshots() {
             };
             log.apply(Command::Publish(publish)).unwrap();
         }
+
         let mut bytes = Vec::new();
         Configs::snapshot(&log.state)(&mut bytes).unwrap();
         let restored = Configs::restore(&log.state, &mut &bytes[..], &mut Vec::new()).unwrap();
         assert!(restored == *log.state.lock());
+
         for configs in [&restored, &*log.state.lock()] {
             let item = configs.item(&test_key()).unwrap();
             let contents = item.releases().map(|release| release.content.as_ptr());
@@ -227,6 +242,7 @@ fn identical_values_are_stored_once_in_memory_and_in_snapshots() {
         }
         snapshot_sizes.push(bytes.len());
     }
+
     // While an older binary may have to read the snapshot, each release stores its value in full.
     assert!(
         snapshot_sizes[0] > 3 * long_value.len(),
@@ -244,6 +260,7 @@ fn key_validation_follows_the_rules_of_nacos() {
         Key::new("public", "g", "d").unwrap(),
         Key::new("", "g", "d").unwrap()
     );
+
     for (group, data_id) in [
         ("", "d"),
         ("g", ""),

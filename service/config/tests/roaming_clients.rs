@@ -30,6 +30,7 @@ impl RoamingClient {
         } else {
             md5_of(&self.value)
         };
+
         let form = format!("Listening-Configs=limits%02g%02{md5}%01");
         let node = &cluster.nodes[node];
         let headers = [("Long-Pulling-Timeout", "700")];
@@ -38,6 +39,7 @@ impl RoamingClient {
             .request_text(&self.ip, "POST", path, &headers, &form)
             .await;
         assert_eq!(status, 200, "{changed}");
+
         if !changed.is_empty() {
             self.value = node.read_value(&self.ip).await;
         }
@@ -50,12 +52,14 @@ async fn roaming_clients_never_see_an_older_value_and_converge() {
         let mut random = Random::new(seed);
         let cluster = Cluster::new(3);
         cluster.nodes[0].publish("a=1", None).await;
+
         let mut clients: Vec<RoamingClient> = (0..5)
             .map(|number| RoamingClient {
                 ip: format!("10.0.0.{number}"),
                 value: String::new(),
             })
             .collect();
+
         let mut newest = 1;
         for _ in 0..60 {
             let lagging_node = 1 + random.below(2) as usize;
@@ -67,6 +71,7 @@ async fn roaming_clients_never_see_an_older_value_and_converge() {
                     cluster.nodes[0].publish(&format!("a={newest}"), None).await;
                 }
             }
+
             let client = random.below(5) as usize;
             let before = clients[client].sequence_number();
             clients[client]
@@ -75,6 +80,7 @@ async fn roaming_clients_never_see_an_older_value_and_converge() {
             let after = clients[client].sequence_number();
             assert!(after >= before, "seed {seed}: {after} after {before}");
         }
+
         (1..3).for_each(|node| cluster.set_cut_off(node, false));
         for client in &mut clients {
             client
@@ -93,6 +99,7 @@ async fn roaming_clients_never_see_an_older_value_and_converge() {
                 .poll_and_fetch(&cluster, random.below(3) as usize)
                 .await;
         }
+
         cluster.set_cut_off(1, true);
         let halt = Command::Remove {
             key: test_key(),
@@ -104,6 +111,7 @@ async fn roaming_clients_never_see_an_older_value_and_converge() {
             .await
             .unwrap();
         cluster.set_cut_off(1, false);
+
         let start = Instant::now();
         for client in &mut clients {
             client

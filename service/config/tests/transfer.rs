@@ -49,6 +49,7 @@ async fn an_import_with_invalid_entries_writes_nothing_and_reports_them() {
         ("g/c d", b"x"),
         ("g/gbk", b"\xc5\xe4"),
     ];
+
     let response = import_files(node, "/nacos/v1/cs/configs?import=true", &files).await;
     assert_eq!(response["code"], 100_003);
     let rejected = field_values(&response["data"]["failData"], "dataId");
@@ -65,10 +66,12 @@ async fn an_import_with_invalid_entries_writes_nothing_and_reports_them() {
 async fn stable_ids_select_configs_for_clone_export_and_delete() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
+
     let publish = async |id: &str, content: &str| {
         let path = format!("/nacos/v1/cs/configs?dataId={id}&group=g&content={content}");
         node.request_json("POST", &path).await
     };
+
     for id in ["a", "b", "c"] {
         publish(id, "old").await;
     }
@@ -80,6 +83,7 @@ async fn stable_ids_select_configs_for_clone_export_and_delete() {
     let selection = json!([{ "cfgId": ids[0], "dataId": "copy", "group": "" }, null]);
     let response = post_for_json(node, v1_path, selection.to_string().into()).await;
     assert_eq!(response["data"]["succCount"], 1, "{response}");
+
     let selection = json!([
         { "configId": ids[1].parse::<u64>().unwrap(), "targetDataId": "copy" },
         { "configId": ids[2] },
@@ -97,6 +101,7 @@ async fn stable_ids_select_configs_for_clone_export_and_delete() {
             "{policy}"
         );
     }
+
     assert_eq!(
         post_for_json(node, v1_path, b"[]".into()).await["code"],
         100_006

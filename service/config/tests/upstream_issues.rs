@@ -72,15 +72,18 @@ async fn a_notified_client_reads_no_older_release_from_a_lagging_node() {
     let [first_node, second_node] = &cluster.nodes[..] else {
         panic!()
     };
+
     first_node.publish("a=1", None).await;
     cluster.set_cut_off(1, true);
     first_node.publish("a=2", None).await;
+
     let poll_path = "/notifications/v2?appId=public&cluster=g&notifications=%5B%7B%22namespaceName%22:%22limits%22,%22notificationId%22:1%7D%5D";
     let (status, notifications) = first_node
         .request_text("10.0.0.1", "GET", poll_path, &[], "")
         .await;
     assert_eq!(status, 200);
     let notifications: serde_json::Value = serde_json::from_str(&notifications).unwrap();
+
     let messages = notifications[0]["messages"]
         .to_string()
         .replace('"', "%22")
@@ -88,6 +91,7 @@ async fn a_notified_client_reads_no_older_release_from_a_lagging_node() {
         .replace('}', "%7D")
         .replace('+', "%2B");
     let path = format!("/configs/public/g/limits?messages={messages}");
+
     let reconnect_later = async {
         sleep(Duration::from_millis(500)).await;
         cluster.set_cut_off(1, false);
@@ -130,6 +134,7 @@ async fn a_restarted_node_has_all_its_values() {
 async fn beta_clients_return_to_the_live_value_and_get_later_changes() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
+
     node.publish("a=1", None).await;
     let canary = Audience::Ips(["10.0.0.1".parse().unwrap()].into());
     node.publish("a=2", Some(canary)).await;
@@ -140,6 +145,7 @@ async fn beta_clients_return_to_the_live_value_and_get_later_changes() {
         ],
         ["a=2", "a=1"]
     );
+
     let listener = add_listener(node, "10.0.0.1", "a=2");
     let halt = Command::Remove {
         key: test_key(),
@@ -151,6 +157,7 @@ async fn beta_clients_return_to_the_live_value_and_get_later_changes() {
         .unwrap();
     assert!(is_notified(&listener).await);
     assert_eq!(node.read_value("10.0.0.1").await, "a=1");
+
     node.publish("a=3", None).await;
     assert!(is_notified(&listener).await);
     assert_eq!(node.read_value("10.0.0.1").await, "a=3");
@@ -161,12 +168,14 @@ async fn beta_clients_return_to_the_live_value_and_get_later_changes() {
 async fn a_gray_release_can_target_a_client_label() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
+
     node.publish("a=1", None).await;
     let canary = Audience::Label {
         name: "tag".to_owned(),
         value: "canary".to_owned(),
     };
     node.publish("a=2", Some(canary)).await;
+
     let path = "/nacos/v1/cs/configs?dataId=limits&group=g";
     let tagged = node.request_text("10.0.0.1", "GET", path, &[("Vipserver-Tag", "canary")], "");
     assert_eq!(tagged.await.1, "a=2");
@@ -194,10 +203,12 @@ async fn a_stalled_listener_does_not_delay_other_listeners() {
         add_listener(node, "10.0.0.1", ""),
         add_listener(node, "10.0.0.2", ""),
     );
+
     for value in 0..1_000 {
         node.publish(&format!("a={value}"), None).await;
         assert!(is_notified(&fast).await);
     }
+
     // The slow listener's thousand changes are coalesced into one.
     assert_eq!(slow.next_changes().await.len(), 1);
     assert!(!is_notified(&slow).await);
@@ -211,8 +222,10 @@ async fn a_long_poll_completes_on_a_change_or_at_its_timeout() {
     let [first_node, second_node] = &cluster.nodes[..] else {
         panic!()
     };
+
     first_node.publish("a=1", None).await;
     let poll = "/notifications/v2?appId=public&cluster=g&notifications=%5B%7B%22namespaceName%22:%22limits%22,%22notificationId%22:1%7D%5D";
+
     let publish = async {
         sleep(Duration::from_secs(7)).await;
         first_node.publish("a=2", None).await;
@@ -227,9 +240,11 @@ async fn a_long_poll_completes_on_a_change_or_at_its_timeout() {
             Instant::now(),
         )
     };
+
     let ((status, responded_at), published_at) = tokio::join!(timed_poll, publish);
     assert_eq!(status, 200);
     assert!(responded_at - published_at < Duration::from_millis(100));
+
     let start = Instant::now();
     let current_poll = poll.replace("Id%22:1", "Id%22:2");
     assert_eq!(

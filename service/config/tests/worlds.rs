@@ -23,6 +23,7 @@ impl Script for Publishers {
     fn next_command(&mut self, random: &mut Random) -> Command {
         self.published += 1;
         let key = Key::new("", "g", &format!("key-{}", random.below(5))).unwrap();
+
         match random.below(10) {
             0 => Command::Remove { key, gray: None },
             1 => Command::Rollback {

@@ -65,6 +65,7 @@ fn serve_proxy_requests(node: &Node, logs: &NodeLogs) {
     let (logs, runtime) = (logs.clone(), Handle::current());
     let proposer = node.cluster.proposer(GROUP);
     let read_barrier = node.cluster.barrier(GROUP);
+
     node.cluster.serve(
         NODE_CLASS,
         Box::new(move |request: Bytes, reply| {

@@ -62,11 +62,14 @@ impl NodeLog {
                 // cannot overflow.
                 for ((number, block), expected) in self.blocks.range(*from..).zip(*from..) {
                     bytes += block.len();
+
+                    // The first block is always returned, even if it exceeds the size limit.
                     if *number != expected || !blocks.is_empty() && bytes > *bytes_max {
                         break;
                     }
                     blocks.push(block.clone());
                 }
+
                 Reply::Blocks(blocks)
             }
             Request::GetPiece { snapshot, piece } => {
@@ -82,6 +85,7 @@ impl NodeLog {
                 if seen != self.seen || owner.is_empty() {
                     return Reply::Refused;
                 }
+
                 self.seen.term += 1;
                 self.seen.beat += 1;
                 self.owner = Some(owner);
@@ -136,12 +140,14 @@ impl NodeLog {
                 let blocks: Vec<u64> = log.blocks.range(..below).map(|entry| *entry.0).collect();
                 let pieces = log.snapshot_chunks.range(..(keep, 0)).map(|entry| *entry.0);
                 let pieces: Vec<(u64, u32)> = pieces.collect();
+
                 for block in blocks.iter().take(DELETIONS_PER_REQUEST_MAX) {
                     log.blocks.remove(block);
                 }
                 for piece in pieces.iter().take(DELETIONS_PER_REQUEST_MAX) {
                     log.snapshot_chunks.remove(piece);
                 }
+
                 let more = blocks.len().max(pieces.len()) > DELETIONS_PER_REQUEST_MAX;
                 Reply::Cleaned { more }
             }),
@@ -154,6 +160,7 @@ impl NodeLog {
             out.put_u32(u32::try_from(put_prefixed.len()).unwrap_or(u32::MAX));
             out.put_slice(put_prefixed);
         };
+
         put_prefixed(out, name.as_bytes());
         for number in [self.seen.term, self.seen.beat, self.seen.next] {
             out.put_u64(number);
@@ -162,11 +169,13 @@ impl NodeLog {
             // An empty string encodes `None`, because neither value can be empty.
             put_prefixed(out, field.as_deref().unwrap_or_default().as_bytes());
         }
+
         out.put_u32(u32::try_from(self.blocks.len()).unwrap_or(u32::MAX));
         for (number, block) in &self.blocks {
             out.put_u64(*number);
             put_prefixed(out, block);
         }
+
         out.put_u32(u32::try_from(self.snapshot_chunks.len()).unwrap_or(u32::MAX));
         for ((snapshot, piece), data) in &self.snapshot_chunks {
             out.put_u64(*snapshot);
@@ -182,6 +191,7 @@ impl NodeLog {
         };
         let take_string =
             |input: &mut Bytes| String::from_utf8(take_prefixed(input)?.to_vec()).ok();
+
         let name = take_string(input)?;
         let seen = Seen {
             term: input.try_get_u64().ok()?,
@@ -196,14 +206,17 @@ impl NodeLog {
             snapshot: Some(snapshot).filter(|snapshot| !snapshot.is_empty()),
             ..Self::default()
         };
+
         for _ in 0..input.try_get_u32().ok()? {
             let number = input.try_get_u64().ok()?;
             log.blocks.insert(number, take_prefixed(input)?);
         }
+
         for _ in 0..input.try_get_u32().ok()? {
             let key = (input.try_get_u64().ok()?, input.try_get_u32().ok()?);
             log.snapshot_chunks.insert(key, take_prefixed(input)?);
         }
+
         Some((name, log))
     }
 }
@@ -282,11 +295,13 @@ impl NodeLogs {
                 .for_each(|log| log.seen.term += RESTORED_TERMS);
             return Ok(Reply::Done);
         }
+
         let (name, request) = read_request(command).map_err(version_mismatch_failure)?;
         let no_space = || Failure::NoSpace(String::new());
         if !logs.contains_key(&name) && logs.len() >= LOGS_MAX {
             return Err(no_space());
         }
+
         let log = logs.entry(name).or_default();
         let bytes = match &request {
             Request::Append { block, .. } => block.len(),
@@ -296,6 +311,7 @@ impl NodeLogs {
         if bytes > 0 && log.size_bytes() + bytes > LOG_BYTES_MAX {
             return Err(no_space());
         }
+
         Ok(log.apply_change(request))
     }
 }
@@ -329,6 +345,7 @@ impl StateMachine for DecisionStateMachine {
         let mut bytes = Vec::new();
         snapshot.read_to_end(&mut bytes)?;
         let mut rest = Bytes::from(bytes);
+
         let invalid_snapshot = || {
             io::Error::new(
                 io::ErrorKind::InvalidData,
@@ -338,11 +355,13 @@ impl StateMachine for DecisionStateMachine {
         if rest.try_get_u8() != Ok(SNAPSHOT_VERSION) {
             return Err(invalid_snapshot());
         }
+
         let mut logs = BTreeMap::new();
         while !rest.is_empty() {
             let (name, log) = NodeLog::read_snapshot(&mut rest).ok_or_else(invalid_snapshot)?;
             logs.insert(name, log);
         }
+
         *self.0.lock_logs() = logs;
         Ok(())
     }
@@ -400,6 +419,7 @@ mod tests {
             send_request(&logs, "a", &take),
             Ok(Reply::Taken { term: 1 })
         );
+
         let block = Bytes::from(vec![0; 1 << 20]);
         let append = |number| Request::Append {
             term: 1,
@@ -413,6 +433,7 @@ mod tests {
             send_request(&logs, "a", &append(64)),
             Err(Failure::NoSpace(_))
         ));
+
         let clean = Request::Clean {
             term: 1,
             keep: 0,

@@ -118,6 +118,7 @@ pub fn write_request(log: &str, request: &Request) -> Bytes {
         put_bytes(&mut out, log.as_bytes());
         numbers.iter().for_each(|number| out.put_u64(*number));
     };
+
     match request {
         Request::Look => put_header(LOOK, &[]),
         Request::Take { seen, owner } => {
@@ -161,6 +162,7 @@ pub fn write_request(log: &str, request: &Request) -> Bytes {
         }
         Request::Clean { term, keep, below } => put_header(CLEAN, &[*term, *keep, *below]),
     }
+
     out.freeze()
 }
 
@@ -174,6 +176,7 @@ pub(super) fn read_request(bytes: Bytes) -> DecodeResult<(String, Request)> {
     let mut reader = MessageReader(bytes);
     let kind = reader.read_u8()?;
     let log = reader.read_string()?;
+
     let request = match kind {
         LOOK => Request::Look,
         TAKE => Request::Take {
@@ -217,6 +220,7 @@ pub(super) fn read_request(bytes: Bytes) -> DecodeResult<(String, Request)> {
         },
         _ => return Err(VersionMismatch),
     };
+
     reader.finish((log, request))
 }
 
@@ -252,6 +256,7 @@ pub(super) fn write_reply(reply: &Result<Reply, Failure>) -> Bytes {
         Err(Failure::NoSpace(_)) => out.put_u8(NO_SPACE),
         Err(_) => out.put_u8(OTHER_VERSION),
     }
+
     out.freeze()
 }
 
@@ -292,8 +297,10 @@ pub fn read_reply(bytes: Bytes) -> Result<Reply, Failure> {
             }
             _ => return Err(VersionMismatch),
         };
+
         reader.finish(Ok(reply))
     };
+
     read().unwrap_or_else(|error| Err(Failure::Foreign(error.to_string())))
 }
 
@@ -306,6 +313,7 @@ mod tests {
     fn arbitrary_request() -> impl Strategy<Value = Request> {
         let bytes = || proptest::collection::vec(any::<u8>(), 0..30).prop_map(Bytes::from);
         let numbers = any::<(u64, u64, u64)>();
+
         (
             0..10,
             numbers,

@@ -55,6 +55,7 @@ impl QueryContext<'_> {
             }
             cursor.advance();
         }
+
         self.warnings.borrow_mut().extend(cursor.warnings());
         Ok(())
     }
@@ -71,6 +72,7 @@ impl QueryContext<'_> {
             is_cancelled: self.is_cancelled,
             ..Default::default()
         };
+
         let mut outcome = match times {
             EvaluationTimes::Instant(time_ms) => query.eval_instant(self, time_ms, options),
             EvaluationTimes::Range {
@@ -79,6 +81,7 @@ impl QueryContext<'_> {
                 step_ms,
             } => query.eval_range(self, (start_ms, end_ms, step_ms), options),
         }?;
+
         let warnings = self.warnings.borrow();
         outcome
             .annotations
@@ -96,6 +99,7 @@ impl Storage for QueryContext<'_> {
         visit: &mut Visitor<'_>,
     ) -> Result<(), QueryError> {
         let (mut labels, mut samples) = (Labels::default(), Vec::new());
+
         self.scan(
             &Selection::new(matchers, first_ms..=last_ms),
             true,
@@ -123,7 +127,11 @@ impl Metrics {
     ) -> Result<T, QueryError> {
         let (metrics, deadline, caller_alive) =
             (self.clone(), Instant::now() + timeout, Arc::new(()));
+
+        // The blocking task detects cancellation by this weak reference, because the strong one is
+        // dropped together with this future.
         let caller = Arc::downgrade(&caller_alive);
+
         let run = async {
             let permit = slots.clone().acquire_owned().await.ok()?;
             let task = tokio::task::spawn_blocking(move || {
@@ -140,11 +148,13 @@ impl Metrics {
                     .unwrap_or_else(|error| Err(QueryError::Storage(error.to_string()))),
             )
         };
+
         let result = tokio::time::timeout_at(deadline.into(), run)
             .await
             .ok()
             .flatten();
         let result = result.unwrap_or(Err(QueryError::Cancelled));
+
         let result_label = match &result {
             Ok(_) => "ok",
             Err(QueryError::Cancelled) => "timeout",
@@ -154,6 +164,7 @@ impl Metrics {
         *lock_ignoring_poison(&self.queries)
             .entry(result_label)
             .or_default() += 1;
+
         result
     }
 }

@@ -43,6 +43,7 @@ impl Metrics {
             decode()
         });
         let result = decoding.await.map_err(unavailable_error)?;
+
         if let Err(error) = &result {
             let mut sources = lock_ignoring_poison(&self.sources);
             let counts = sources.entry(source).or_default();
@@ -50,6 +51,7 @@ impl Metrics {
             counts.malformed += 1;
             counts.last_error = Some(error.to_string());
         }
+
         result
     }
 
@@ -65,12 +67,14 @@ impl Metrics {
                 metadata.insert(description.name.clone(), description);
             }
         }
+
         let samples = batch.sample_count() as u64 + batch.drops.total();
         let result = self
             .store
             .append(batch, now_ms())
             .await
             .map_err(unavailable_error);
+
         let mut sources = lock_ignoring_poison(&self.sources);
         let counts = sources.entry(source).or_default();
         counts.requests += 1;
@@ -82,6 +86,7 @@ impl Metrics {
         {
             counts.last_error = Some(error);
         }
+
         result
     }
 
@@ -101,9 +106,11 @@ impl Metrics {
                 parsed.map_err(|error| SamplesError::Malformed(error.to_string()))?;
             diwan_samples::from_otlp(&request).map_err(from_decode_error)
         };
+
         let drops = self
             .store_batch("otlp", self.run_decoder("otlp", decode).await?)
             .await?;
+
         let partial_success = drops
             .message()
             .map(|error_message| ExportMetricsPartialSuccess {

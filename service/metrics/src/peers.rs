@@ -57,6 +57,7 @@ impl From<&Selection> for WireSelection {
                 matcher.value().to_owned(),
             )
         };
+
         Self {
             matchers: selection.matchers.iter().map(encode).collect(),
             range_ms: selection.range_ms.clone().into_inner(),
@@ -198,12 +199,14 @@ impl Metrics {
             PeerRequest::TargetIds => json!(lock_ignoring_poison(&self.targets).configured),
             PeerRequest::Status => json!(self.status()),
         };
+
         serde_json::to_vec(&response).ok()
     }
 
     fn encode_series_page(&self, selection: &Selection, with_samples: bool) -> Option<Vec<u8>> {
         let (mut cursor, mut series, mut samples) =
             (self.store.select(selection), Vec::new(), Vec::new());
+
         while cursor.key().is_some() && series.len() < PAGE_BYTES {
             samples.clear();
             if with_samples {
@@ -214,6 +217,7 @@ impl Metrics {
             }
             cursor.advance();
         }
+
         let header = PageHeader {
             has_more: cursor.key().is_some(),
             warnings: cursor.warnings(),
@@ -233,6 +237,7 @@ impl Metrics {
                 .into_iter()
                 .map(|node| (self.peers.send(&node, &request), node)),
         );
+
         let local_result = self
             .respond(request)
             .await
@@ -241,6 +246,7 @@ impl Metrics {
         for (call, node) in calls {
             results.push((node, await_response(call).await));
         }
+
         let (mut responses, mut warnings) = (Vec::new(), Vec::new());
         for (node, result) in results {
             match result.and_then(|it| serde_json::from_slice(&it).map_err(|it| it.to_string())) {
@@ -248,6 +254,7 @@ impl Metrics {
                 Err(error) => warnings.push(missing_node_warning(&node, error)),
             }
         }
+
         (responses, warnings)
     }
 
@@ -261,6 +268,7 @@ impl Metrics {
     ) -> impl Cursor + use<> {
         let mut nodes = self.peers.others.borrow().clone();
         nodes.retain(|node| !failed_nodes.borrow().contains(node));
+
         let start_cursor = |node| {
             let mut cursor = RemoteCursor {
                 peers: self.peers.clone(),
@@ -278,6 +286,8 @@ impl Metrics {
             cursor.request_page();
             cursor
         };
+
+        // All first pages are requested before any is awaited, so the nodes work concurrently.
         let remote_cursors = Vec::from_iter(nodes.into_iter().map(start_cursor));
         let mut sources = vec![(
             self.peers.own_name.clone(),
@@ -287,6 +297,7 @@ impl Metrics {
             cursor.advance();
             sources.push((cursor.node.clone(), Box::new(cursor)));
         }
+
         // Every node then prefers the same sample if two nodes have one for the same time.
         sources.sort_by(|left, right| left.0.cmp(&right.0));
         diwan_tsdb::MergedCursor::new(sources.into_iter().map(|(_, cursor)| cursor).collect())
@@ -327,6 +338,7 @@ impl RemoteCursor {
             let Some(call) = self.next_page.take() else {
                 return Ok(None);
             };
+
             let mut page = Handle::current().block_on(await_response(call))?;
             let mut values = serde_json::Deserializer::from_slice(&page).into_iter();
             let header: PageHeader = values
@@ -342,16 +354,19 @@ impl RemoteCursor {
             );
             (self.page, self.has_more) = (page, header.has_more);
         }
+
         self.samples.clear();
         let mut rest = &self.page[..];
         let key = read_series(&mut rest, &mut self.samples)
             .ok_or("malformed response")?
             .to_owned();
         self.page.advance(self.page.len() - rest.len());
+
         if self.page.is_empty() && self.has_more {
             self.selector.after.clone_from(&key);
             self.request_page();
         }
+
         Ok(Some(key))
     }
 }

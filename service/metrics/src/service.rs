@@ -110,13 +110,16 @@ impl Metrics {
                 Forwarder::start(buffer_directory, bytes_max, target, &REMOTE_WRITE)
             })
             .transpose()?;
+
         let tap = forwarder.clone().map(|forwarder| -> SampleTap {
             Box::new(move |batch: &Batch| {
                 remote_write::encode_v1(batch, |request| forwarder.push(&snappy_compress(request)));
             })
         });
+
         let store = options.store.clone();
         let store = tokio::task::spawn_blocking(|| Store::open(store, tap)).await??;
+
         // Queries leave half of the processors to the other roles.
         let evaluators = std::thread::available_parallelism().map_or(1, NonZero::get) / 2;
         Ok(Self(Arc::new(State {
@@ -146,9 +149,11 @@ impl Metrics {
         let count = |counter: &std::sync::atomic::AtomicU64| {
             counter.load(std::sync::atomic::Ordering::Relaxed)
         };
+
         let dropped = DropReason::ALL
             .map(|(reason, name)| (name.to_owned(), count(&counters.dropped[reason as usize])));
         let (targets, failing_targets) = lock_ignoring_poison(&self.targets).counts();
+
         NodeMetricsStatus {
             node: self.peers.own_name.clone(),
             series: size.series,

@@ -26,6 +26,7 @@ impl Peers {
             self.clone(),
             Arc::new(Mutex::new(BTreeSet::<String>::new())),
         );
+
         let caller = caller_fn(move |node, request| {
             let (direct, unresponsive, probe, node) = (
                 direct.clone(),
@@ -39,6 +40,7 @@ impl Peers {
                         "an earlier request has timed out".to_owned(),
                     ));
                 }
+
                 let start = Instant::now();
                 let result = direct.caller.request(&node, request).await;
                 if result.is_err()
@@ -55,9 +57,11 @@ impl Peers {
                         lock_ignoring_poison(&unresponsive).remove(&node);
                     });
                 }
+
                 result
             }
         });
+
         Self { caller, ..self }
     }
 }
@@ -72,6 +76,7 @@ mod tests {
             Duration::from_secs(5),
             Instant::now() + Duration::from_secs(60),
         );
+
         let caller = caller_fn(move |_, request| async move {
             if Instant::now() >= recovery {
                 return Ok(request);
@@ -79,6 +84,7 @@ mod tests {
             tokio::time::sleep(timeout).await;
             Err(CallError::NoResponse("timeout".to_owned()))
         });
+
         let others = tokio::sync::watch::channel(vec!["b".to_owned()]).1;
         let peers = Peers {
             own_name: "a".to_owned(),
@@ -86,6 +92,7 @@ mod tests {
             caller,
         }
         .with_fail_fast(Bytes::new());
+
         for expected in [
             (false, timeout),
             (false, Duration::ZERO),

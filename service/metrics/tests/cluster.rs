@@ -17,6 +17,7 @@ async fn queries_merge_all_nodes_and_warn_about_a_missing_node() {
         assert_eq!(node.remote_write(&text, start).await.0, 204);
         nodes.push(node);
     }
+
     // These need several pages.
     let large_series = (0..500).map(|id| {
         format!(
@@ -31,6 +32,7 @@ async fn queries_merge_all_nodes_and_warn_about_a_missing_node() {
             .0,
         204
     );
+
     for node in &nodes {
         assert_eq!(
             node.query_values("count_over_time(spread[5m])").await,
@@ -54,8 +56,10 @@ async fn queries_merge_all_nodes_and_warn_about_a_missing_node() {
             4
         );
     }
+
     network.0.lock().unwrap().remove("c");
     assert_eq!(nodes[0].query_values("spread").await, [2.0]);
+
     for path in [
         "/api/v1/query",
         "/api/v1/series",
@@ -72,6 +76,7 @@ async fn queries_merge_all_nodes_and_warn_about_a_missing_node() {
                 &parameters[..if path.starts_with("/api") { 2 } else { 1 }],
             )
             .await;
+
         let warnings = body["warnings"].as_array().expect(path);
         assert!(
             status == 200

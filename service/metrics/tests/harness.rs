@@ -53,6 +53,7 @@ impl TestNetwork {
             remote_query: None,
         };
         adjust(&mut options);
+
         let network = self.clone();
         let caller = caller_fn(move |node, request| {
             let node = network.0.lock().unwrap().get(node).cloned();
@@ -64,6 +65,7 @@ impl TestNetwork {
                     .unwrap())
             }
         });
+
         let others = node_names
             .iter()
             .filter(|node_name| **node_name != name)
@@ -73,6 +75,7 @@ impl TestNetwork {
             others: watch::channel(others.collect()).1,
             caller,
         };
+
         let metrics = Metrics::open(options, peers).await.unwrap();
         self.0
             .lock()
@@ -115,6 +118,7 @@ impl TestNode {
             .oneshot(request.body(body.into()).unwrap())
             .await
             .unwrap();
+
         let status = response.status().as_u16();
         let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
         (status, String::from_utf8_lossy(&body).into_owned())
@@ -131,9 +135,11 @@ impl TestNode {
             },
         )
         .unwrap();
+
         let mut request = Vec::new();
         remote_write::encode_v1(&batch, |part| request.extend_from_slice(part));
         let body = snap::raw::Encoder::new().compress_vec(&request).unwrap();
+
         self.send(
             Request::post("/api/v1/write").header("content-encoding", "snappy"),
             body,

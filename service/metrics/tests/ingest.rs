@@ -33,6 +33,7 @@ async fn deltas_are_accumulated_once_locally_and_for_remote_write() {
         options.remote_write = Some((Endpoint::parse(&url, "").unwrap(), 1 << 20))
     })
     .await;
+
     let start = now_ms() - 10_000;
     for (offset, value) in [(0, 2), (1_000, 3), (1_000, 3), (2_000, 4)] {
         assert_eq!(
@@ -40,13 +41,16 @@ async fn deltas_are_accumulated_once_locally_and_for_remote_write() {
             (200, "{}".to_owned())
         );
     }
+
     assert_eq!(node.query_values("orders_total{job='shop'}").await, [9.0]);
     remote
         .wait_for_values("sum_over_time(orders_total[1m])", &[16.0])
         .await;
+
     let expected_metadata =
         json!({ "orders_total": [{ "type": "counter", "help": "Orders placed", "unit": "" }] });
     assert_eq!(node.get_data("metadata", &[]).await, expected_metadata);
+
     let (status, late_response) = export_otlp_metric(&node, delta_counter(start, 1)).await;
     assert!(
         status == 200
@@ -60,6 +64,7 @@ async fn deltas_are_accumulated_once_locally_and_for_remote_write() {
 async fn remote_write_stores_valid_samples_and_reports_the_first_dropped() {
     let node = start_single_node(|options| options.store.series_per_metric_max = 100).await;
     let flood = String::from_iter((0..150).map(|id| format!("flood{{id=\"{id}\"}} 1\n")));
+
     let (status, message) = node
         .remote_write(
             &format!("{flood}calm 1\nearly 1 {}", now_ms() + 3_600_000),
@@ -73,11 +78,13 @@ async fn remote_write_stores_valid_samples_and_reports_the_first_dropped() {
         ),
         "{message}"
     );
+
     assert_eq!(
         node.query_values("count({__name__=~'flood|calm|early'})")
             .await,
         [101.0]
     );
+
     let status = node.status().await;
     assert_eq!(
         (
@@ -100,6 +107,7 @@ async fn malformed_requests_and_bombs_are_rejected_and_counted() {
         || Request::post("/api/v1/write"),
         || Request::post("/api/v1/otlp/v1/metrics"),
     );
+
     for (request, body, expected, expected_message) in [
         (write(), b"not snappy".to_vec(), 400, "malformed snappy"),
         (write(), snappy(b"\x0a\x7f"), 400, "protocol buffers"),
@@ -129,6 +137,7 @@ async fn malformed_requests_and_bombs_are_rejected_and_counted() {
             "{status}: {text}"
         );
     }
+
     let sources = &node.status().await["sources"];
     assert_eq!(
         (
@@ -137,6 +146,7 @@ async fn malformed_requests_and_bombs_are_rejected_and_counted() {
         ),
         (&json!(3), &json!(2))
     );
+
     node.metrics.close().await;
     assert_eq!(node.remote_write("a 1", now_ms()).await.0, 503);
 }

@@ -27,6 +27,7 @@ async fn assert_prometheus_response_shapes(node: &TestNode, start: i64) {
         json!({ "__name__": "a", "b.c": "<\"&" }),
         [start, start + 15].map(|second| second.to_string()),
     );
+
     let range = node
         .get_data(
             "query_range",
@@ -42,6 +43,7 @@ async fn assert_prometheus_response_shapes(node: &TestNode, start: i64) {
         range,
         json!({ "resultType": "matrix", "result": [{ "metric": labels, "values": [[start, "1"], [start + 15, "+Inf"]] }] })
     );
+
     let instant = node
         .get_data("query", &[("query", "a"), ("time", &format!("{start}.25"))])
         .await;
@@ -49,6 +51,7 @@ async fn assert_prometheus_response_shapes(node: &TestNode, start: i64) {
         instant,
         json!({ "resultType": "vector", "result": [{ "metric": labels, "value": [start as f64 + 0.25, "1"] }] })
     );
+
     let scalar = node
         .get_data(
             "query",
@@ -59,11 +62,13 @@ async fn assert_prometheus_response_shapes(node: &TestNode, start: i64) {
         scalar,
         json!({ "resultType": "scalar", "result": [4, "2"] })
     );
+
     assert_eq!(
         node.get_data("series", &[("match[]", "a"), ("match[]", "{'b.c'!=''}")])
             .await,
         json!([labels])
     );
+
     assert_eq!(
         node.get_data("labels", &[]).await,
         json!(["__name__", "b.c", "e"])
@@ -78,6 +83,7 @@ async fn assert_prometheus_response_shapes(node: &TestNode, start: i64) {
             .await,
         json!(["<\"&"])
     );
+
     let exemplars = node
         .get_data(
             "query_exemplars",
@@ -90,6 +96,7 @@ async fn assert_prometheus_response_shapes(node: &TestNode, start: i64) {
         exemplars,
         json!([{ "seriesLabels": labels, "exemplars": [exemplar] }])
     );
+
     let (_, limited) = node
         .get("/api/v1/label/__name__/values", &[("limit", "1")])
         .await;
@@ -97,9 +104,11 @@ async fn assert_prometheus_response_shapes(node: &TestNode, start: i64) {
         (&limited["data"], &limited["warnings"]),
         (&json!(["a"]), &json!(["results truncated due to limit"]))
     );
+
     let form =
         Request::post("/api/v1/query").header("content-type", "application/x-www-form-urlencoded");
     assert!(node.send(form, "query=d+%2B+1").await.1.contains(r#""3"]"#));
+
     let (_, admin) = node
         .get(
             "/metrics/v1/query",
@@ -113,6 +122,7 @@ async fn assert_prometheus_response_shapes(node: &TestNode, start: i64) {
         .await;
     let series = json!({ "labels": { "__name__": "d", "e": "f" }, "times_ms": [start * 1_000, start * 1_000 + 15_000], "values": ["2", "2"] });
     assert_eq!(admin, json!({ "series": [series], "warnings": [] }));
+
     let (status, invalid) = node.get("/api/v1/query", &[("query", "sum(")]).await;
     assert_eq!((status, &invalid["errorType"]), (400, &json!("bad_data")));
 }
@@ -133,8 +143,10 @@ async fn remote_query_returns_the_responses_of_the_remote_server() {
             options.remote_query = Some(remote);
         })
     };
+
     assert_prometheus_response_shapes(&start_node("/base/").await, write_two_series(&remote).await)
         .await;
+
     let (status, body) = start_node("/other")
         .await
         .get("/api/v1/query", &[("query", "a")])
@@ -149,6 +161,7 @@ async fn remote_query_returns_the_responses_of_the_remote_server() {
 async fn invalid_and_excessive_queries_get_clear_errors() {
     let node = start_single_node(|options| options.query_samples_max = 3).await;
     write_two_series(&node).await;
+
     for (route, parameters, expected, expected_message) in [
         (
             "query",

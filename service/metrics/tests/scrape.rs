@@ -51,11 +51,13 @@ async fn series_end_when_a_target_drops_them_or_fails() {
         assert_eq!(headers["x-key"], "secret");
         *served_page.lock().unwrap()
     };
+
     let (node, address) = (
         start_single_node(|_| {}).await,
         serve_on_loopback(Router::new().route("/shop", get(respond))).await,
     );
     spawn_scraping(&node, &address, &["shop"]);
+
     let query = format!("{{__name__=~'a|b|up', job='shop', instance='{address}'}}");
     for (next, expected) in [
         ((StatusCode::OK, "a 3\n"), &[1.0, 2.0, 1.0][..]),
@@ -65,6 +67,7 @@ async fn series_end_when_a_target_drops_them_or_fails() {
         node.wait_for_values(&query, expected).await;
         *page.lock().unwrap() = next;
     }
+
     node.wait_for_values(&query, &[4.0, 1.0]).await;
 }
 
@@ -78,12 +81,14 @@ async fn bad_targets_are_reported_and_do_not_affect_a_good_one() {
         .route("/garbage", get("a 1\n<html>"))
         .route("/good", get("a 1"))
         .route("/hanging", get(std::future::pending::<()>));
+
     let node = start_single_node(|_| {}).await;
     spawn_scraping(
         &node,
         &serve_on_loopback(router).await,
         &["bomb", "garbage", "good", "hanging"],
     );
+
     let expected = [
         ("down", "exceeds 16777216 bytes"),
         ("down", "line 2: expected a metric name"),
@@ -100,6 +105,7 @@ async fn bad_targets_are_reported_and_do_not_affect_a_good_one() {
         };
         wait_for_targets(&node, |reports| reports.get(index).is_some_and(is_reported)).await;
     }
+
     node.wait_for_values("a or up{job!='good'} + 5", &[1.0, 5.0, 5.0, 5.0])
         .await;
 }
@@ -109,11 +115,13 @@ async fn nodes_share_the_targets_and_take_over_those_of_a_failed_node() {
     let (network, all) = (TestNetwork::default(), ["a", "b"]);
     let address = serve_on_loopback(Router::new().fallback("a 1")).await;
     let paths = Vec::from_iter((0..40).map(|index| format!("job{index}")));
+
     let [first, second] = [
         network.start_node("a", &all, |_| {}).await,
         network.start_node("b", &all, |_| {}).await,
     ];
     let _running = [&first, &second].map(|node| spawn_scraping(node, &address, &paths));
+
     let target_counts = async || {
         [
             first.status().await["targets"].as_u64().unwrap(),

@@ -14,16 +14,20 @@ pub fn fuzz_log(data: &[u8]) {
     let is_small = |command: &&Command| !matches!(command, Command::Put(_));
     let small: Vec<Command> = commands.iter().filter(is_small).cloned().collect();
     assert_eq!(Broker::decode(&Broker::encode(&small)), small);
+
     for offset in (0..data.len()).step_by(16) {
         let _ = StoredMessage::read(&entry, offset);
     }
+
     let results = Broker::decode_answers(data);
     assert_eq!(
         Broker::decode_answers(&Broker::encode_answers(&results)),
         results
     );
+
     let _ = crate::state::read_snapshot(&mut &data[..]);
     crate::segment::fuzz_file(data);
+
     let text = String::from_utf8_lossy(data);
     crate::api::fuzz_handles(&text);
     crate::api::fuzz_filter(&text);
@@ -42,18 +46,22 @@ pub fn seed_inputs() -> Vec<Vec<u8>> {
             ms: 1,
         },
     ];
+
     let mut seeds = vec![Broker::encode(&commands).to_vec()];
     let mut snapshot = Vec::new();
     // Writing to a `Vec` cannot fail.
     let _ = crate::state::write_snapshot(&Broker::default(), &mut snapshot);
     seeds.push(snapshot);
+
     let table = r#"{"at":9,"rows":1025,"first_keys":[1,7]}"#;
     let run = r#"{"topic":"t","queue":0,"offsets":{"start":3,"end":5},"row":0}"#;
     let tables = format!(r#""records":{table},"placements":{table},"keys":{table}"#);
     let head = r#""name":"1-2","message_bytes":5,"blocks":[[0,5]]"#;
     seeds.push(format!(r#"{{{head},"runs":[{run}],{tables}}}"#).into_bytes());
+
     seeds.push(b"s3://b/p?endpoint=http://h:1&region=r".to_vec());
     seeds.push(b"MSBnIHQgMSAyIDM".to_vec());
+
     for filter in [
         "(n BETWEEN -1 AND 2.5e1 OR s IN ('a', 'it''s')) AND NOT (x IS NULL) -- c\n",
         "s NOT STARTSWITH 'a' /* c */ OR n >= 3000000000L AND x <> TRUE",

@@ -107,6 +107,7 @@ fn pop_one(log: &mut TestLog) -> Vec<Delivery> {
         is_ordered: false,
         id: 0,
     };
+
     match log.apply(Command::Pop(pop)) {
         CommandResult::Popped(deliveries) => deliveries,
         other => panic!("{other:?}"),
@@ -132,6 +133,7 @@ fn timeouts_keep_their_length_across_jumps_and_the_upgrade() {
             });
             assert!(try_lock_queue(&mut log, "first"));
             assert_eq!(pop_one(&mut log).len(), 1);
+
             set_clock(&mut log, 4, HOUR_MS);
             set_clock(&mut log, 4, offset_ms);
             assert!(!was_checked(&mut log));
@@ -154,6 +156,7 @@ fn timeouts_expire_on_an_idle_log_whose_leader_keeps_changing() {
     send_with_delivery_time(&mut log, "popped", DeliveryTime::Now);
     assert!(try_lock_queue(&mut log, "first"));
     assert_eq!(pop_one(&mut log).len(), 1);
+
     // No leader appends a second entry, so the log's time does not advance.
     for seconds in (5..=60).step_by(5) {
         log.epoch += 1;
@@ -179,10 +182,12 @@ fn a_remoting_receipt_holds_a_wall_time_and_survives_a_jump() {
     send_with_delivery_time(&mut log, "popped", DeliveryTime::Now);
     let delivery = pop_one(&mut log).remove(0);
     assert_eq!(delivery.until_ms, log.now_ms + 5 * HOUR_MS + 60_000);
+
     let receipt = |log: &TestLog, until_ms| Receipt {
         until_ms: Some(until_ms),
         ..log.receipt_for("p", &delivery)
     };
+
     set_clock(&mut log, 4, HOUR_MS);
     let hide = Command::Hide {
         receipt: receipt(&log, delivery.until_ms),
@@ -190,6 +195,7 @@ fn a_remoting_receipt_holds_a_wall_time_and_survives_a_jump() {
     };
     let until_ms = log.now_ms + HOUR_MS + 9_000;
     assert_eq!(log.apply(hide), CommandResult::Receipt(until_ms));
+
     set_clock(&mut log, 4, YEAR_MS);
     log.restore_from_snapshot();
     let ack = Command::Ack(vec![receipt(&log, until_ms)]);
@@ -204,6 +210,7 @@ fn many_timers_are_corrected_in_batches() {
     for _ in 0..COUNT {
         send_with_delivery_time(&mut log, "early", DeliveryTime::After(HOUR_MS));
     }
+
     let due_ms = log.now_ms + HOUR_MS;
     let corrected = |log: &TestLog| {
         let state = log.state.lock();
@@ -212,11 +219,13 @@ fn many_timers_are_corrected_in_batches() {
             .filter(|(ms, ..)| *ms == due_ms)
             .count()
     };
+
     // The second step and a new timer arrive while the first correction is in progress.
     set_clock(&mut log, 4, 2 * HOUR_MS);
     set_clock(&mut log, 4, 0);
     send_with_delivery_time(&mut log, "later", DeliveryTime::After(HOUR_MS));
     assert_eq!(corrected(&log), 1);
+
     log.restore_from_snapshot();
     log.advance_time(1);
     assert_eq!(corrected(&log), COUNT + 1);

@@ -71,19 +71,23 @@ fn unacknowledged_message_is_redelivered_and_then_dead_lettered() {
     for body in ["done", "forgotten"] {
         log.put(test_message(body));
     }
+
     let deliveries = log.pop(pop_request(9));
     assert_eq!(deliveries.len(), 2);
     assert!(log.pop_bodies(9).is_empty());
     assert_eq!(log.committed_offset(), Some(0));
+
     let receipt = log.receipt_for("g", &deliveries[0]);
     log.restore_from_snapshot();
     assert_eq!(log.ack(receipt.clone()), Ok(()));
     assert_eq!(log.ack(receipt), Err(Rejection::OldReceipt));
     assert_eq!(log.committed_offset(), Some(1));
+
     log.advance_time(INVISIBLE_MS);
     assert_eq!(log.pop_bodies(9), [("forgotten".to_owned(), 2)]);
     let stale_receipt = log.receipt_for("g", &deliveries[1]);
     assert_eq!(log.ack(stale_receipt), Err(Rejection::OldReceipt));
+
     log.advance_time(INVISIBLE_MS);
     assert!(log.pop_bodies(9).is_empty());
     assert_eq!(log.bodies("%DLQ%g", 0), ["forgotten"]);
@@ -96,6 +100,7 @@ fn changing_the_invisible_time_invalidates_the_old_receipt() {
     log.put(test_message("m"));
     let deliveries = log.pop(pop_request(1));
     let receipt = log.receipt_for("g", &deliveries[0]);
+
     let hide = |receipt: &Receipt, ms| Command::Hide {
         receipt: receipt.clone(),
         ms,
@@ -107,6 +112,7 @@ fn changing_the_invisible_time_invalidates_the_old_receipt() {
         log.apply(hide(&receipt, 1)),
         CommandResult::Refused(Rejection::OldReceipt)
     );
+
     log.advance_time(24_999);
     assert!(log.pop_bodies(1).is_empty());
     let newer = Receipt { number, ..receipt };
@@ -125,6 +131,7 @@ fn heartbeats_renew_invisibility_for_at_most_three_hours() {
         ..pop_request(1)
     };
     log.pop(renewing_pop);
+
     for _ in 1..3 * 3_600 / 8 {
         log.advance_time(8_000);
         assert!(log.pop_bodies(1).is_empty());
@@ -134,6 +141,7 @@ fn heartbeats_renew_invisibility_for_at_most_three_hours() {
             ms: INVISIBLE_MS,
         });
     }
+
     log.advance_time(8_000);
     assert_eq!(log.pop_bodies(1), [("m".to_owned(), 2)]);
 }
@@ -152,6 +160,7 @@ fn assert_ordered_delivery_blocks_later_messages(version: u32, retries_max: u32)
     for body in ["a", "b", "c"] {
         log.put(test_message(body));
     }
+
     let attempt = Pop {
         attempt: 7,
         ..pop_request(2)
@@ -159,6 +168,7 @@ fn assert_ordered_delivery_blocks_later_messages(version: u32, retries_max: u32)
     let first = log.pop(attempt.clone());
     assert_eq!(first.len(), 2);
     assert!(log.pop_bodies(9).is_empty());
+
     // Repeating the attempt after a lost response returns the same messages.
     let repeated = log.pop(attempt);
     assert_eq!(
@@ -168,13 +178,16 @@ fn assert_ordered_delivery_blocks_later_messages(version: u32, retries_max: u32)
             .collect::<Vec<_>>(),
         [0, 1]
     );
+
     let receipt = log.receipt_for("g", &repeated[0]);
     assert_eq!(log.ack(receipt), Ok(()));
     assert!(log.pop_bodies(9).is_empty());
+
     for attempt in 2..5 {
         log.advance_time(INVISIBLE_MS);
         assert_eq!(log.pop_bodies(9), [("b".to_owned(), attempt)]);
     }
+
     log.advance_time(INVISIBLE_MS);
     let last = log.pop(pop_request(1));
     let receipt = log.receipt_for("g", &last[0]);
@@ -190,6 +203,7 @@ fn an_ordered_retry_is_followed_by_the_messages_that_were_acknowledged_early() {
         for body in ["a", "b", "c", "d"] {
             log.put(test_message(body));
         }
+
         for expected in [&["a", "b", "c"][..], repeated] {
             let deliveries = log.pop(pop_request(3));
             let bodies: Vec<_> = deliveries
@@ -203,6 +217,7 @@ fn an_ordered_retry_is_followed_by_the_messages_that_were_acknowledged_early() {
             log.restore_from_snapshot();
             log.advance_time(INVISIBLE_MS);
         }
+
         // The first message has used its retry. The acknowledged ones are not repeated after that.
         assert_eq!(log.pop_bodies(3), [("d".to_owned(), 1)]);
         assert_eq!(log.bodies("%DLQ%g", 0), ["a"]);
@@ -229,10 +244,12 @@ fn filtered_pop_never_skips_an_unevaluated_message() {
             first,
             matches,
         };
+
         let result = log.apply(Command::PopSelected(pop_request(9), vec![selection]));
         let CommandResult::Popped(deliveries) = result else {
             panic!("{result:?}");
         };
+
         assert_eq!(
             Vec::from_iter(deliveries.iter().map(|delivery| delivery.offset)),
             expected
@@ -251,6 +268,7 @@ fn pop_filters_by_the_tag_checksum_in_the_index() {
         put.tag = checksum(tag);
         log.put(put);
     }
+
     let deliveries = log.pop(Pop {
         tags: vec![checksum("y")],
         ..pop_request(9)
@@ -262,6 +280,7 @@ fn pop_filters_by_the_tag_checksum_in_the_index() {
             .collect::<Vec<_>>(),
         [1]
     );
+
     // Messages that the filter skipped count as consumed.
     let receipt = log.receipt_for("g", &deliveries[0]);
     assert_eq!(log.ack(receipt), Ok(()));
@@ -273,6 +292,7 @@ fn sent_back_message_is_retried_until_it_becomes_a_dead_letter() {
     let mut log = TestLog::default();
     log.apply(group_command(16, false));
     let mut position = log.put(test_message("m")).place;
+
     let send_back = |position| {
         Command::Back(SendBack {
             group: "g".into(),
@@ -285,6 +305,7 @@ fn sent_back_message_is_retried_until_it_becomes_a_dead_letter() {
             from: None,
         })
     };
+
     for times in 1..=2 {
         assert_eq!(log.apply(send_back(position)), CommandResult::Done);
         log.advance_time(999);
@@ -300,14 +321,17 @@ fn sent_back_message_is_retried_until_it_becomes_a_dead_letter() {
             .place;
         assert_eq!(log.body(position), "m");
     }
+
     assert_eq!(log.apply(send_back(position)), CommandResult::Done);
     assert_eq!(log.bodies("%DLQ%g", 0), ["m"]);
+
     // Consumed retries are deleted, because no other group reads them.
     log.apply(Command::Consumed {
         group: "g".into(),
         offsets: vec![("%RETRY%g".into(), 0, 2)],
     });
     assert!(log.bodies("%RETRY%g", 0).is_empty());
+
     assert_eq!(
         log.apply(send_back(position)),
         CommandResult::Refused(Rejection::OldReceipt)
@@ -327,6 +351,7 @@ fn queue_lock_excludes_other_consumers_until_it_expires() {
         queues: vec![("t".into(), 0), ("t".into(), 1)],
         ms,
     };
+
     let both_locked = CommandResult::Locked(vec![("t".into(), 0), ("t".into(), 1)]);
     assert_eq!(log.apply(lock("one", 60_000)), both_locked);
     assert_eq!(
@@ -334,8 +359,10 @@ fn queue_lock_excludes_other_consumers_until_it_expires() {
         CommandResult::Locked(Vec::new())
     );
     assert_eq!(log.apply(lock("two", 0)), CommandResult::Locked(Vec::new()));
+
     log.advance_time(59_999);
     assert_eq!(log.apply(lock("one", 60_000)), both_locked);
+
     log.advance_time(60_000);
     assert_eq!(log.apply(lock("two", 60_000)), both_locked);
     assert_eq!(log.apply(lock("two", 0)), both_locked);
@@ -348,10 +375,12 @@ fn commits_are_ignored_until_a_reset_is_acknowledged() {
     for body in ["a", "b", "c"] {
         log.put(test_message(body));
     }
+
     let commit = |offset| Command::Consumed {
         group: "g".into(),
         offsets: vec![("t".into(), 0, offset)],
     };
+
     log.apply(commit(3));
     log.apply(Command::Reset {
         group: "g".into(),
@@ -359,6 +388,7 @@ fn commits_are_ignored_until_a_reset_is_acknowledged() {
     });
     log.apply(commit(3));
     assert_eq!(log.committed_offset(), Some(1));
+
     log.apply(Command::ResetKnown {
         group: "g".into(),
         topic: "t".into(),
@@ -366,6 +396,7 @@ fn commits_are_ignored_until_a_reset_is_acknowledged() {
     });
     log.apply(commit(2));
     assert_eq!(log.committed_offset(), Some(2));
+
     // A pop consumer also resumes from that offset.
     assert_eq!(log.pop_bodies(9), [("c".to_owned(), 1)]);
 }
@@ -388,6 +419,7 @@ fn message_sent_back_by_a_pull_consumer_reaches_a_pop_consumer() {
         group: "g".into(),
         offsets: vec![("t".into(), 0, 1)],
     });
+
     log.apply(Command::Back(SendBack {
         group: "g".into(),
         place: position,
@@ -398,9 +430,11 @@ fn message_sent_back_by_a_pull_consumer_reaches_a_pop_consumer() {
         bytes: 0,
         from: None,
     }));
+
     assert!(log.pop_bodies(9).is_empty());
     log.advance_time(1_000);
     log.put(test_message("new"));
+
     let deliveries = log.pop(pop_request(9));
     let received: Vec<_> = deliveries
         .iter()
@@ -410,9 +444,11 @@ fn message_sent_back_by_a_pull_consumer_reaches_a_pop_consumer() {
         received,
         [("refused".to_owned(), true), ("new".to_owned(), false)]
     );
+
     log.restore_from_snapshot();
     let receipt = log.receipt_for("g", &deliveries[1]);
     assert_eq!(log.ack(receipt), Ok(()));
+
     // One pull and two pops exhaust the message's retries.
     log.advance_time(INVISIBLE_MS);
     assert_eq!(log.pop_bodies(9), [("refused".to_owned(), 2)]);
@@ -429,13 +465,16 @@ fn claim_turns_unacknowledged_popped_messages_into_retries() {
     for body in ["a", "b", "c"] {
         log.put(test_message(body));
     }
+
     let deliveries = log.pop(pop_request(2));
     let receipt = log.receipt_for("g", &deliveries[1]);
     assert_eq!(log.ack(receipt), Ok(()));
+
     log.restore_from_snapshot();
     assert_eq!(log.apply(claim_command(0)), CommandResult::Claimed(2));
     let stale_receipt = log.receipt_for("g", &deliveries[0]);
     assert_eq!(log.ack(stale_receipt), Err(Rejection::OldReceipt));
+
     // A stale commit from before the claim does not move the offset back.
     log.apply(Command::Consumed {
         group: "g".into(),
@@ -444,6 +483,7 @@ fn claim_turns_unacknowledged_popped_messages_into_retries() {
     assert_eq!(log.committed_offset(), Some(2));
     assert!(log.pop_bodies(9).is_empty());
     assert!(log.bodies("%RETRY%g", 0).is_empty());
+
     log.advance_time(INVISIBLE_MS);
     assert_eq!(log.bodies("%RETRY%g", 0), ["a"]);
     log.apply(Command::Unclaim("g".into()));
@@ -460,16 +500,20 @@ fn ordered_claim_starts_at_the_first_unacknowledged_message() {
     for body in ["a", "b", "c"] {
         log.put(test_message(body));
     }
+
     let deliveries = log.pop(pop_request(2));
     let receipt = log.receipt_for("g", &deliveries[0]);
     assert_eq!(log.ack(receipt), Ok(()));
+
     assert_eq!(
         log.apply(claim_command(0)),
         CommandResult::Refused(Rejection::InUse)
     );
+
     log.advance_time(INVISIBLE_MS);
     assert_eq!(log.apply(claim_command(0)), CommandResult::Claimed(1));
     assert!(log.pop_bodies(9).is_empty());
+
     log.advance_time(60_000);
     assert_eq!(
         log.pop_bodies(9),
@@ -483,6 +527,7 @@ fn receipt_can_identify_a_delivery_by_its_invisibility_deadline() {
     log.put(test_message("m"));
     let deliveries = log.pop(pop_request(1));
     assert_eq!(deliveries[0].until_ms, log.now_ms + INVISIBLE_MS);
+
     let receipt = |until_ms| Receipt {
         number: 0,
         until_ms: Some(until_ms),
@@ -490,12 +535,14 @@ fn receipt_can_identify_a_delivery_by_its_invisibility_deadline() {
     };
     let (stale, current) = (receipt(1), receipt(deliveries[0].until_ms));
     assert_eq!(log.ack(stale), Err(Rejection::OldReceipt));
+
     let result = log.apply(Command::Hide {
         receipt: current.clone(),
         ms: 500,
     });
     assert_eq!(result, CommandResult::Receipt(log.now_ms + 500));
     assert_eq!(log.ack(current.clone()), Err(Rejection::OldReceipt));
+
     let newer = Receipt {
         until_ms: Some(log.now_ms + 500),
         ..current
@@ -508,14 +555,17 @@ fn ordered_group_redelivers_in_order_until_dead_lettering() {
     let mut log = TestLog::default();
     log.apply(group_command(1, true));
     let [position, ..] = ["a", "b", "c"].map(|body| log.put(test_message(body)).place);
+
     let deliveries = log.pop(pop_request(2));
     let receipt = log.receipt_for("g", &deliveries[1]);
     log.apply(Command::Hide { receipt, ms: 1 });
+
     log.advance_time(INVISIBLE_MS);
     assert_eq!(log.pop_bodies(2), [("a".into(), 2), ("b".into(), 1)]);
     log.advance_time(INVISIBLE_MS);
     assert_eq!(log.pop_bodies(2), [("b".into(), 1)]);
     assert_eq!(log.bodies("%DLQ%g", 0), ["a"]);
+
     // An operator resends the dead letter.
     log.apply(Command::Back(SendBack {
         group: "g".into(),

@@ -52,6 +52,7 @@ impl TestLog {
             wall_offset_ms: None,
             now_ms: 1_800_000_000_000,
         };
+
         log.apply(Command::Topic(TopicConfig::new("t", 2)));
         log
     }
@@ -65,6 +66,7 @@ impl TestLog {
         let entry = Broker::encode(commands);
         self.entries.push(entry.clone());
         self.times.push(self.now_ms);
+
         let command = Entry {
             index: self.entries.len() as u64,
             epoch: self.epoch,
@@ -77,12 +79,15 @@ impl TestLog {
             leader_ms: self.now_ms + offset_ms,
             is_repair: false,
         });
+
         let mut results = Vec::new();
         self.machine.apply_dated(&[command], &[wall], &mut results);
+
         if self.version >= 4 {
             let needed = self.state.lock().oldest_needed().unwrap();
             self.entries[..needed as usize - 1].fill(Bytes::new());
         }
+
         Broker::decode_answers(&results[0])
     }
 

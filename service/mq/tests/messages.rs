@@ -31,9 +31,11 @@ fn timers_fire_on_time_after_a_period_without_a_leader() {
             ..test_message("timed")
         });
     }
+
     let wall_ms = log.now_ms + 3_600_000;
     log.apply(Command::Clock { epoch: 0, wall_ms });
     assert!(log.bodies("t", 0).is_empty(), "an old leader's clock");
+
     log.apply(Command::Clock { epoch: 1, wall_ms });
     assert_eq!(log.bodies("t", 0).len(), 2);
     log.advance_time(59_999);
@@ -49,6 +51,7 @@ fn messages_get_consecutive_offsets_and_are_read_from_the_log() {
         let stored = log.put(test_message(&number.to_string()));
         assert_eq!((stored.queue, stored.offset), (0, number));
     }
+
     log.restore_from_snapshot();
     let expected: Vec<String> = (0..1_200).map(|number| number.to_string()).collect();
     assert_eq!(log.bodies("t", 0), expected);
@@ -67,11 +70,13 @@ fn send_to_a_missing_or_read_only_topic_is_rejected() {
         perm: 4,
         ..TopicConfig::new("read-only", 1)
     }));
+
     let put_to = |topic: &str, queue| Put {
         topic: topic.into(),
         queue,
         ..test_message("x")
     };
+
     for (put, rejection) in [
         (put_to("nowhere", 0), Rejection::NoTopic("nowhere".into())),
         (
@@ -92,6 +97,7 @@ fn a_message_for_a_removed_write_queue_is_stored_from_version_4_on() {
             write_queues: 1,
             ..TopicConfig::new("t", 2)
         }));
+
         let queues = [1, 2].map(|queue| {
             let put = Put {
                 queue,
@@ -118,16 +124,19 @@ fn duplicate_send_returns_the_original_position() {
         unique: Some(unique),
         ..test_message(body)
     };
+
     let first = log.put(put("a", unique));
     log.restore_from_snapshot();
     let retried = log.put(put("a", unique));
     assert!(retried.is_repeated && retried.place == first.place && retried.offset == 0);
+
     // A different body is a new message, and the deduplication window ends after ten minutes.
     let other_body = DeduplicationKey {
         body_crc: 2,
         ..unique
     };
     assert!(!log.put(put("b", other_body)).is_repeated);
+
     log.advance_time(600_001);
     log.put(test_message("c"));
     log.put(put(
@@ -157,12 +166,14 @@ fn delayed_message_is_never_early_and_can_be_recalled() {
             ..test_message(body)
         });
     }
+
     log.restore_from_snapshot();
     assert_eq!(log.bodies("t", 0), ["past"]);
     log.advance_time(1_999);
     assert_eq!(log.bodies("t", 0), ["past"]);
     log.advance_time(1);
     assert_eq!(log.bodies("t", 0), ["past", "after"]);
+
     let recall = || Command::Recall {
         topic: "t".into(),
         due_ms,
@@ -173,6 +184,7 @@ fn delayed_message_is_never_early_and_can_be_recalled() {
         log.apply(recall()),
         CommandResult::Refused(Rejection::NotWaiting)
     );
+
     log.advance_time(86_400_000);
     assert_eq!(log.bodies("t", 0), ["past", "after", "at"]);
     assert_eq!(log.state.lock().delayed_messages().count(), 1);
@@ -189,11 +201,13 @@ fn half_messages_are_visible_only_after_their_commit() {
         ["committed", "rolled back", "forgotten"].map(|body| log.put(half_message(body)).place);
     assert!(log.bodies("t", 0).is_empty());
     log.restore_from_snapshot();
+
     assert!(matches!(
         log.apply(end(committed, true)),
         CommandResult::Stored(_)
     ));
     assert_eq!(log.apply(end(rolled_back, false)), CommandResult::Done);
+
     for decided in [committed, rolled_back, Position(99)] {
         let result = log.apply(end(decided, true));
         assert_eq!(result, CommandResult::Refused(Rejection::NoHalf));
@@ -214,6 +228,7 @@ fn half_messages_are_visible_only_after_their_commit() {
     // Checks that no node has sent do not count.
     log.advance_time(100 * 30_000);
     assert_eq!(check_count(&mut log), 100);
+
     for sent in 1..=15 {
         assert_eq!(
             log.state.lock().half_message(forgotten).unwrap().checks,
@@ -224,6 +239,7 @@ fn half_messages_are_visible_only_after_their_commit() {
         log.advance_time(30_000);
         assert_eq!(check_count(&mut log), usize::from(sent < 15));
     }
+
     assert_eq!(log.bodies("t", 0), ["committed"]);
     assert_eq!(log.bodies("TRANS_CHECK_MAX_TIME_TOPIC", 0), ["forgotten"]);
     assert_eq!(log.state.lock().half_messages().count(), 0);
@@ -248,6 +264,7 @@ fn expired_messages_are_deleted_only_if_consumed_or_forced() {
     for body in ["old", "also expired"] {
         log.put(test_message(body));
     }
+
     log.apply(Command::Consumed {
         group: "g".into(),
         offsets: vec![("t".into(), 0, 1)],
@@ -255,6 +272,7 @@ fn expired_messages_are_deleted_only_if_consumed_or_forced() {
     log.advance_time(HOUR_MS);
     log.put(test_message("new"));
     log.advance_time(HOUR_MS);
+
     let expire = |even_unconsumed| Command::Expire {
         keep_ms: 3 * HOUR_MS / 2,
         even_unconsumed,
@@ -286,6 +304,7 @@ fn deleting_a_topic_releases_its_messages_and_log_entries() {
         log.apply(Command::DeleteTopic("t".into())),
         CommandResult::Done
     );
+
     let config = TopicConfig {
         perm: WRITABLE,
         ..TopicConfig::new("t", 1)
@@ -306,6 +325,7 @@ fn unread_messages_are_kept_for_the_retention_time_and_then_counted() {
         even_unconsumed: false,
         keeps_unread,
     };
+
     let mut log = TestLog::default();
     log.put(test_message("at once"));
     log.put(Put {
@@ -313,11 +333,13 @@ fn unread_messages_are_kept_for_the_retention_time_and_then_counted() {
         ..test_message("late")
     });
     log.advance_time(101 * HOUR_MS);
+
     // Expire early, as the node does when the disk fills up.
     log.apply(expire(60_000, true));
     log.restore_from_snapshot();
     assert_eq!(log.bodies("t", 0), ["at once", "late"]);
     assert_eq!(log.state.lock().oldest_topic(), Some(&"t".into()));
+
     log.apply(expire(72 * HOUR_MS, false));
     assert_eq!(log.bodies("t", 0), ["late"]);
     log.advance_time(72 * HOUR_MS);
@@ -341,6 +363,7 @@ fn rolled_back_message_can_be_sent_again() {
         unique: Some(DeduplicationKey::default()),
         ..test_message("order")
     };
+
     for commit in [false, true] {
         let position = log.put(half.clone()).place;
         log.apply(Command::End {
@@ -349,6 +372,7 @@ fn rolled_back_message_can_be_sent_again() {
         });
         log.restore_from_snapshot();
     }
+
     assert!(log.put(half).is_repeated);
     assert_eq!(log.bodies("t", 0), ["order"]);
 }

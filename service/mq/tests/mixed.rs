@@ -27,6 +27,7 @@ impl MixedConsumers {
             retries_max: RETRIES_MAX,
             ..GroupConfig::new("g")
         }));
+
         Self {
             log,
             random: Random::new(seed),
@@ -58,6 +59,7 @@ impl MixedConsumers {
             is_ordered: false,
             id: 0,
         }));
+
         let CommandResult::Popped(deliveries) = popped else {
             panic!("{popped:?}");
         };
@@ -68,6 +70,7 @@ impl MixedConsumers {
             );
             self.in_flight.push(entry);
         }
+
         deliveries.len()
     }
 
@@ -76,6 +79,7 @@ impl MixedConsumers {
         if self.in_flight.is_empty() {
             return;
         }
+
         let index = self.random.below(self.in_flight.len() as u64) as usize;
         let (body, receipt) = self.in_flight.swap_remove(index);
         if self.random.chance(1, 4) {
@@ -83,6 +87,7 @@ impl MixedConsumers {
             self.log.apply(Command::Hide { receipt, ms });
             return;
         }
+
         match self.log.apply(Command::Ack(vec![receipt])) {
             CommandResult::Each(outcomes) if outcomes[0] == Ok(()) => {
                 drop(self.consumed.insert(body))
@@ -95,6 +100,7 @@ impl MixedConsumers {
     /// Reads some messages as a pull consumer does: queries the offset, pulls, then commits.
     fn pull_some(&mut self, topic: &str) {
         let committed = self.committed_offset(topic);
+
         let claim = Command::Claim {
             group: "g".into(),
             topic: topic.into(),
@@ -107,6 +113,7 @@ impl MixedConsumers {
             CommandResult::Refused(Rejection::NoTopic(_)) => return,
             other => panic!("{other:?}"),
         };
+
         let count = 1 + self.random.below(6) as usize;
         let records = self
             .log
@@ -116,6 +123,7 @@ impl MixedConsumers {
         let pulled: Vec<(u64, Position)> = records
             .map(|(offset, record)| (offset, record.place))
             .collect();
+
         for (offset, position) in &pulled {
             if self.random.chance(1, 4) {
                 let back = SendBack {
@@ -133,6 +141,7 @@ impl MixedConsumers {
                 self.consumed.insert(self.log.body(*position));
             }
         }
+
         if let Some((last, _)) = pulled.last() {
             self.log.apply(Command::Consumed {
                 group: "g".into(),
@@ -160,6 +169,7 @@ impl MixedConsumers {
                 self.log.advance_time(ms);
             }
         }
+
         if self.random.chance(1, 40) {
             self.log.seal_and_write();
         }
@@ -198,6 +208,7 @@ fn no_message_is_lost_when_pull_and_pop_consumers_alternate() {
                 .check_no_message_is_lost()
                 .unwrap_or_else(|error| panic!("seed {seed}, step {step}: {error}"));
         }
+
         // Finally, a pop consumer must receive all remaining messages.
         simulation.log.apply(Command::Unclaim("g".into()));
         for _ in 0..100 {
@@ -212,6 +223,7 @@ fn no_message_is_lost_when_pull_and_pop_consumers_alternate() {
             }
             simulation.log.advance_time(1_000);
         }
+
         let dead_letters: BTreeSet<String> =
             simulation.log.bodies("%DLQ%g", 0).into_iter().collect();
         dead_letter_count += dead_letters.len();
@@ -227,5 +239,6 @@ fn no_message_is_lost_when_pull_and_pop_consumers_alternate() {
             "seed {seed}"
         );
     }
+
     assert!(dead_letter_count > 0);
 }

@@ -55,6 +55,7 @@ pub fn run_expiry_with_limit(log: &mut TestLog, keep_ms: u64, keep_ms_max: Optio
         keeps_unread: false,
     };
     let (mut from, mut count) = (None, 1);
+
     let batch = |from| Command::ExpireBatch {
         rule,
         horizon_ms: 72 * HOUR_MS,
@@ -78,17 +79,21 @@ fn sealed_messages_expire_by_runs_and_only_when_consumed() {
         }
         log.seal_and_write();
     }
+
     // The ages are now 40, 30, 20 and 10 hours.
     run_expiry(&mut log, 15 * HOUR_MS);
     assert_eq!(log.bodies("t", 0), ["a", "b", "c", "d"]);
+
     commit_offset(&mut log, "g", 0, 1);
     run_expiry(&mut log, 15 * HOUR_MS);
     assert_eq!(log.bodies("t", 0), ["b", "c", "d"]);
+
     commit_offset(&mut log, "g", 0, 4);
     run_expiry(&mut log, 15 * HOUR_MS);
     log.collect_garbage();
     assert_eq!(log.bodies("t", 0), ["c", "d"]);
     assert_eq!(log.segments.files().len(), 1);
+
     run_expiry(&mut log, 5 * HOUR_MS);
     log.collect_garbage();
     assert!(log.bodies("t", 0).is_empty() && log.segments.files().is_empty());
@@ -114,10 +119,13 @@ fn assert_large_backlog_expires_in_batches(mut log: TestLog, batches: usize) {
         );
         log.apply_all(&vec![put; 30_000]);
     }
+
     commit_offset(&mut log, "g", 1, 29_999);
     log.advance_time(2 * HOUR_MS);
+
     let before = log.state.lock().frozen_view();
     assert_eq!(run_expiry(&mut log, HOUR_MS), batches);
+
     let first_offsets = |state: &Broker| -> Vec<u64> {
         let queues = state.topic("t").unwrap().queues();
         queues.map(|(_, queue)| queue.first_offset()).collect()
@@ -141,6 +149,7 @@ fn a_group_starts_at_the_first_message_of_an_added_queue() {
         queue: 2,
         ..test_message("added")
     });
+
     log.advance_time(100 * HOUR_MS);
     run_expiry(&mut log, 72 * HOUR_MS);
     assert_eq!(committed_offset(&log, "offline", 2), Some(0));
@@ -156,9 +165,11 @@ fn offsets_from_before_a_restore_skip_no_new_messages() {
     commit_offset(&mut log, "known", 0, 1);
     log.apply(Command::Restored);
     log.restore_from_snapshot();
+
     for _ in 0..5 {
         log.put(test_message("after the restore"));
     }
+
     // The queue has already grown past this stale offset.
     commit_offset(&mut log, "known", 0, 4);
     assert_eq!(committed_offset(&log, "known", 0), Some(1));
@@ -180,6 +191,7 @@ fn version_3_is_not_affected_by_the_commands_of_version_4() {
             ..test_message("half")
         });
         commit_offset(&mut log, "g", 0, 9);
+
         log.apply_all(&commands);
         log.apply(Command::Topic(TopicConfig::new("t", 3)));
         assert_eq!(
@@ -192,6 +204,7 @@ fn version_3_is_not_affected_by_the_commands_of_version_4() {
         assert_eq!(log.state.lock().oldest_needed(), Some(2));
         log.snapshot()
     };
+
     let bytes = snapshot([
         Command::Seal { through: 3 },
         Command::Forget(vec![3]),
@@ -201,6 +214,7 @@ fn version_3_is_not_affected_by_the_commands_of_version_4() {
         bytes,
         snapshot([Command::Tick, Command::Tick, Command::Tick])
     );
+
     let text = String::from_utf8_lossy(&bytes);
     assert!(
         ["\"bytes\"", "sealed", "restored"]
@@ -221,6 +235,7 @@ fn removing_selected_dead_letters_loses_no_other_message() {
                 .wrapping_add(1);
             (state >> 33) as usize % bound
         };
+
         let (mut log, mut sent) = (TestLog::default(), 0);
         let (mut dead, mut resent) = (Vec::<String>::new(), Vec::<String>::new());
         for round in 0..12 {
@@ -230,11 +245,13 @@ fn removing_selected_dead_letters_loses_no_other_message() {
                 let position = log.put(test_message(&dead[dead.len() - 1])).place;
                 log.apply(dead_letter_command(position));
             }
+
             // From now on, only the dead letters and retries keep the messages.
             drop_queue(&mut log, 0);
             if random_below(2) == 0 {
                 log.seal_and_write();
             }
+
             let stale = log.state.lock().frozen_view();
             let records = log.records("%DLQ%g", 0, 0);
             let chosen =
@@ -243,6 +260,7 @@ fn removing_selected_dead_letters_loses_no_other_message() {
                 chosen.iter().map(|index| records[*index].1.place).collect(),
                 random_below(2) == 0,
             );
+
             let remove = Command::RemoveDead {
                 group: "g".into(),
                 places: positions,
@@ -257,6 +275,7 @@ fn removing_selected_dead_letters_loses_no_other_message() {
                 CommandResult::Each(Vec::new()),
                 "a repetition"
             );
+
             resent.extend(
                 chosen
                     .iter()

@@ -31,6 +31,7 @@ fn send_back_as_dead_letter(
 
 fn load_and_pop(log: &mut TestLog, count: u32) -> Vec<diwan_mq::state::Delivery> {
     log.load_records_if_needed("g", 0, 100);
+
     let CommandResult::Popped(deliveries) = log.apply(Command::Pop(Pop {
         group: "g".into(),
         topic: "t".into(),
@@ -69,6 +70,7 @@ fn sealed_backlog_is_popped_in_order_and_redelivered_after_a_timeout() {
         log.seal_and_write();
     }
     log.restore_from_snapshot();
+
     let mut received = Vec::new();
     while let deliveries @ [_, ..] = &load_and_pop(&mut log, 32)[..] {
         received.extend(deliveries.iter().map(|delivery| log.body(delivery.place)));
@@ -79,17 +81,20 @@ fn sealed_backlog_is_popped_in_order_and_redelivered_after_a_timeout() {
                 .collect(),
         ));
     }
+
     assert_eq!(received, all_bodies[1..]);
     assert!(
         log.snapshot().len() < 20_000,
         "consumed records are dropped"
     );
+
     log.advance_time(2_000);
     let redelivered = load_and_pop(&mut log, 32);
     assert_eq!(
         (redelivered.len(), log.body(redelivered[0].place)),
         (1, "0".into())
     );
+
     log.apply(Command::Bury(log.receipt_for("g", &redelivered[0])));
     drop_queue(&mut log, 0);
     log.collect_garbage();
@@ -101,6 +106,7 @@ fn a_sealed_message_cannot_be_sent_back_after_it_has_expired() {
     let mut log = TestLog::default();
     let [early, late] = ["early", "late"].map(|body| log.put(test_message(body)).place);
     log.seal_and_write();
+
     assert_eq!(
         send_back_as_dead_letter(&mut log, early, 0, 0),
         CommandResult::Done
@@ -108,6 +114,7 @@ fn a_sealed_message_cannot_be_sent_back_after_it_has_expired() {
     drop_queue(&mut log, 0);
     let rejected = CommandResult::Refused(Rejection::OldReceipt);
     assert_eq!(send_back_as_dead_letter(&mut log, late, 0, 1), rejected);
+
     log.apply(Command::DeleteTopic("t".into()));
     log.apply(Command::Topic(TopicConfig::new("t", 1)));
     for body in ["new", "newer"] {
@@ -116,6 +123,7 @@ fn a_sealed_message_cannot_be_sent_back_after_it_has_expired() {
     assert_eq!(send_back_as_dead_letter(&mut log, late, 0, 1), rejected);
     log.seal_and_write();
     assert_eq!(send_back_as_dead_letter(&mut log, late, 0, 1), rejected);
+
     log.collect_garbage();
     assert_eq!(log.bodies("%DLQ%g", 0), ["early"]);
 }
@@ -125,9 +133,11 @@ fn a_segment_that_would_lack_a_message_is_not_written() {
     let mut log = TestLog::default();
     log.put(test_message("a"));
     log.apply(Command::Seal { through: 2 });
+
     let state = log.state.lock().frozen_view();
     let (segment, retained) = (state.first_unwritten().unwrap(), state.retained_in(2));
     let content = (&state.unwritten_runs(2).unwrap()[..], &retained);
+
     assert!(
         log.segments
             .store
@@ -148,6 +158,7 @@ fn read_all_bodies(log: &TestLog, segment: &Segment) -> Result<Vec<Vec<u8>>, Seg
         9,
     )?;
     assert_eq!(found.len(), 1);
+
     let records = reader.records("t", 0, 0, 9)?.into_iter();
     let read = |position| {
         log.segments
@@ -167,6 +178,7 @@ fn file_and_object_faults_cause_errors_instead_of_wrong_results() {
     let local = log.seal_and_write();
     let path = log.segments.files().remove(0);
     let intact = fs::read(&path).unwrap();
+
     // The last four bytes are the checksum of the whole file, which only a transfer verifies.
     for offset in 0..intact.len() - 4 {
         let mut flipped = intact.clone();
@@ -181,10 +193,12 @@ fn file_and_object_faults_cause_errors_instead_of_wrong_results() {
             );
         }
     }
+
     assert!(
         log.upload_segment(&local).is_err(),
         "a corrupt file is not accepted as uploaded"
     );
+
     fs::write(&path, &intact).unwrap();
     let tiered = log.upload_segment(&local).unwrap();
 
@@ -196,6 +210,7 @@ fn file_and_object_faults_cause_errors_instead_of_wrong_results() {
         "the object replaces the file"
     );
     assert!(log.segments.files().is_empty());
+
     let tier = log.segments.tier.clone();
     let mut read = || {
         log.segments.reopen();
@@ -203,6 +218,7 @@ fn file_and_object_faults_cause_errors_instead_of_wrong_results() {
     };
     *tier.fault.lock().unwrap() = TierFault::Down;
     assert!(matches!(read(), Err(SegmentError::Unavailable(..))));
+
     *tier.fault.lock().unwrap() = TierFault::None;
     tier.objects
         .lock()
@@ -210,6 +226,7 @@ fn file_and_object_faults_cause_errors_instead_of_wrong_results() {
         .values_mut()
         .for_each(|object| object[9] ^= 1);
     assert!(matches!(read(), Err(SegmentError::Corrupt(..))));
+
     tier.objects.lock().unwrap().clear();
     assert!(matches!(read(), Err(SegmentError::Missing(_))));
 }
@@ -240,6 +257,7 @@ impl SealingSimulation {
             due: DeliveryTime::Now,
             ..test_message(&body)
         });
+
         self.sent.insert(stored.place, (body, self.log.now_ms));
         if is_half {
             self.halves.push((stored.place, queue));
@@ -257,8 +275,10 @@ impl SealingSimulation {
             TierFault::FlippedBit,
             TierFault::Truncated,
         ];
+
         let (fault, tier) = (*self.random.pick(&faults), self.log.segments.tier.clone());
         *tier.fault.lock().unwrap() = fault;
+
         let state = self.log.state.lock().frozen_view();
         for segment in state.segments().filter(|_| self.random.chance(1, 2)) {
             let store = &self.log.segments.store;
@@ -282,15 +302,18 @@ impl SealingSimulation {
                 );
             }
         }
+
         self.log.collect_garbage();
         *tier.fault.lock().unwrap() = TierFault::None;
     }
 
     fn run_random_step(&mut self) {
         self.log.advance_time(self.random.below(100));
+
         let queue = self.random.below(2) as u32;
         let retained = &mut self.queues[queue as usize];
         let chosen = retained.iter().nth(self.random.below(4) as usize);
+
         match (
             self.random.below(16),
             chosen.map(|(offset, position)| (*offset, *position)),
@@ -337,6 +360,7 @@ impl SealingSimulation {
     fn assert_matches_model(&self) {
         let (log, state) = (&self.log, self.log.state.lock().frozen_view());
         let (reader, topic) = (log.segments.reader(&state), state.topic("t").unwrap());
+
         for (queue, expected) in (0..).zip(&self.queues) {
             let records = log.records("t", queue, 0).into_iter();
             assert_eq!(
@@ -360,10 +384,12 @@ impl SealingSimulation {
                 }
             }
         }
+
         for (position, _) in &self.halves {
             assert_eq!(log.body(*position), self.sent[position].0);
         }
         assert_eq!(log.bodies("%DLQ%g", 0), self.dead_letters);
+
         if state.first_unwritten().is_none() {
             let is_queued = |position| {
                 self.queues
@@ -395,12 +421,14 @@ fn no_message_is_lost_under_sealing_restarts_and_tier_faults() {
             halves: Vec::new(),
             dead_letters: Vec::new(),
         };
+
         for step in 0..400 {
             simulation.run_random_step();
             if step % 10 == 0 {
                 simulation.assert_matches_model();
             }
         }
+
         let SealingSimulation {
             mut log, halves, ..
         } = simulation;
@@ -413,6 +441,7 @@ fn no_message_is_lost_under_sealing_restarts_and_tier_faults() {
         for topic in ["t", "%DLQ%g"] {
             log.apply(Command::DeleteTopic(topic.into()));
         }
+
         log.collect_garbage();
         assert!(log.segments.files().is_empty());
         assert!(log.segments.tier.objects.lock().unwrap().is_empty());

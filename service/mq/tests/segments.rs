@@ -155,6 +155,7 @@ impl TestLog {
         let Some(segment) = state.first_unwritten() else {
             return false;
         };
+
         let entries = (segment.first..=segment.last).map(|index| {
             Ok(LogEntry {
                 index,
@@ -162,6 +163,7 @@ impl TestLog {
                 data: self.entries[index as usize - 1].clone(),
             })
         });
+
         let (runs, retained) = (
             state.unwritten_runs(segment.last),
             state.retained_in(segment.last),
@@ -171,6 +173,7 @@ impl TestLog {
             .store
             .write_segment(segment, content, entries)
             .unwrap();
+
         self.state.lock().mark_written(segment.last);
         true
     }
@@ -228,6 +231,7 @@ impl TestLog {
             it.postponed_to_load(queue, now_ms)
                 .or(it.next_offset_to_load(queue, 1))
         });
+
         if let Some(from) = from {
             let records = self
                 .segments

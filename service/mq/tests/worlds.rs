@@ -92,12 +92,14 @@ impl QueueScript {
         if !self.storage_commands.is_empty() {
             return Ok(());
         }
+
         self.check_all_bytes_exist(state)?;
         let retained = state.retained_bytes();
         let numbers = state.segments().map(|segment| segment.last);
         let unneeded = numbers.filter(|it| self.drops_segments || !retained.contains_key(it));
         self.storage_commands
             .push(Command::Forget(unneeded.collect()));
+
         if let Some(segment) = state.segments().find(|it| it.object.is_none()) {
             let object = TieredObject {
                 bytes: 1,
@@ -107,6 +109,7 @@ impl QueueScript {
             self.storage_commands
                 .push(Command::Tiered { segment, object });
         }
+
         for (name, group) in state.groups() {
             for (_, number, progress) in group.all_progress().filter(|(topic, ..)| ***topic == *"t")
             {
@@ -135,6 +138,7 @@ impl QueueScript {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -169,6 +173,7 @@ impl Script for QueueScript {
 
     fn next_command(&mut self, random: &mut Random) -> Command {
         self.step += 1;
+
         match self.step {
             1 => return Command::Topic(TopicConfig::new("t", QUEUES)),
             2 | 3 => {
@@ -189,11 +194,13 @@ impl Script for QueueScript {
             }
             _ => {}
         }
+
         if random.chance(1, 3)
             && let Some(command) = self.storage_commands.pop()
         {
             return command;
         }
+
         match random.below(15) {
             14 => Command::Seal {
                 through: self.newest.saturating_sub(random.below(8)),
@@ -209,6 +216,7 @@ impl Script for QueueScript {
                     0 => random.below(20_000),
                     _ => 0,
                 };
+
                 let hurry_ms = if self.expects_later_delivery {
                     1_000
                 } else {
@@ -321,6 +329,7 @@ impl Script for QueueScript {
                             "{delivery:?} before {first:?}"
                         );
                     }
+
                     self.in_flight.push(Receipt {
                         group: pop.group.clone(),
                         topic: "t".into(),
@@ -345,6 +354,7 @@ impl Script for QueueScript {
             return Ok(());
         };
         (self.epoch, self.now_ms) = clock;
+
         // Delays shift when the clock is set back, within the precision of store times.
         let offset_ms = self.now_ms as i64 - (now.0 / 1_000) as i64;
         let step_ms = std::mem::replace(&mut self.offset_ms, offset_ms) - offset_ms;
@@ -353,9 +363,11 @@ impl Script for QueueScript {
                 *ms = ms.saturating_sub(step_ms as u64 + 1_000);
             }
         }
+
         let Some(topic) = state.topic("t") else {
             return Ok(());
         };
+
         for (number, queue) in topic.queues() {
             let new_entries = self.new_records(state, number);
             let seen = self.checked_offsets.entry(number).or_default();
@@ -367,10 +379,12 @@ impl Script for QueueScript {
                     return Err(format!("message {} is {early_ms} ms too early", record.id));
                 }
             }
+
             if queue.next_offset() < *seen {
                 return Err(format!("queue {number} had {seen} messages"));
             }
             *seen = queue.next_offset();
+
             for (index, name) in POP_GROUPS.iter().enumerate() {
                 let progress = state
                     .group(name)
@@ -383,6 +397,7 @@ impl Script for QueueScript {
                     ));
                 }
             }
+
             let readers = state.group(PULL_GROUP);
             let progress = readers.and_then(|group| group.progress("t", number));
             let offset = progress.and_then(|progress| progress.offset);
@@ -394,11 +409,13 @@ impl Script for QueueScript {
                 ));
             }
         }
+
         self.observe_storage(state)
     }
 
     fn check(&self, state: &Broker) -> Result<(), String> {
         self.check_all_bytes_exist(state)?;
+
         let topic = state.topic("t").ok_or("there is no topic")?;
         let mut occurrences = BTreeMap::<u32, u32>::new();
         for (number, queue) in topic.queues() {
@@ -413,6 +430,7 @@ impl Script for QueueScript {
                 *occurrences.entry(record.id).or_default() += 1;
             }
         }
+
         if let Some((number, count)) = occurrences.iter().find(|(_, count)| **count > 1) {
             return Err(format!("message {number} is there {count} times"));
         }
@@ -423,6 +441,7 @@ impl Script for QueueScript {
         {
             return Err(format!("message {lost} was acknowledged and is lost"));
         }
+
         for (number, commit) in &self.decided {
             match (commit, occurrences.contains_key(number)) {
                 (false, true) => {
@@ -432,6 +451,7 @@ impl Script for QueueScript {
                 _ => {}
             }
         }
+
         for (index, name) in POP_GROUPS.iter().enumerate() {
             for (_, queue, progress) in state
                 .group(name)
@@ -456,6 +476,7 @@ impl Script for QueueScript {
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -472,6 +493,7 @@ fn acknowledged_messages_are_stored_exactly_once_despite_leader_crashes() {
         leader_crashes > diwan_sim::sample_size(100),
         "{leader_crashes}"
     );
+
     for seeded_bug in [
         QueueScript {
             drops_segments: true,

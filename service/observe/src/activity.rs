@@ -112,12 +112,14 @@ impl SenderStatistics {
             attribute.key == "telemetry.sdk.name"
                 && matches!(value, Some(Value::String(name)) if name == OWN_LIBRARY)
         });
+
         let service = resource.service().to_owned();
         let mut statistics = Self {
             service,
             is_diwan_library,
             ..Self::default()
         };
+
         let (now, mut times) = (now_ns(), Times::default());
         let recent = now.saturating_sub(60_000_000_000)..now + anomalies::CLOCK_SKEW_NS_MAX;
         for span in spans {
@@ -126,6 +128,7 @@ impl SenderStatistics {
             } else if span.end >= recent.end {
                 anomalies::FUTURE_SPANS.add(1);
             }
+
             if span.is_error && !is_diwan_library {
                 statistics.failed.push(*span.trace);
             }
@@ -138,6 +141,7 @@ impl SenderStatistics {
                 times.add(span.duration_ns);
             }
         }
+
         statistics.failed.sort_unstable();
         statistics.failed.dedup();
         statistics.times = times.steps().collect();
@@ -176,10 +180,12 @@ impl ActivityTracker {
         if calls == 0 {
             return;
         }
+
         let window = self.current_window();
         let mut services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
         let service = service_entry(&mut services, service, window);
         service.errors.add(errors);
+
         service
             .windows
             .retain(|counts| counts.window + WINDOW_COUNT > window);
@@ -193,6 +199,7 @@ impl ActivityTracker {
                 ..WindowCounts::default()
             });
         }
+
         if let Some(last) = service.windows.back_mut() {
             last.calls = last.calls.saturating_add(calls);
             last.errors = last.errors.saturating_add(errors);
@@ -214,6 +221,7 @@ impl ActivityTracker {
                 statistics.times.iter().copied(),
             );
         }
+
         let services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
         if let (Some(service), Some((duration_ns, trace))) =
             (services.get(&statistics.service), statistics.slowest)
@@ -227,15 +235,18 @@ impl ActivityTracker {
     /// Returns the statistics of the services that were active in the last minute, sorted by name.
     pub fn last_minute(&self) -> Vec<ServiceActivity> {
         let window = self.current_window();
+
         // The newest window is incomplete, so the measured period is shorter than a minute.
         let expired_time = WINDOW_LENGTH * (window + 1).saturating_sub(WINDOW_COUNT) as u32;
         let seconds = (self.started_at.elapsed() - expired_time)
             .as_secs_f64()
             .max(1.0);
+
         let services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
         let active = services
             .iter()
             .filter(|(_, service)| service.is_recent(window));
+
         let sum = |(name, service): (&String, &ServiceWindows)| {
             let mut sum = WindowCounts::default();
             let windows = service.windows.iter();
@@ -252,6 +263,7 @@ impl ActivityTracker {
                 times: sum.times.steps().collect(),
             }
         };
+
         active.map(sum).collect()
     }
 }
@@ -265,6 +277,7 @@ fn service_entry<'s>(
     if !services.contains_key(name) && services.len() >= SERVICES_MAX {
         services.retain(|_, service| service.is_recent(window));
     }
+
     let name = if services.contains_key(name) || services.len() < SERVICES_MAX {
         name
     } else {
@@ -296,6 +309,7 @@ pub(crate) fn merge_activities(
         sum.calls = sum.calls.saturating_add(activity.calls);
         sum.errors = sum.errors.saturating_add(activity.errors);
         sum.seconds = sum.seconds.max(activity.seconds);
+
         let mut times = Times::default();
         times.add_steps(sum.times.drain(..).chain(activity.times));
         sum.times = times.steps().collect();
@@ -316,6 +330,7 @@ mod tests {
             activity.add(service, (calls, 1), times.steps());
             activity.last_minute()
         };
+
         let merged = merge_activities(
             activity_of("shop", 2, 1),
             vec![activity_of("shop", 3, 100), activity_of("bank", 1, 1)],

@@ -37,6 +37,7 @@ pub fn arrange_as_tree(mut entries: Vec<SpanEntry>) -> Vec<TraceNode> {
             .cmp(&key(b))
             .then_with(|| a.span.span_id.cmp(&b.span.span_id))
     });
+
     let mut entries = merge_duplicate_spans(entries);
     split_shared_span_ids(&mut entries);
 
@@ -49,12 +50,14 @@ pub fn arrange_as_tree(mut entries: Vec<SpanEntry>) -> Vec<TraceNode> {
         .iter()
         .map(|entry| indexes.get(&entry.span.parent_span_id).copied())
         .collect();
+
     let mut children: Vec<Vec<usize>> = vec![Vec::new(); entries.len()];
     for (index, parent) in parents.iter().enumerate() {
         if let Some(parent) = parent {
             children[*parent].push(index);
         }
     }
+
     let mut entries: Vec<Option<SpanEntry>> = entries.into_iter().map(Some).collect();
     let mut nodes = Vec::with_capacity(entries.len());
     let mut walk = |root: usize, entries: &mut Vec<Option<SpanEntry>>| {
@@ -85,6 +88,7 @@ pub fn arrange_as_tree(mut entries: Vec<SpanEntry>) -> Vec<TraceNode> {
             );
         }
     };
+
     let roots = (0..parents.len()).filter(|index| parents[*index].is_none());
     // Spans that no root reaches are in a cycle or below one.
     for index in roots.chain(0..parents.len()) {
@@ -102,12 +106,14 @@ fn infer_missing_start_times(entries: &mut [SpanEntry]) {
     if entries.iter().all(is_dated) {
         return;
     }
+
     let (mut starts, mut kinds) = (HashMap::new(), HashMap::new());
     for SpanEntry { span, resource, .. } in entries.iter().filter(|entry| is_dated(entry)) {
         starts.insert(span.span_id.clone(), span.start_time_unix_nano);
         let span_key = (span.span_id.clone(), resource.service().to_owned());
         kinds.insert(span_key, (span.kind, span.start_time_unix_nano));
     }
+
     for SpanEntry { span, resource, .. } in entries.iter_mut().filter(|entry| !is_dated(entry)) {
         let complete = kinds.get(&(span.span_id.clone(), resource.service().to_owned()));
         let related_start = starts
@@ -118,6 +124,7 @@ fn infer_missing_start_times(entries: &mut [SpanEntry]) {
             _ if span.start_time_unix_nano > 0 => (span.kind, span.start_time_unix_nano),
             _ => (span.kind, related_start.copied().unwrap_or(0)),
         };
+
         span.end_time_unix_nano = start.saturating_add(span.duration_ns());
         (span.kind, span.start_time_unix_nano) = (kind, start);
         span.flags &= !INFERRED_START;
@@ -139,11 +146,13 @@ fn merge_duplicate_spans(entries: Vec<SpanEntry>) -> Vec<SpanEntry> {
             span.start_time_unix_nano,
             service,
         );
+
         let index = *indexes.entry(key).or_insert(merged.len());
         let Some(SpanEntry { span, .. }) = merged.get_mut(index) else {
             merged.push(entry);
             continue;
         };
+
         anomalies::DUPLICATE_SPANS.add(1);
         merge_span(span, entry.span);
     }
@@ -175,12 +184,14 @@ fn merge_span(span: &mut Span, later: Span) {
     if later.is_error() || span.status.as_ref().is_none_or(|status| status.code == 0) {
         span.status = later.status;
     }
+
     if span.name.is_empty() {
         span.name = later.name;
     }
     if span.parent_span_id.is_empty() {
         span.parent_span_id = later.parent_span_id;
     }
+
     add_missing(
         &mut span.attributes,
         later.attributes,
@@ -207,6 +218,7 @@ fn split_shared_span_ids(entries: &mut [SpanEntry]) {
     let mut servers: HashMap<Bytes, (Bytes, String)> = HashMap::new();
     let mut attempts: HashMap<Bytes, u64> = HashMap::new();
     let mut server_ids = HashSet::new();
+
     for entry in &mut *entries {
         if entry.span.kind == kind::SERVER && clients.contains(&entry.span.span_id) {
             let shared = entry.span.span_id.clone();
@@ -216,6 +228,7 @@ fn split_shared_span_ids(entries: &mut [SpanEntry]) {
             let server_id = (!id).wrapping_sub(*number).to_be_bytes();
             let server_id = Bytes::copy_from_slice(&server_id);
             *number += 1;
+
             server_ids.insert(server_id.clone());
             entry.span.span_id = server_id.clone();
             entry.span.parent_span_id = shared.clone();
@@ -223,6 +236,7 @@ fn split_shared_span_ids(entries: &mut [SpanEntry]) {
             servers.entry(shared).or_insert(server);
         }
     }
+
     for entry in entries {
         let Some((server_id, server)) = servers.get(&entry.span.parent_span_id) else {
             continue;
@@ -264,6 +278,7 @@ pub fn summarize_trace(nodes: &[TraceNode]) -> TraceOverview {
         start_ns: u64::MAX,
         ..TraceOverview::default()
     };
+
     // Prefer a real root to a span whose parent is missing.
     let root = nodes
         .iter()
@@ -276,6 +291,7 @@ pub fn summarize_trace(nodes: &[TraceNode]) -> TraceOverview {
             .clone_into(&mut summary.service);
         summary.operation.clone_from(&root.entry.span.name);
     }
+
     for node in nodes {
         let span = &node.entry.span;
         let is_error = u32::from(span.is_error());
@@ -290,6 +306,7 @@ pub fn summarize_trace(nodes: &[TraceNode]) -> TraceOverview {
             .or_default();
         *service = (service.0 + 1, service.1 + is_error);
     }
+
     summary
 }
 
@@ -420,6 +437,7 @@ mod tests {
             sample_entry("a", kind::INTERNAL, 4, 3, 3),
             sample_entry("a", kind::INTERNAL, 5, 5, 4),
         ];
+
         let roots = arrange_as_tree(entries.clone())
             .into_iter()
             .filter(|node| node.depth == 0);

@@ -64,6 +64,7 @@ async fn zipkin_and_otlp_spans_form_one_trace_in_all_query_apis() {
     )
     .await;
     assert_eq!(status, StatusCode::ACCEPTED);
+
     let span = |id: &str| {
         json!({ "traceId": "00000000000000000000000000000abc", "spanId": id, "parentSpanId": "0000000000000002", "name": "book",
         "kind": 1, "startTimeUnixNano": "1700000000000100000", "endTimeUnixNano": "1700000000000200000",
@@ -95,6 +96,7 @@ async fn zipkin_and_otlp_spans_form_one_trace_in_all_query_apis() {
         get("/api/operations?service=bank").await.1["data"],
         operations
     );
+
     let parameters = "service=bank&start=1600000000000000&tags=%7B%22error%22%3A%22true%22%2C%22amount%22%3A%227%22%7D&minDuration=50us";
     let (_, found) = get(&format!("/api/traces?{parameters}")).await;
     let trace = &found["data"][0];
@@ -111,6 +113,7 @@ async fn zipkin_and_otlp_spans_form_one_trace_in_all_query_apis() {
         assert_eq!(pair[1]["references"][0]["spanID"], pair[0]["spanID"]);
     }
     assert_eq!(get("/api/traces/abc").await.1["data"], found["data"]);
+
     let (_, calls) = get("/api/dependencies?endTs=1700000001000&lookback=10000").await;
     assert_eq!(
         calls["data"],
@@ -143,6 +146,7 @@ async fn zipkin_and_otlp_spans_form_one_trace_in_all_query_apis() {
             .map(|byte| format!("%{byte:02x}"))
             .collect::<String>()
     };
+
     for (value, status) in [("7", 200), ("8", 404)] {
         let filter = filter(value);
         let found = get(&format!("/api/v3/traces?{times}&query.filter={filter}")).await;
@@ -156,6 +160,7 @@ async fn zipkin_and_otlp_spans_form_one_trace_in_all_query_apis() {
             "{message}"
         );
     }
+
     let (_, services) = get("/api/v3/services").await;
     assert_eq!(services["services"], json!(["bank", "shop"]));
     let (_, operations) = get("/api/v3/operations?service=shop").await;
@@ -176,6 +181,7 @@ async fn zipkin_and_otlp_spans_form_one_trace_in_all_query_apis() {
     ] {
         assert_eq!(get(path).await.0, status, "{path}");
     }
+
     let (status, response) = request_json(
         &observe.otlp_http_routes(),
         "POST",
@@ -201,6 +207,7 @@ async fn every_api_returns_a_trace_of_100_000_spans() {
     const SPANS: u64 = 100_000;
     let (observe, _directory) = open_service();
     let store = observe.store();
+
     let numbered_span = |number: u64| diwan_otlp::Span {
         trace_id: vec![7; 16].into(),
         span_id: number.to_be_bytes().to_vec().into(),
@@ -214,6 +221,7 @@ async fn every_api_returns_a_trace_of_100_000_spans() {
         end_time_unix_nano: SPANS + number,
         ..diwan_otlp::Span::default()
     };
+
     for first in (1..=SPANS).step_by(10_000) {
         let spans = (first..first + 10_000).map(numbered_span).collect();
         store
@@ -221,6 +229,7 @@ async fn every_api_returns_a_trace_of_100_000_spans() {
             .await
             .unwrap();
     }
+
     let trace = "07".repeat(16);
     let (jaeger, admin) = (observe.jaeger_routes(), observe.admin_routes());
     // The admin API also returns the name of the root span in the summary.
@@ -244,6 +253,7 @@ async fn every_api_returns_a_trace_of_100_000_spans() {
 async fn lookout_metrics_are_exposed_in_prometheus_format() {
     let (observe, _directory) = open_service();
     let lookout = observe.lookout_routes();
+
     assert_eq!(
         request_json(&lookout, "GET", "/datas", "").await.0,
         StatusCode::OK
@@ -257,12 +267,14 @@ async fn lookout_metrics_are_exposed_in_prometheus_format() {
         request_json(&lookout, "POST", "/datas", "{").await.0,
         StatusCode::BAD_REQUEST
     );
+
     let unnamed = Request::post("/datas").body(Body::empty()).unwrap();
     let rejection = lookout.clone().oneshot(unnamed).await.unwrap();
     assert_eq!(
         (rejection.status(), &rejection.headers()["wait-minutes"]),
         (StatusCode::FORBIDDEN, &"5".parse().unwrap())
     );
+
     let exposition = send_request(&lookout, "GET", "/metrics", "")
         .await
         .into_body();
@@ -280,12 +292,14 @@ async fn lookout_metrics_are_exposed_in_prometheus_format() {
 async fn third_party_failure_is_kept_and_future_spans_are_not_listed_first() {
     let (observe, _directory) = open_service();
     let now_us = diwan_call::now_ns() / 1_000;
+
     let span = |trace: &str, at_us: u64, tags: Value| json!({ "traceId": trace, "id": "1", "kind": "SERVER", "timestamp": at_us, "tags": tags, "localEndpoint": { "serviceName": "shop" } });
     let spans = json!([
         span("a", now_us, json!({ "error": "no money" })),
         span("b", now_us - 1, json!({})),
         span("c", now_us + 86_400_000_000, json!({})),
     ]);
+
     request_json(
         &observe.zipkin_routes(),
         "POST",
@@ -293,6 +307,7 @@ async fn third_party_failure_is_kept_and_future_spans_are_not_listed_first() {
         spans.to_string(),
     )
     .await;
+
     let failed = format!("{:0>32}", "a");
     let (_, response) =
         request_json(&observe.otlp_http_routes(), "POST", "/diwan/v1/kept", "{}").await;
@@ -306,6 +321,7 @@ async fn third_party_failure_is_kept_and_future_spans_are_not_listed_first() {
     )
     .await;
     assert_eq!(found[0]["trace"], failed);
+
     for (kind, count) in [("server", 2), ("client", 0)] {
         let path = format!("/api/traces?service=shop&limit=0&minDuration=0&tag=span.kind:{kind}");
         assert_eq!(
@@ -315,6 +331,7 @@ async fn third_party_failure_is_kept_and_future_spans_are_not_listed_first() {
             count
         );
     }
+
     let metrics = diwan_metrics::Meter::global().text(diwan_metrics::Format::Text, &[]);
     assert!(
         metrics.contains("diwan_observe_odd_spans_total{why=\"future\"} "),
@@ -333,6 +350,7 @@ async fn synthetic_jaeger_tags_are_searchable() {
             .extend(extra_fields.as_object().unwrap().clone());
         span
     };
+
     let event = json!({ "name": "exception", "attributes": [text("exception.type", "IOError")] });
     let failed = span(
         "a",
@@ -342,6 +360,7 @@ async fn synthetic_jaeger_tags_are_searchable() {
         "b",
         json!({ "kind": 2, "attributes": [{ "key": "error", "value": { "boolValue": true } }] }),
     );
+
     let scopes = [
         json!({ "scope": { "name": "lib" }, "spans": [failed] }),
         json!({ "spans": [marked, span("c", json!({ "kind": 3 }))] }),
@@ -354,6 +373,7 @@ async fn synthetic_jaeger_tags_are_searchable() {
         request.to_string(),
     )
     .await;
+
     for (tag, expected) in [
         ("error:true", "ab"),
         ("otel.status_code:ERROR", "a"),
@@ -386,6 +406,7 @@ async fn dependency_graph_excludes_calls_outside_the_time_range() {
             call(trace, to, "SERVER", ms),
         ]
     });
+
     request_json(
         &observe.zipkin_routes(),
         "POST",
@@ -393,6 +414,7 @@ async fn dependency_graph_excludes_calls_outside_the_time_range() {
         json!(spans.concat()).to_string(),
     )
     .await;
+
     let path = "/api/dependencies?endTs=10000&lookback=5000";
     let (_, found) = request_json(&observe.jaeger_routes(), "GET", path, "").await;
     assert_eq!(
@@ -409,6 +431,7 @@ async fn zipkin_span_sent_in_parts_is_merged() {
         {"traceId":"a","id":"2","kind":"SERVER","timestamp":5000,"duration":7,"tags":{"error":"late"}},
         {"traceId":"a","id":"2","tags":{"code":200}}]"#;
     request_json(&observe.zipkin_routes(), "POST", "/api/v2/spans", parts).await;
+
     let (_, trace) = request_json(&observe.admin_routes(), "GET", "/observe/v1/traces/a", "").await;
     let [span] = &trace["spans"].as_array().unwrap()[..] else {
         panic!("{trace}");
@@ -433,6 +456,7 @@ async fn otlp_json_accepts_enum_names_nulls_and_quoted_numbers() {
         request.to_string(),
     )
     .await;
+
     let path = format!("/observe/v1/traces/{}", "a".repeat(32));
     let (_, trace) = request_json(&observe.admin_routes(), "GET", &path, "").await;
     let span = &trace["spans"][0];

@@ -35,6 +35,7 @@ fn start_node(directory: &Path, number: usize, live_nodes: &LiveNodes) -> TraceS
         bytes_max: 1 << 30,
     };
     let store = SpanStore::open(directory.join(number.to_string()), retention).unwrap();
+
     let others = vec![(1 - number).to_string()];
     let nodes = live_nodes.clone();
     let call = move |to: &str, content: Bytes| {
@@ -46,6 +47,7 @@ fn start_node(directory: &Path, number: usize, live_nodes: &LiveNodes) -> TraceS
             response.ok_or_else(|| CallError::NoResponse("no answer".into()))
         }
     };
+
     let node = TraceService::new(store).with_peers(PeerNodes {
         others: watch::channel(others).1,
         caller: caller_fn(call),
@@ -59,6 +61,7 @@ async fn any_node_serves_queries_for_the_whole_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let live_nodes = LiveNodes::default();
     let nodes = [0, 1].map(|number| start_node(directory.path(), number, &live_nodes));
+
     let add = async |node: &TraceService, spans: Vec<ResourceSpans>| {
         node.store().add(spans).await.unwrap();
     };
@@ -72,6 +75,7 @@ async fn any_node_serves_queries_for_the_whole_cluster() {
         spans_of_service("bank", vec![sample_span(1, 2, 1), sample_span(2, 3, 0)]),
     )
     .await;
+
     for node in &nodes {
         let (admin, jaeger) = (node.admin_routes(), node.jaeger_routes());
         let get = async |path: &str| request_json(&admin, "GET", path, "").await.1;
@@ -83,11 +87,13 @@ async fn any_node_serves_queries_for_the_whole_cluster() {
             .map(|one| &one["spans"])
             .collect();
         assert_eq!(spans, [1, 2], "{found}");
+
         let status = get("/observe/v1/status").await;
         assert_eq!(
             (&status["nodes"], &status["kept"]["spans"]),
             (&2.into(), &3.into())
         );
+
         let (_, links) = request_json(
             &jaeger,
             "GET",
@@ -107,6 +113,7 @@ async fn any_node_serves_queries_for_the_whole_cluster() {
         reason.ends_with("some nodes did not respond: 1: connection refused"),
         "{reason}"
     );
+
     let one = "/api/traces/01010101010101010101010101010101";
     let (status, found) = request_json(&nodes[0].jaeger_routes(), "GET", one, "").await;
     assert_eq!(
@@ -121,6 +128,7 @@ async fn trace_lookup_requests_buffered_spans_via_other_nodes() {
     let live_nodes = LiveNodes::default();
     let [near, far] = [0, 1].map(|number| start_node(directory.path(), number, &live_nodes));
     let (id, admin) = ("01".repeat(16), near.admin_routes());
+
     // The application sends its span once it learns that the trace was requested.
     let application = async || {
         let (_, response) = request_json(
@@ -132,6 +140,7 @@ async fn trace_lookup_requests_buffered_spans_via_other_nodes() {
         .await;
         response["kept"][0] == *id
     };
+
     application().await;
     let sends = async {
         let mut positions = HashMap::new();
@@ -145,6 +154,7 @@ async fn trace_lookup_requests_buffered_spans_via_other_nodes() {
             .unwrap();
         std::future::pending().await
     };
+
     let path = format!("/observe/v1/traces/{id}");
     let (status, _) = tokio::select! {
         result = request_json(&admin, "GET", &path, "") => result,
@@ -160,10 +170,12 @@ async fn only_the_first_query_waits_in_full_for_a_hung_node() {
         tokio::time::sleep(Duration::from_secs(3)).await;
         Err(CallError::NoResponse("1: no answer".into()))
     };
+
     let node = start_node(directory.path(), 0, &LiveNodes::default()).with_peers(PeerNodes {
         others: watch::channel(vec!["1".to_owned()]).1,
         caller: caller_fn(hangs),
     });
+
     for (ms, reason) in [(3_000, "no answer"), (500, "still not responding")] {
         let started_at = tokio::time::Instant::now();
         let response = send_request(&node.admin_routes(), "GET", "/observe/v1/status", "").await;
@@ -219,6 +231,7 @@ async fn send_spans(
             vec![sample_span(0, 1, 0), sample_span(1, 0, 0)],
         ));
     }
+
     let count = spans
         .iter()
         .flat_map(|resource_spans| &resource_spans.scope_spans);
@@ -268,6 +281,7 @@ impl SimulatedApplication {
         tally: &mut [SpanTally; 2],
     ) {
         let node = live_nodes.lock().unwrap().get(&self.node).cloned();
+
         let is_lost = |random: &mut Random| is_lossy && random.once_in(4);
         let poll = self.keeper.question();
         if let Some(node) = node.filter(|_| !is_lost(random)) {
@@ -291,6 +305,7 @@ impl SimulatedApplication {
                 }
             }
         }
+
         self.keeper.forget(now);
     }
 }
@@ -315,6 +330,7 @@ fn generate_trace(
         has_failed: false,
         spans: HashMap::new(),
     };
+
     let (mut context, mut caller) = (root, random.below(4) as usize);
     for step in 0..=random.below(3) {
         let called = random.below(4) as usize;
@@ -327,6 +343,7 @@ fn generate_trace(
         }
         (context, caller) = (Arc::new(context.child()), called);
     }
+
     trace
 }
 
@@ -336,28 +353,33 @@ async fn run_simulation(seed: u64) {
     for number in 0..2 {
         start_node(directory.path(), number, &live_nodes);
     }
+
     let mut applications: Vec<SimulatedApplication> =
         (0..4).map(SimulatedApplication::new).collect();
     let mut positions = [HashMap::new(), HashMap::new()];
     let mut tally = [SpanTally::default(); 2];
     let mut traces: Vec<GeneratedTrace> = Vec::new();
     let mut now = 1_000 * SECOND_NS;
+
     for turn in 0..110 {
         now += SECOND_NS / 2;
         let has_faults = turn < 40;
         if has_faults {
             traces.extend((0..5).map(|_| generate_trace(&mut applications, &mut random, now)));
         }
+
         if has_faults && random.once_in(30) {
             let crashed = random.below(4) as usize;
             applications[crashed] = SimulatedApplication::new(crashed);
             traces.retain(|trace| !trace.spans.contains_key(&crashed));
         }
+
         if has_faults && random.once_in(10) {
             // Simulate a crash: nothing is closed, and the node's in-memory state is lost.
             let crashed = random.below(2) as usize;
             live_nodes.lock().unwrap().remove(&crashed);
         }
+
         for (number, positions) in positions.iter_mut().enumerate() {
             let node = live_nodes.lock().unwrap().get(&number).cloned();
             match node {
@@ -370,12 +392,14 @@ async fn run_simulation(seed: u64) {
                 None => {}
             }
         }
+
         for application in &mut applications {
             application
                 .run_export_cycle(&live_nodes, &mut random, has_faults, now, &mut tally)
                 .await;
         }
     }
+
     for (number, application) in applications.iter().enumerate() {
         let counts = application.keeper.counts();
         let dropped = counts.unremarkable + counts.overflow + counts.unsent;
@@ -385,6 +409,7 @@ async fn run_simulation(seed: u64) {
             "seed {seed}, program {number}: {counts:?}"
         );
     }
+
     for (number, node) in live_nodes.lock().unwrap().iter() {
         // Every received span is stored or counted as dropped. Acknowledged spans survive every
         // crash.
@@ -401,6 +426,7 @@ async fn run_simulation(seed: u64) {
             "seed {seed}, node {number}"
         );
     }
+
     let nodes: Vec<TraceService> = live_nodes.lock().unwrap().values().cloned().collect();
     for trace in &traces {
         let spans = nodes.iter().flat_map(|node| {
@@ -416,6 +442,7 @@ async fn run_simulation(seed: u64) {
             .collect();
         spans.sort();
         spans.dedup();
+
         let expected: usize = if trace.has_failed {
             trace.spans.values().sum()
         } else {
@@ -423,6 +450,7 @@ async fn run_simulation(seed: u64) {
         };
         assert_eq!(spans.len(), expected, "seed {seed}, trace {:x?}", trace.id);
     }
+
     assert!(traces.iter().any(|trace| trace.has_failed), "seed {seed}");
 }
 

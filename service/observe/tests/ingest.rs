@@ -53,6 +53,7 @@ async fn one_invalid_string_loses_no_span() {
         { "traceId": TRACE_ID, "id": "1", "name": "good" },
         { "traceId": TRACE_ID, "id": "2", "name": "cut@@" },
     ]);
+
     let mut protobuf = diwan_otlp::read_json(otlp.as_bytes())
         .unwrap()
         .encode_to_vec();
@@ -62,6 +63,7 @@ async fn one_invalid_string_loses_no_span() {
         .unwrap();
     protobuf[marker..marker + 2].copy_from_slice(b"\xd6\xd0");
     let with_lone_surrogate = |json: &str| json.replace("@@", r"\ud83d").into_bytes();
+
     for (path, kind, body) in [
         ("/v1/traces", "application/json", with_lone_surrogate(&otlp)),
         ("/v1/traces", PROTOBUF, protobuf),
@@ -74,6 +76,7 @@ async fn one_invalid_string_loses_no_span() {
         let (observe, _directory) = open_service();
         let router = observe.zipkin_routes().merge(observe.otlp_http_routes());
         assert!(post_bytes(&router, path, kind, body).await.0 < 300);
+
         let spans = jaeger_spans(&observe.jaeger_routes()).await;
         let names: Vec<&Value> = spans.iter().map(|span| &span["operationName"]).collect();
         assert_eq!(
@@ -92,6 +95,7 @@ async fn an_invalid_id_rejects_only_its_span() {
     let (_, response) = request_json(&observe.otlp_http_routes(), "POST", "/v1/traces", body).await;
     assert_eq!(response["partialSuccess"]["rejectedSpans"], "1");
     assert_eq!(jaeger_spans(&observe.jaeger_routes()).await.len(), 1);
+
     let only_invalid = r#"[{"traceId":"x","id":"1"}]"#;
     assert_eq!(
         request_json(
@@ -109,6 +113,7 @@ async fn an_invalid_id_rejects_only_its_span() {
 #[tokio::test]
 async fn all_otlp_fields_survive_ingestion() {
     let (observe, _directory) = open_service();
+
     let attribute = |key: &str, value: Value| json!({ "key": key, "value": value });
     let mut span = span_json("1", "pay");
     span["status"] = json!({ "code": 1 });
@@ -118,6 +123,7 @@ async fn all_otlp_fields_survive_ingestion() {
         attribute("ratio", json!({ "doubleValue": "Infinity" })),
         attribute("bytes", json!({ "bytesValue": "AQI=" })),
     ]);
+
     let entities = json!([{ "type": "host", "idKeys": ["host.id"] }]);
     let sent = json!({ "resourceSpans": [{
         "schemaUrl": "https://example.com/1",
@@ -128,6 +134,7 @@ async fn all_otlp_fields_survive_ingestion() {
             "spans": [span],
         }],
     }] });
+
     request_json(
         &observe.otlp_http_routes(),
         "POST",
@@ -156,6 +163,7 @@ async fn all_otlp_fields_survive_ingestion() {
             "{pointer}"
         );
     }
+
     let spans = jaeger_spans(&observe.jaeger_routes()).await;
     for (key, kind, value) in [
         ("order", "int64", json!("-9007199254740992")),
@@ -177,6 +185,7 @@ async fn late_parts_of_a_zipkin_span_are_merged_and_dated() {
         let annotations = json!([{ "timestamp": annotated, "value": "retry" }]);
         json!([{ "traceId": TRACE_ID, "id": id, "timestamp": timestamp, "localEndpoint": local, "annotations": annotations }])
     };
+
     for part in [
         part("1", 6_000, Some(5_000)),
         part("1", 9_000, None),
@@ -190,6 +199,7 @@ async fn late_parts_of_a_zipkin_span_are_merged_and_dated() {
         )
         .await;
     }
+
     let spans = jaeger_spans(&observe.jaeger_routes()).await;
     let times = |span: &Value| {
         let logs = span["logs"].as_array().unwrap().iter();
@@ -203,6 +213,7 @@ async fn late_parts_of_a_zipkin_span_are_merged_and_dated() {
     assert_eq!(find_tag(&spans[0], "network.local.address").1, "192.0.2.1");
     assert_eq!(find_tag(&spans[0], "network.local.ipv6").1, "::2");
     assert_eq!(find_tag(&spans[0], "network.local.port").1, 80);
+
     let search = "/api/traces?service=shop&start=6500&end=7500";
     assert_eq!(
         request_json(&observe.jaeger_routes(), "GET", search, "")

@@ -38,6 +38,7 @@ pub fn spans_of_service(service: &str, spans: Vec<Span>) -> Vec<ResourceSpans> {
 async fn acknowledged_spans_survive_a_crash_and_are_searchable() {
     let directory = tempfile::tempdir().unwrap();
     let store = open_store(directory.path());
+
     for trace in 1..=9 {
         let mut failed = sample_span(trace, 2, 1);
         failed.status = (trace == 3).then(|| Status {
@@ -53,6 +54,7 @@ async fn acknowledged_spans_survive_a_crash_and_are_searchable() {
             .await
             .unwrap();
     }
+
     // Simulate a crash: nothing is closed, and the last block is half written.
     let file = fs::read_dir(directory.path())
         .unwrap()
@@ -73,6 +75,7 @@ async fn acknowledged_spans_survive_a_crash_and_are_searchable() {
                 .map(|(id, _)| id[0])
                 .collect::<Vec<_>>()
         };
+
         let unfiltered = SpanQuery::default();
         assert_eq!(find(unfiltered.clone()), [9, 8, 7, 6, 5, 4, 3, 2, 1]);
         assert_eq!(
@@ -89,6 +92,7 @@ async fn acknowledged_spans_survive_a_crash_and_are_searchable() {
             }),
             [3]
         );
+
         let conditions = vec![
             "amount > 600".parse().unwrap(),
             "amount != 800".parse().unwrap(),
@@ -119,6 +123,7 @@ async fn acknowledged_spans_survive_a_crash_and_are_searchable() {
             }),
             [0u8; 0]
         );
+
         assert_eq!(store.load_traces(&[[3; 16]])[&[3; 16]].len(), 2);
         let operations = store.operations();
         let services: Vec<&str> = operations
@@ -138,8 +143,10 @@ async fn acknowledged_spans_survive_a_crash_and_are_searchable() {
 #[tokio::test]
 async fn corruption_loses_only_the_affected_block() {
     let directory = tempfile::tempdir().unwrap();
+
     let store = open_store(directory.path());
     let mut block_ends = Vec::new();
+
     for trace in 1..=5 {
         store
             .add(spans_of_service("shop", vec![sample_span(trace, 1, 0)]))
@@ -147,6 +154,7 @@ async fn corruption_loses_only_the_affected_block() {
             .unwrap();
         block_ends.push(store.size().bytes as usize);
     }
+
     let file = fs::read_dir(directory.path())
         .unwrap()
         .next()
@@ -154,6 +162,7 @@ async fn corruption_loses_only_the_affected_block() {
         .unwrap()
         .path();
     let original = fs::read(&file).unwrap();
+
     // Corrupt the second block's header, its summary and its columns in turn.
     for (offset, expected_traces) in [
         (block_ends[0] + 5, vec![5, 4, 3, 1]),
@@ -163,6 +172,7 @@ async fn corruption_loses_only_the_affected_block() {
         let mut bytes = original.clone();
         bytes[offset] ^= 0x10;
         fs::write(&file, bytes).unwrap();
+
         let store = open_store(directory.path());
         let found: Vec<u8> = store
             .find_traces(&SpanQuery::default())
@@ -182,6 +192,7 @@ async fn corrupt_summary_does_not_make_old_spans_recent() {
     let directory = tempfile::tempdir().unwrap();
     let spans = spans_of_service("shop", vec![sample_span(1, 1, 0)]);
     open_store(directory.path()).add(spans).await.unwrap();
+
     let file = fs::read_dir(directory.path()).unwrap().next().unwrap();
     let file = file.unwrap().path();
     let mut bytes = fs::read(&file).unwrap();
@@ -190,6 +201,7 @@ async fn corrupt_summary_does_not_make_old_spans_recent() {
     fs::write(&file, bytes).unwrap();
     let written = fs::File::open(&file).unwrap();
     written.set_modified(std::time::UNIX_EPOCH).unwrap();
+
     let recent_query = SpanQuery {
         came_within_ms: Some(3_600_000),
         ..SpanQuery::default()
@@ -205,6 +217,7 @@ async fn oldest_segments_are_deleted_at_the_size_limit() {
         ..RETENTION
     };
     let store = SpanStore::open(directory.path().to_owned(), retention).unwrap();
+
     for trace in 1..=200 {
         store
             .add(spans_of_service("shop", vec![sample_span(trace, 1, 0)]))
@@ -216,6 +229,7 @@ async fn oldest_segments_are_deleted_at_the_size_limit() {
         .add(spans_of_service("shop", vec![sample_span(201, 1, 0)]))
         .await
         .unwrap();
+
     let size = store.size();
     assert!(size.bytes <= 5_000 && size.spans < 100, "{size:?}");
     let found = store.find_traces(&SpanQuery {
@@ -234,17 +248,20 @@ async fn segments_are_deleted_after_the_retention_period() {
         .add(spans_of_service("shop", vec![sample_span(2, 1, 0)]))
         .await
         .unwrap();
+
     let old_segment = fs::read_dir(directory.path())
         .unwrap()
         .next()
         .unwrap()
         .unwrap()
         .path();
+
     let retention = Retention {
         keep: Duration::ZERO,
         ..RETENTION
     };
     let store = SpanStore::open(directory.path().to_owned(), retention).unwrap();
+
     let mut added = 0;
     while old_segment.exists() {
         assert!(added < 1_000, "nothing goes");
@@ -260,12 +277,14 @@ async fn segments_are_deleted_after_the_retention_period() {
 async fn invalid_spans_are_rejected_and_oversized_ones_truncated() {
     let directory = tempfile::tempdir().unwrap();
     let store = open_store(directory.path());
+
     let mut large = sample_span(1, 2, 0);
     large.attributes = vec![KeyValue::text("text", "short"); 10_000];
     large.attributes[0] = KeyValue::text("text", "é".repeat(5_000_000));
     large.end_time_unix_nano = u64::MAX;
     let mut short = sample_span(1, 4, 0);
     short.trace_id = vec![1; 3].into();
+
     let rejections = store
         .add(spans_of_service(
             "shop",
@@ -279,6 +298,7 @@ async fn invalid_spans_are_rejected_and_oversized_ones_truncated() {
         "{}",
         rejections.reason
     );
+
     let kept = &store.load_traces(&[[1; 16]])[&[1; 16]];
     assert_eq!(kept.len(), 1);
     let span = &kept[0].span;
@@ -296,10 +316,12 @@ async fn small_blocks_are_merged_without_losing_spans() {
         ..RETENTION
     };
     let store = SpanStore::open(directory.path().to_owned(), retention).unwrap();
+
     for trace in 1..=200 {
         let spans = vec![sample_span(trace, 2, 1), sample_span(trace, 1, 0)];
         store.add(spans_of_service("shop", spans)).await.unwrap();
     }
+
     for store in [
         store.clone(),
         SpanStore::open(directory.path().to_owned(), retention).unwrap(),
@@ -309,11 +331,13 @@ async fn small_blocks_are_merged_without_losing_spans() {
             size.spans == 400 && size.segments > 1 && size.bytes < 30_000,
             "{size:?}"
         );
+
         let found = store.find_traces(&SpanQuery {
             limit: 500,
             ..SpanQuery::default()
         });
         assert_eq!(found.len(), 200);
+
         let ids: Vec<_> = found.iter().map(|(id, _)| *id).collect();
         let loaded = store.load_traces(&ids);
         assert!(loaded.values().all(|spans| spans.len() == 2));
@@ -330,6 +354,7 @@ async fn queries_still_work_while_disk_writes_fail() {
         bytes_max: 1_000,
         ..RETENTION
     };
+
     let path = directory.path().join("spans");
     let store = SpanStore::open(path.clone(), retention).unwrap();
     store
@@ -337,6 +362,7 @@ async fn queries_still_work_while_disk_writes_fail() {
         .await
         .unwrap();
     let observe = diwan_observe::api::TraceService::new(store.clone());
+
     fs::rename(&path, directory.path().join("elsewhere")).unwrap();
     let body = serde_json::json!({ "resourceSpans": spans_of_service("shop", vec![sample_span(2, 1, 0)]) }).to_string();
     let response =
@@ -348,6 +374,7 @@ async fn queries_still_work_while_disk_writes_fail() {
         ),
         (503, &"2".parse().unwrap())
     );
+
     assert_eq!(store.counters().disk.load(Relaxed), 1);
     let (_, found) =
         crate::api::request_json(&observe.admin_routes(), "GET", "/observe/v1/traces", "").await;
@@ -360,6 +387,7 @@ async fn queries_still_work_while_disk_writes_fail() {
 async fn spans_with_extreme_timestamps_are_returned_unchanged() {
     let directory = tempfile::tempdir().unwrap();
     let store = open_store(directory.path());
+
     let year = 365 * 86_400 * 1_000_000_000;
     let mut future = sample_span(1, 1, 9);
     (future.start_time_unix_nano, future.end_time_unix_nano) = (u64::MAX - 1, u64::MAX);
@@ -367,10 +395,12 @@ async fn spans_with_extreme_timestamps_are_returned_unchanged() {
     (long.start_time_unix_nano, long.end_time_unix_nano) = (5, 5 + year);
     let mut backwards = sample_span(1, 3, 1);
     (backwards.start_time_unix_nano, backwards.end_time_unix_nano) = (9, 3);
+
     store
         .add(spans_of_service("shop", vec![future, long, backwards]))
         .await
         .unwrap();
+
     let slow_query = SpanQuery {
         duration: NanosecondRange {
             min: year,
@@ -379,6 +409,7 @@ async fn spans_with_extreme_timestamps_are_returned_unchanged() {
         ..SpanQuery::default()
     };
     assert_eq!(store.find_traces(&slow_query), [([1; 16], 5)]);
+
     let observe = diwan_observe::api::TraceService::new(store);
     let (_, trace) = crate::api::request_json(
         &observe.admin_routes(),
@@ -395,6 +426,7 @@ async fn spans_with_extreme_timestamps_are_returned_unchanged() {
 async fn too_deeply_nested_value_does_not_affect_other_spans() {
     let directory = tempfile::tempdir().unwrap();
     let store = open_store(directory.path());
+
     let wrap = |value, _| {
         let values = vec![diwan_otlp::AnyValue { value: Some(value) }];
         Value::Array(diwan_otlp::ArrayValue { values })
@@ -404,6 +436,7 @@ async fn too_deeply_nested_value_does_not_affect_other_spans() {
         attributes: vec![KeyValue::new("deep", (0..48).fold(Value::Int(1), wrap))],
         ..Default::default()
     });
+
     store
         .add(spans_of_service("shop", vec![deep, sample_span(2, 1, 0)]))
         .await

@@ -84,9 +84,11 @@ impl CommandCentre {
             RuleKind::ApiGroup => ("/gateway/updateApiDefinitions", data),
             _ => ("/setRules", format!("type={}&{data}", kind.name())),
         };
+
         let request =
             Request::post(path).header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
         let response = self.send(request, form, RULE_COMMAND_LIMITS).await?;
+
         // After a partial success the rules are in effect, but the application could not save them.
         if response.trim() == "success" || response.starts_with("partial success") {
             Ok(())
@@ -105,6 +107,7 @@ impl CommandCentre {
         let request = request.version(Version::HTTP_10);
         let client = Client::default().with_title_case_headers();
         let response = client.send(&self.0, request, body.into(), limits).await?;
+
         let text = String::from_utf8_lossy(response.body());
         match response.status() {
             StatusCode::OK => Ok(text.into_owned()),

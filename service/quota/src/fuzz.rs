@@ -18,18 +18,21 @@ pub fn fuzz_all(data: &[u8]) {
     if let Ok(quotas) = serde_json::from_slice::<Quotas>(data) {
         let _ = Ruleset::new(&quotas, &StoreRules::default());
     }
+
     let mut store = StoreRules::default();
     store.update(vec![diwan_role::ConfigValue {
         data_id: "fuzz-param-rules".into(),
         content: String::from_utf8_lossy(data).into(),
     }]);
     let _ = Ruleset::new(&Quotas::default(), &store);
+
     let list: Vec<RuleText> = json::decode(data);
     for kind in [StoredRuleKind::Flow, StoredRuleKind::Param] {
         for rule in ClusterRule::parse_list(kind, &list).0 {
             run_ledger(&rule, &sample_demands(rule.flow_id));
         }
     }
+
     let demands: Vec<TokenDemand> = json::decode(data);
     for rule in
         ClusterRule::parse_list(StoredRuleKind::Flow, &json::decode(SAMPLE_RULES.as_bytes())).0
@@ -51,6 +54,7 @@ fn run_ledger(rule: &ClusterRule, demands: &[TokenDemand]) {
         namespaces: vec![("fuzz".into(), FlowConfig::default())],
         ..Ruleset::default()
     };
+
     let mut ledger = Ledger::default();
     for (step, demand) in (0..).zip(demands.iter().chain(demands)) {
         let context = DecisionContext {
@@ -83,6 +87,7 @@ pub fn seed_inputs() -> Vec<Vec<u8>> {
         revision: Some(7),
     };
     let quotas = r#"{"revision": 7, "namespaces": {"shop": {"rules": {"flow": RULES}, "config": {}, "revision": 7, "changed_ms": 1, "earlier": []}}}"#;
+
     let texts = [
         SAMPLE_RULES,
         &quotas.replace("RULES", SAMPLE_RULES),
@@ -94,6 +99,7 @@ pub fn seed_inputs() -> Vec<Vec<u8>> {
         "type=flow&data=%5B%7B%22resource%22%3A%22pay%22%7D%5D",
         "1797863555000|pay|5|2|5|0|10|1|3|0\n",
     ];
+
     let texts = texts.iter().map(|text| text.as_bytes().to_vec());
     texts.chain([Quotas::encode(&[command]).to_vec()]).collect()
 }

@@ -66,6 +66,7 @@ impl RuleImport {
     /// Fails if an instance cannot be read, or if two instances have different rules.
     pub async fn read(addresses: &[String], stored: &RuleSet) -> Result<Self, ImportError> {
         let (first, others) = addresses.split_first().ok_or(ImportError::NoInstance)?;
+
         let mut running = RuleLists::default();
         for kind in RuleKind::ALL {
             let rules = fetch_rules(first, kind).await?;
@@ -78,6 +79,7 @@ impl RuleImport {
                     });
                 }
             }
+
             running.lists.insert(kind, rules);
         }
         Ok(Self::compare(running, stored))
@@ -88,8 +90,10 @@ impl RuleImport {
             lists: Vec::new(),
             request: PutRules::default(),
         };
+
         let mut local = RuleLists::from_stored(local_rules(stored));
         let mut has_local_change = false;
+
         for (kind, rules) in running.lists {
             let cluster_rules =
                 Vec::from_iter(rules.iter().filter(|rule| is_cluster(rule)).cloned());
@@ -100,6 +104,7 @@ impl RuleImport {
                 local.lists.insert(kind, [rules, shadows].concat());
                 has_local_change = true;
             }
+
             let existing = stored.get(kind.name()).map_or(&[][..], Vec::as_slice);
             if import.add_list(format!("cluster {}", kind.name()), &cluster_rules, existing) {
                 match kind {
@@ -108,6 +113,7 @@ impl RuleImport {
                 }
             }
         }
+
         import.request.local = has_local_change.then(|| local.into_json());
         import
     }
@@ -120,6 +126,7 @@ impl RuleImport {
             _ if are_same_rules(rules, existing) => Difference::Unchanged,
             _ => Difference::Different,
         };
+
         self.lists.push(ImportedList {
             kind,
             difference,
@@ -167,6 +174,7 @@ impl fmt::Display for RuleImport {
         if self.lists.is_empty() {
             return writeln!(out, "The application has no rules.");
         }
+
         self.lists.iter().try_for_each(|list| {
             let difference = match list.difference {
                 Difference::New => "new",

@@ -124,11 +124,13 @@ impl Simulation {
             samples: 10,
             items: Default::default(),
         };
+
         let rules = Ruleset {
             rules: [((StoredRuleKind::Flow, 1), (rule, 0))].into(),
             namespaces: vec![("app".into(), FlowConfig::default())],
             ..Ruleset::default()
         };
+
         let nodes = (0..NODES).map(|_| {
             let reading = random.below(2 * HOUR_MS);
             SimulatedNode {
@@ -145,6 +147,7 @@ impl Simulation {
             }
         });
         let nodes = nodes.collect();
+
         let mut simulation = Self {
             random,
             nodes,
@@ -158,6 +161,7 @@ impl Simulation {
             faults_until: FAULTS_END_MS + MESSAGE_DELAY_MS_MAX,
             granted: Vec::new(),
         };
+
         for node in 0..NODES {
             simulation.schedule(1, Event::Round(node));
             simulation.schedule(1, Event::Client(node));
@@ -193,6 +197,7 @@ impl Simulation {
             if time > DURATION_MS {
                 return;
             }
+
             self.now = time;
             let actor = match &event {
                 Event::Round(node) | Event::Client(node) | Event::Learn { node, .. } => Some(*node),
@@ -200,6 +205,7 @@ impl Simulation {
                 Event::Ask { to, .. } | Event::Granted { to, .. } => Some(*to),
                 Event::Elect | Event::Trouble => None,
             };
+
             // A paused node processes its events when it resumes.
             if let Some(actor) = actor
                 && self.now < self.nodes[actor].paused_until
@@ -217,6 +223,7 @@ impl Simulation {
         match event {
             Event::Round(node) => {
                 self.schedule(ROUND_MS, Event::Round(node));
+
                 let clock = self.nodes[node].clock_reading(now);
                 let Some((epoch, leader)) = self.nodes[node].follows else {
                     return;
@@ -224,10 +231,12 @@ impl Simulation {
                 if leader != node {
                     return;
                 }
+
                 let Some(age) = self.nodes[node].witness.confirm(epoch, Some(epoch), clock) else {
                     return;
                 };
                 self.nodes[node].round = (epoch, clock, vec![clock.saturating_sub(age)]);
+
                 let process = self.nodes[node].process;
                 for to in (0..NODES).filter(|to| *to != node) {
                     let from = node;
@@ -277,6 +286,7 @@ impl Simulation {
                 ..
             } => {
                 let clock = self.nodes[to].clock_reading(now);
+
                 let node = &mut self.nodes[to];
                 if (node.round.0, node.round.1) == (epoch, started_ms) {
                     node.round.2.push(clock.saturating_sub(age));
@@ -292,6 +302,7 @@ impl Simulation {
                 } else {
                     1 + self.random.below(12)
                 };
+
                 self.schedule(pause, Event::Client(node));
                 let started_ms = self.nodes[node].clock_reading(now);
                 if let Some((epoch, leader)) = self.nodes[node].follows {
@@ -321,6 +332,7 @@ impl Simulation {
                 let Some(foreign_ms) = node.permit.predecessor_tokens_until(epoch, now_ms) else {
                     return;
                 };
+
                 let foreign_ms = if self.grants_immediately {
                     0
                 } else {
@@ -331,6 +343,7 @@ impl Simulation {
                     foreign_ms,
                     clients: &|_| 1,
                 };
+
                 let request = TokenDemand {
                     flow_id: 1,
                     count: 1,
@@ -339,6 +352,7 @@ impl Simulation {
                     },
                     wish: if from == to { 0 } else { self.lease_request },
                 };
+
                 let grant = node.ledger.decide(&self.rules, &context, &request);
                 let granted = Event::Granted {
                     to: from,
@@ -376,6 +390,7 @@ impl Simulation {
                 let healthy: Vec<usize> = (0..NODES)
                     .filter(|node| is_healthy(&self.nodes[*node]))
                     .collect();
+
                 if healthy.len() > NODES / 2 {
                     self.epoch += 1;
                     let (epoch, leader) = (
@@ -389,6 +404,7 @@ impl Simulation {
                         .filter(|node| **node != leader)
                         .take(NODES / 2);
                     let voters: Vec<usize> = voters.copied().chain([leader]).collect();
+
                     for node in 0..NODES {
                         let delay_ms = if voters.contains(&node) {
                             0
@@ -423,12 +439,14 @@ impl Simulation {
                     self.random.below(NODES as u64) as usize,
                     self.random.below(4_000),
                 );
+
                 let (drift, new_reading) = (
                     random_drift(&mut self.random),
                     self.random.below(2 * HOUR_MS),
                 );
                 let node = &mut self.nodes[victim];
                 let mut fault_end_ms = now;
+
                 match self.random.below(5) {
                     0 => {
                         fault_end_ms += ms;
@@ -450,6 +468,7 @@ impl Simulation {
                     3 => (node.clock_base, node.drift) = ((now, node.clock_reading(now)), drift),
                     _ => {}
                 }
+
                 self.faults_until = self.faults_until.max(fault_end_ms);
                 let later = 300 + self.random.below(800);
                 self.schedule(later, Event::Elect);
@@ -483,8 +502,10 @@ fn limit_holds_during_faults_and_is_available_again_afterwards() {
         let limit = if seed % 10 == 0 { 2_000.0 } else { 20.0 };
         let mut simulation = Simulation::new(seed, limit);
         simulation.run();
+
         let peak = max_count_in_interval(&mut simulation.granted, 850);
         assert!(peak as f64 <= limit, "seed {seed}: {peak} tokens in 850 ms");
+
         let fault_end_ms = simulation.faults_until;
         let granted = |from: u64, until: u64| {
             let times = simulation.granted.iter();
@@ -498,6 +519,7 @@ fn limit_holds_during_faults_and_is_available_again_afterwards() {
             first >= limit * share,
             "seed {seed}: {first} tokens within a window after the faults and the last lease"
         );
+
         let seconds = (DURATION_MS - usable) as f64 / 1_000.0;
         let later = granted(usable, DURATION_MS);
         assert!(

@@ -40,12 +40,14 @@ fn start_node(name: &str) -> Registry {
 pub fn fuzz_nodes(data: &[u8]) {
     let mut registry = start_node(NODES[0]);
     registry.add_connection(ConnectionId(1));
+
     let (mut rest, mut ms) = (data, 0);
     while let [pause, response, high, low, after @ ..] = rest {
         let length = usize::from(u16::from_be_bytes([*high, *low]));
         let (content, after) = after.split_at(length.min(after.len()));
         rest = after;
         ms += u64::from(*pause) * 10;
+
         if *response % 2 == 0 {
             if let Ok(message) = NodesMessage::decode(content) {
                 registry.handle_node_message(message, time_at(ms));
@@ -55,6 +57,7 @@ pub fn fuzz_nodes(data: &[u8]) {
                 registry.handle_node_response(name, response.clone(), time_at(ms));
             }
         }
+
         registry.advance(time_at(ms));
         registry.due_node_messages(time_at(ms));
         registry.take_outgoing_pushes(time_at(ms));
@@ -71,6 +74,7 @@ pub fn fuzz_journal(data: &[u8]) {
 pub fn nodes_seeds() -> Vec<Vec<u8>> {
     let (mut sender, mut receiver) = (start_node(NODES[1]), start_node(NODES[0]));
     sender.add_connection(ConnectionId(1));
+
     let mut seeds = vec![Vec::new()];
     let mut record_seed = |response: bool, content: Vec<u8>| {
         let Ok(length) = u16::try_from(content.len()) else {
@@ -82,6 +86,7 @@ pub fn nodes_seeds() -> Vec<Vec<u8>> {
         seeds[0].extend(&record);
         seeds.push(record);
     };
+
     for turn in 0..40 {
         let now = time_at(turn * 200);
         let publication = Publication {
@@ -96,6 +101,7 @@ pub fn nodes_seeds() -> Vec<Vec<u8>> {
         };
         // Publishing succeeds even though the node is not serving yet.
         let _ = sender.publish(ConnectionId(1), publication, now);
+
         for (to, message) in sender.due_node_messages(now) {
             if &*to == NODES[0] {
                 record_seed(false, message.encode_to_vec());
@@ -103,6 +109,7 @@ pub fn nodes_seeds() -> Vec<Vec<u8>> {
                 sender.handle_node_response(NODES[0], response, now);
             }
         }
+
         for (to, message) in receiver.due_node_messages(now) {
             if &*to == NODES[1] {
                 let response = sender.handle_node_message(message, now);
@@ -110,10 +117,12 @@ pub fn nodes_seeds() -> Vec<Vec<u8>> {
                 receiver.handle_node_response(NODES[1], response, now);
             }
         }
+
         for registry in [&mut sender, &mut receiver] {
             registry.advance(now);
         }
     }
+
     seeds
 }
 

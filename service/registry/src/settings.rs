@@ -126,11 +126,13 @@ impl Service for SettingsTable {
         let Some(change) = change else {
             return MALFORMED;
         };
+
         let current_version = self.0.get(&change.name).map(|setting| setting.version);
         let expected = change.if_version;
         if expected.is_some_and(|version| version != current_version.unwrap_or_default().0) {
             return VERSION_CONFLICT;
         }
+
         if context.version >= FORGETS_EDITS_SINCE
             && change.value.is_none()
             && change.name.group == EDITS_GROUP
@@ -139,9 +141,11 @@ impl Service for SettingsTable {
             output.event((change.name, FORGOTTEN));
             return Bytes::new();
         }
+
         if current_version.is_none() && self.0.len() >= SETTINGS_MAX {
             return TABLE_FULL;
         }
+
         // A removed setting keeps its version, so that a later value gets a higher one.
         let version = Version::from_unix_ms(context.now.0 / 1_000)
             .max(current_version.unwrap_or_default().next());
@@ -184,6 +188,7 @@ impl Service for SettingsTable {
         events: &mut Vec<Self::Event>,
     ) -> io::Result<Self> {
         type Line = (ServiceName, i64, Option<String>);
+
         let mut settings = BTreeMap::new();
         for line in serde_json::Deserializer::from_reader(snapshot).into_iter::<Line>() {
             let (name, version, value) = line?;
@@ -199,6 +204,7 @@ impl Service for SettingsTable {
                 ));
             }
         }
+
         let old = state.lock();
         let forgotten = old.0.keys().filter(|name| !settings.contains_key(name));
         events.extend(forgotten.map(|name| (name.clone(), FORGOTTEN)));
@@ -245,6 +251,7 @@ impl Settings {
             propose,
             barrier,
         };
+
         let settings = self.clone();
         let changed = move |(name, setting)| settings.notify_watcher(&name, &setting);
         diwan_service_host::start(options, |_, ()| {}, changed)

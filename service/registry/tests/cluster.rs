@@ -20,12 +20,14 @@ fn run_until_converged(seed: u64, nodes: usize, services: usize, faults: Faults)
         .run(90_000, true)
         .and_then(|()| simulation.run(75_000, false))
         .and_then(|()| simulation.check_converged());
+
     if let Err(error) = result {
         panic!(
             "seed {seed}, {nodes} nodes, {services} services, {faults:?}: {error}\n{:?}",
             simulation.counts
         );
     }
+
     simulation.counts
 }
 

@@ -78,24 +78,28 @@ fn resuming_pushes_sends_each_subscriber_the_latest_list_once() {
     let mut harness = ControlHarness::new();
     harness.subscribe(1);
     harness.run(10);
+
     harness.set_control(Control::StopPush, "true");
     harness.run(10);
     assert_eq!(
         harness.inner.registry.stopped_pushes(),
         Some(&client_ips(&[]))
     );
+
     harness.subscribe(2);
     for version in 1..100 {
         harness.publish(3, "p", version);
         assert_eq!(harness.run(50), []);
     }
     harness.publish(4, "q", 1);
+
     // Registrations, grace periods and disconnects are processed as usual.
     harness
         .inner
         .registry
         .handle_disconnect(ConnectionId(4), harness.inner.now);
     assert_eq!(harness.run(10_000), []);
+
     harness.set_control(Control::StopPush, "false");
     assert_eq!(
         harness.run(5_000),
@@ -110,20 +114,25 @@ fn gray_open_addresses_receive_pushes_while_pushes_are_stopped() {
     harness.subscribe(1);
     harness.subscribe(2);
     harness.run(10);
+
     harness.set_control(Control::StopPush, "true");
     harness.publish(3, "p", 1);
     assert_eq!(harness.run(1_000), []);
+
     harness.set_control(Control::GrayOpen, r#"{"ips":["10.0.0.2"]}"#);
     assert_eq!(harness.run(1_000), expected_pushes(&[(2, "p1")]));
     harness.publish(3, "p", 2);
     assert_eq!(harness.run(1_000), expected_pushes(&[(2, "p2")]));
+
     // An invalid value changes nothing.
     harness.set_control(Control::GrayOpen, "nobody");
     harness.publish(3, "p", 3);
     assert_eq!(harness.run(1_000), expected_pushes(&[(2, "p3")]));
+
     harness.set_control(Control::GrayOpen, "");
     harness.publish(3, "p", 4);
     assert_eq!(harness.run(1_000), []);
+
     harness.set_control(Control::StopPush, "false");
     assert_eq!(harness.run(1_000), expected_pushes(&[(1, "p4"), (2, "p4")]));
 }
@@ -136,11 +145,13 @@ fn blacklisted_client_loses_its_registrations_and_cannot_publish() {
     harness.publish(2, "p", 1);
     harness.publish(3, "q", 1);
     harness.run(1_000);
+
     harness.set_control(
         Control::BlackList,
         r#"{"FORBIDDEN_PUB":{"IP_FULL":["10.0.0.2"]},"FORBIDDEN_SUB_BY_PREFIX":{"IP_FULL":["10.0.0.9"]}}"#,
     );
     assert_eq!(harness.run(1_000), expected_pushes(&[(1, "q1")]));
+
     // The publication is acknowledged but ignored. As in SOFARegistry, new subscriptions still
     // work.
     harness.publish(2, "p", 2);
@@ -148,6 +159,7 @@ fn blacklisted_client_loses_its_registrations_and_cannot_publish() {
     harness.subscribe(9);
     assert_eq!(harness.run(1_000), expected_pushes(&[(2, "q1"), (9, "q1")]));
     assert_eq!(harness.inner.registry.take_connections_to_close(), []);
+
     // A client that is removed from the list is disconnected, so that it registers again.
     harness.set_control(
         Control::BlackList,
@@ -198,6 +210,7 @@ fn disabled_clients_cannot_publish_until_they_are_enabled() {
     harness.publish(2, "p", 1);
     harness.publish(3, "q", 1);
     harness.run(1_000);
+
     harness.set_control(
         Control::ClientsOff,
         r#"{"clientOffAddress":["10.0.0.2","10.0.0.3"]}"#,
@@ -205,6 +218,7 @@ fn disabled_clients_cannot_publish_until_they_are_enabled() {
     assert_eq!(harness.run(1_000), expected_pushes(&[(1, "")]));
     harness.publish(2, "p", 2);
     assert_eq!(harness.run(1_000), []);
+
     // The reduced client keeps its connection. The other is disconnected, so that it registers
     // again.
     harness.set_control(
@@ -226,6 +240,7 @@ fn one_time_client_actions_select_clients_by_address() {
     harness.subscribe(1);
     harness.publish(2, "p", 1);
     harness.run(1_000);
+
     harness
         .inner
         .registry
@@ -233,6 +248,7 @@ fn one_time_client_actions_select_clients_by_address() {
     assert_eq!(harness.run(1_000), expected_pushes(&[(1, "")]));
     harness.publish(2, "p", 1);
     assert_eq!(harness.run(1_000), expected_pushes(&[(1, "p1")]));
+
     harness
         .inner
         .registry
@@ -241,6 +257,7 @@ fn one_time_client_actions_select_clients_by_address() {
         harness.inner.registry.take_connections_to_close(),
         [ConnectionId(2), ConnectionId(7)]
     );
+
     assert!(
         harness
             .inner
@@ -264,14 +281,17 @@ fn publications_of_a_blacklisted_service_are_ignored() {
     harness.publish(2, "a", 1);
     harness.publish(3, "b", 1);
     harness.run(1_000);
+
     harness.set_control(
         Control::Services,
         r#"["s#@#DEFAULT_INSTANCE_ID#@#DEFAULT_GROUP","other"]"#,
     );
     assert_eq!(harness.run(1_000), [(1, String::new())]);
+
     harness.publish(4, "c", 1);
     harness.set_control(Control::Services, "nonsense");
     assert_eq!(harness.run(1_000), []);
+
     harness.set_control(Control::Services, r#"["other"]"#);
     harness.run(10);
     // Only the clients whose publications were ignored are disconnected.

@@ -14,6 +14,7 @@ fn sofaregistry_subscribers_see_edits_and_no_unavailable_instances() {
     harness.publish(1, "b", "127.0.0.2:1?nacos.unhealthy", 1);
     harness.publish(1, "c", "127.0.0.3:1", 1);
     harness.subscribe(2, Scope::Global, CELL);
+
     let mut edit = |parameter: &str, state| {
         let target = EditTarget {
             address: "127.0.0.1:1".into(),
@@ -25,6 +26,7 @@ fn sofaregistry_subscribers_see_edits_and_no_unavailable_instances() {
             .set_edit(&service_name("s"), target, edit, harness.now);
         harness.run(1_000).pop().unwrap().2
     };
+
     assert_eq!(
         edit("weight", Parameter::Value("5".into())),
         strings(&["bolt://127.0.0.1:1?x=1&weight=5", "127.0.0.3:1"])
@@ -57,6 +59,7 @@ fn new_node_adopts_the_ref_time_unit_of_an_earlier_release() {
     };
     let mut registry = Registry::start(Config::default(), start, now);
     assert_eq!(registry.ref_time(&service_name("s"), now), now.unix_ms);
+
     // The earlier release gave this version to its clients.
     let issued = Version::from_unix_ms(now.unix_ms + 500).next();
     let status = NodeStatus {
@@ -72,6 +75,7 @@ fn new_node_adopts_the_ref_time_unit_of_an_earlier_release() {
         standing: Some(status),
         ..NodesMessage::default()
     };
+
     registry.handle_node_message(message, now);
     assert!(registry.ref_time(&service_name("s"), now) > issued.0.unsigned_abs());
     assert_eq!(registry.ref_time_unit(), RefTimeUnit::Versions);

@@ -77,8 +77,10 @@ fn arbitrary_change() -> impl Strategy<Value = InstanceChange> {
         timestamp,
         provisional,
     });
+
     let withdrawn = (any::<i64>(), any::<i64>());
     let withdrawn = withdrawn.prop_map(|(version, timestamp)| Tombstone { version, timestamp });
+
     let parts = (
         arbitrary_number(),
         0_u32..4,
@@ -108,6 +110,7 @@ fn arbitrary_message() -> impl Strategy<Value = NodesMessage> {
         number,
         instances,
     });
+
     let sums = prop::collection::vec(any::<u64>(), 0..260);
     let numbers = prop::collection::vec(arbitrary_number(), 0..260);
     let digest = (arbitrary_incarnation(), arbitrary_number(), numbers, sums);
@@ -117,10 +120,12 @@ fn arbitrary_message() -> impl Strategy<Value = NodesMessage> {
         numbers,
         sums,
     });
+
     let name = "s[0-2]".prop_map(|data_id| Name {
         data_id,
         ..Name::default()
     });
+
     let head = (
         arbitrary_status(),
         arbitrary_number(),

@@ -38,6 +38,7 @@ async fn changes_get_increasing_versions_and_survive_a_snapshot() {
     let (settings, signals) = Settings::new();
     let (sender, mut notifications) = tokio::sync::mpsc::unbounded_channel();
     settings.watch(move |_, setting| sender.send(setting.clone()).unwrap());
+
     let machine = Arc::new(Mutex::new(settings.machine()));
     let log = machine.clone();
     let propose = proposer_fn(move |entry, _| {
@@ -46,6 +47,7 @@ async fn changes_get_increasing_versions_and_survive_a_snapshot() {
     });
     let barrier = barrier_fn(|| true);
     let host = settings.start(signals, propose, barrier);
+
     let mut last = Version::default();
     for value in [Some("on"), None, Some("off")] {
         assert_eq!(host.submit(Some(setting_change(value))).await.unwrap(), "");
@@ -54,12 +56,14 @@ async fn changes_get_increasing_versions_and_survive_a_snapshot() {
         assert_eq!(setting.value.as_deref(), value);
         last = setting.version;
     }
+
     {
         let mut machine = machine.lock().unwrap();
         assert_eq!(
             apply_entry(&mut **machine, &Bytes::from_static(b"{}")),
             "not a change of this version"
         );
+
         let mut snapshot = Vec::new();
         machine.snapshot()(&mut snapshot).unwrap();
         let restored = Settings::default();
@@ -70,9 +74,11 @@ async fn changes_get_increasing_versions_and_survive_a_snapshot() {
         assert_eq!(restored.get(&setting_name()), settings.get(&setting_name()));
         assert_eq!(restored.get(&setting_name()).unwrap().version, last);
         assert!(restored.machine().restore(&mut &b"[1]"[..]).is_err());
+
         // Watchers are notified of the settings in a restored snapshot.
         machine.restore(&mut snapshot.as_slice()).unwrap();
     }
+
     assert_eq!(notifications.recv().await.unwrap().version, last);
 }
 
@@ -83,10 +89,12 @@ fn conditional_change_requires_the_current_version() {
     let first = encode_entry(setting_change(Some("on")).if_version(None));
     assert_eq!(apply_entry(&mut *machine, &first), "");
     assert_eq!(apply_entry(&mut *machine, &first), VERSION_CONFLICT);
+
     let version = settings.get(&setting_name()).unwrap().version;
     let next = encode_entry(setting_change(None).if_version(Some(version)));
     assert_eq!(apply_entry(&mut *machine, &next), "");
     assert_eq!(apply_entry(&mut *machine, &next), VERSION_CONFLICT);
+
     // An unconditional change keeps the format from before conditions were added.
     let old = br#"{"name":{"data_id":"switch","instance_id":"DEFAULT_INSTANCE_ID","group":"DEFAULT_GROUP"},"value":"x"}"#;
     assert_eq!(encode_entry(setting_change(Some("x"))), &old[..]);

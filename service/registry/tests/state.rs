@@ -17,14 +17,17 @@ fn subscriber_gets_the_initial_list_and_each_change_immediately() {
     let mut harness = RegistryHarness::new();
     harness.subscribe(1, Scope::Global, CELL);
     assert_eq!(harness.run(100), [(0, 1, strings(&[]))]);
+
     harness.publish(2, "p", "a", 1);
     assert_eq!(harness.run(100), [(0, 1, strings(&["a"]))]);
     harness.publish(2, "p", "b", 2);
     assert_eq!(harness.run(100), [(0, 1, strings(&["b"]))]);
+
     // A duplicate registration and a late one change nothing.
     harness.publish(2, "p", "b", 2);
     harness.publish(2, "p", "a", 1);
     assert_eq!(harness.run(1_000), []);
+
     harness.registry.unpublish(
         ConnectionId(2),
         &service_name("s"),
@@ -33,6 +36,7 @@ fn subscriber_gets_the_initial_list_and_each_change_immediately() {
         harness.now,
     );
     assert_eq!(harness.run(100), [(0, 1, strings(&[]))]);
+
     assert!(
         harness
             .sent
@@ -45,12 +49,14 @@ fn rapid_changes_are_coalesced_and_the_last_one_is_pushed() {
     let mut harness = RegistryHarness::new();
     harness.subscribe(1, Scope::Global, CELL);
     harness.run(100);
+
     let mut pushes = Vec::new();
     for change in 1..=2_000 {
         harness.publish(2, "p", &change.to_string(), change);
         pushes.extend(harness.run(1));
     }
     pushes.extend(harness.run(600));
+
     assert!(pushes.len() < 30, "{} pushes", pushes.len());
     assert_eq!(pushes.last().unwrap().2, ["2000"]);
     assert_eq!(pushes[0].0, 0, "the first one goes at once");
@@ -62,12 +68,14 @@ fn reconnect_within_the_grace_period_causes_no_push() {
     harness.subscribe(1, Scope::Global, CELL);
     harness.publish(2, "p", "a", 1);
     harness.run(100);
+
     harness
         .registry
         .handle_disconnect(ConnectionId(2), harness.now);
     assert_eq!(harness.run(1_400), []);
     harness.publish(3, "p", "a", 1);
     assert_eq!(harness.run(10_000), []);
+
     // The instance no longer belongs to its old connection.
     harness
         .registry
@@ -77,6 +85,7 @@ fn reconnect_within_the_grace_period_causes_no_push() {
         .registry
         .handle_disconnect(ConnectionId(3), harness.now);
     assert_eq!(harness.run(10_000), []);
+
     harness
         .registry
         .handle_disconnect(ConnectionId(4), harness.now);
@@ -110,6 +119,7 @@ fn shrink_guard_retains_a_mass_loss_until_it_expires_or_is_released() {
             );
         }
         harness.run(1_000);
+
         harness
             .registry
             .handle_disconnect(ConnectionId(2), harness.now);
@@ -117,6 +127,7 @@ fn shrink_guard_retains_a_mass_loss_until_it_expires_or_is_released() {
             .registry
             .handle_disconnect(ConnectionId(3), harness.now);
         assert_eq!(harness.run(60_000), []);
+
         // One instance registers again.
         harness.publish(4, "p00", "0", 1);
         if release {
@@ -131,6 +142,7 @@ fn shrink_guard_retains_a_mass_loss_until_it_expires_or_is_released() {
                     .release_guarded_instances(&service_name("s"), harness.now)
             );
         }
+
         let pushes = harness.run(300_000);
         let after = if release { 0 } else { 300_000 - 60_000 + 1_500 };
         assert_eq!(pushes, [(after, 1, strings(&["0"]))]);
@@ -161,12 +173,14 @@ fn unacknowledged_push_is_retried_without_delaying_other_clients() {
     let mut harness = RegistryHarness::new();
     harness.subscribe(1, Scope::Global, CELL);
     harness.subscribe(2, Scope::Global, CELL);
+
     let first = harness.registry.take_outgoing_pushes(harness.now);
     assert_eq!(first.len(), 2);
     let second = first.iter().find(|push| push.connection.0 == 2).unwrap();
     harness
         .registry
         .acknowledge_push(ConnectionId(2), second.push, true, harness.now);
+
     for change in 1..100 {
         harness.publish(3, "p", &change.to_string(), change);
         for push in harness.registry.take_outgoing_pushes(harness.now) {
@@ -178,11 +192,13 @@ fn unacknowledged_push_is_retried_without_delaying_other_clients() {
         harness.advance_clock(20);
         harness.registry.advance(harness.now);
     }
+
     // The retry after three seconds sends only the newest list, once.
     harness.advance_clock(2_000);
     let retries = harness.run(0);
     let to_silent_client: Vec<_> = retries.iter().filter(|push| push.1 == 1).collect();
     assert_eq!(to_silent_client, [&(0, 1, strings(&["99"]))]);
+
     harness
         .registry
         .acknowledge_push(ConnectionId(7), PushId(1), true, harness.now);
@@ -195,6 +211,7 @@ fn each_subscription_gets_the_list_for_its_cell_and_scope() {
     harness.subscribe(1, Scope::Global, "west");
     harness.publish(2, "p", "a", 1);
     harness.run(100);
+
     let cells: Vec<_> = harness
         .sent
         .iter()
@@ -207,6 +224,7 @@ fn each_subscription_gets_the_list_for_its_cell_and_scope() {
             PushContent::Setting(_) => unreachable!(),
         })
         .collect();
+
     let expected = [
         ("west".to_owned(), Scope::Global, strings(&["a"])),
         ("east".to_owned(), Scope::Zone, strings(&[])),
@@ -225,6 +243,7 @@ fn settings_are_pushed_on_watch_and_on_change() {
     );
     result.unwrap();
     harness.run(10);
+
     let setting = Setting {
         version: Version(77),
         value: Some("v1".into()),
@@ -233,6 +252,7 @@ fn settings_are_pushed_on_watch_and_on_change() {
         .registry
         .update_setting(service_name("c"), setting.clone());
     harness.run(10);
+
     let values: Vec<_> = harness
         .sent
         .iter()
@@ -262,17 +282,20 @@ fn registrations_beyond_the_limits_are_rejected() {
         version: 1,
         timestamp: 1,
     };
+
     let connection = ConnectionId(1);
     assert_eq!(
         registry.publish(connection, publication("a"), now),
         Err(Rejection::NoConnection)
     );
+
     registry.add_connection(connection);
     let too_large = Rejection::TooLarge { bytes: 4, limit: 3 };
     assert_eq!(
         registry.publish(connection, publication("abcd"), now),
         Err(too_large)
     );
+
     assert_eq!(
         registry.publish(connection, publication("abc"), now),
         Ok(())
@@ -282,6 +305,7 @@ fn registrations_beyond_the_limits_are_rejected() {
         Ok(()),
         "it is the same one"
     );
+
     let second = registry.watch_setting(connection, service_name("c"), RegistId::new("w"), now);
     assert_eq!(second, Err(Rejection::TooMany { limit: 1 }));
 }
@@ -295,6 +319,7 @@ fn clients_that_never_acknowledge_do_not_block_other_clients() {
         inflight_bytes_max: 1,
         ..Config::default()
     });
+
     for connection in 0..10 {
         harness.registry.add_connection(ConnectionId(connection));
         for service in 0..20 {
@@ -311,6 +336,7 @@ fn clients_that_never_acknowledge_do_not_block_other_clients() {
             subscribed.unwrap();
         }
     }
+
     let (mut push_counts, mut unacknowledged_max) = (vec![0; 10], 0);
     for _ in 0..2_000 {
         harness.registry.advance(harness.now);
@@ -332,6 +358,7 @@ fn clients_that_never_acknowledge_do_not_block_other_clients() {
         unacknowledged_max = unacknowledged_max.max(unacknowledged);
         harness.advance_clock(10);
     }
+
     assert!(
         push_counts[5..].iter().all(|pushes| *pushes == 20),
         "{push_counts:?}"
@@ -352,6 +379,7 @@ fn extreme_client_versions_do_not_affect_pushed_versions() {
     let mut harness = RegistryHarness::new();
     harness.subscribe(1, Scope::Global, CELL);
     harness.run(100);
+
     harness.publish(2, "past", "a", i64::MIN);
     harness.publish(3, "past", "b", -1);
     harness.publish(3, "past", "old", -2);
@@ -359,6 +387,7 @@ fn extreme_client_versions_do_not_affect_pushed_versions() {
     harness.publish(4, "future", "late", 7);
     harness.run(1_000);
     assert_eq!(pushed_addresses(harness.sent.last().unwrap()), ["c", "b"]);
+
     // Unregistering works even with a lower version from a corrected clock, because it uses the
     // instance's own connection.
     let unpublish = |harness: &mut RegistryHarness, id: &str, version| {
@@ -368,10 +397,12 @@ fn extreme_client_versions_do_not_affect_pushed_versions() {
             .registry
             .unpublish(connection, &service_name("s"), &id, version, harness.now);
     };
+
     unpublish(&mut harness, "future", (i64::MAX, i64::MAX));
     unpublish(&mut harness, "nobody", (i64::MIN, i64::MIN));
     harness.run(1_000);
     assert_eq!(pushed_addresses(harness.sent.last().unwrap()), ["b"]);
+
     assert!(
         harness
             .sent
@@ -388,6 +419,7 @@ fn mass_reconnect_causes_one_push_per_client() {
     const CLIENTS: u64 = 10_000;
     const PROVIDERS: u64 = 50;
     let mut harness = RegistryHarness::new();
+
     let connect = |harness: &mut RegistryHarness, connection: u64, client: u64| {
         harness.registry.add_connection(ConnectionId(connection));
         if client < PROVIDERS {
@@ -395,17 +427,20 @@ fn mass_reconnect_causes_one_push_per_client() {
         }
         harness.subscribe(connection, Scope::Global, CELL);
     };
+
     for client in 0..=CLIENTS {
         connect(&mut harness, client, client);
     }
     harness.run(1_000);
     harness.sent.clear();
+
     // The last client, which only subscribes, stays connected.
     for client in 0..CLIENTS {
         harness
             .registry
             .handle_disconnect(ConnectionId(client), harness.now);
     }
+
     let mut pushes = Vec::new();
     for ms in 0..1_000 {
         // The clients reconnect in a different order than they left.
@@ -415,6 +450,7 @@ fn mass_reconnect_causes_one_push_per_client() {
         pushes.extend(harness.run(1));
     }
     pushes.extend(harness.run(5_000));
+
     let lists = pushes.iter().map(|(_, _, list)| list.len() as u64);
     assert_eq!(lists.min(), Some(PROVIDERS));
     let receivers: BTreeSet<u64> = pushes

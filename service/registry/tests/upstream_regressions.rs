@@ -78,6 +78,7 @@ fn nacos_10209_no_push_before_the_first_synchronisation() {
     harness.registry.add_connection(ConnectionId(1));
     harness.subscribe(1, Scope::Global, CELL);
     assert_eq!(harness.run(1_000), []);
+
     // The other node is serving and has instances in a slot that is empty on this node.
     let life = Some(Incarnation {
         node: "other".into(),
@@ -100,6 +101,7 @@ fn nacos_10209_no_push_before_the_first_synchronisation() {
         digests: vec![digest(sums)],
         ..NodesMessage::default()
     };
+
     let mut sums = vec![0; 256];
     sums[3] = 1;
     let response = harness
@@ -107,6 +109,7 @@ fn nacos_10209_no_push_before_the_first_synchronisation() {
         .handle_node_message(message_with(sums), harness.now);
     assert_eq!(response.wanted[0].slots, [3]);
     assert_eq!(harness.run(1_000), []);
+
     let response = harness
         .registry
         .handle_node_message(message_with(vec![0; 256]), harness.now);
@@ -160,8 +163,10 @@ fn nacos_10379_11637_pushes_to_a_slow_client_are_bounded() {
             .subscribe(ConnectionId(1), subscription, harness.now);
         subscribed.unwrap();
     }
+
     let mut pushes_max = harness.registry.take_outgoing_pushes(harness.now).len();
     let mut pushes = 0;
+
     // All services change for ten seconds, and no push is acknowledged.
     for change in 0..100 {
         for service in 0..200 {
@@ -176,11 +181,13 @@ fn nacos_10379_11637_pushes_to_a_slow_client_are_bounded() {
                 .publish(ConnectionId(2), changed, harness.now)
                 .unwrap();
         }
+
         harness.advance_clock(100);
         harness.registry.advance(harness.now);
         pushes += harness.registry.take_outgoing_pushes(harness.now).len();
         pushes_max = pushes_max.max(pushes);
     }
+
     // The number of pushes is bounded by the in-flight limit, which shrinks after each timeout.
     assert!(pushes_max <= 64 + 32 + 16, "{pushes_max}");
 }
@@ -199,6 +206,7 @@ fn nacos_7697_snapshot_is_built_one_service_at_a_time() {
             .publish(ConnectionId(1), changed, harness.now);
         published.unwrap();
     }
+
     let parts: Vec<usize> = (0..)
         .map_while(|part| harness.registry.service_snapshot(part))
         .map(|part| part.len())
@@ -212,6 +220,7 @@ fn sofa_registry_36_unacknowledged_pushes_are_retried() {
     let mut harness = RegistryHarness::new();
     harness.publish(2, "a", "a", 1);
     harness.subscribe(1, Scope::Global, CELL);
+
     let mut times = Vec::new();
     for _ in 0..12_000 {
         harness.registry.advance(harness.now);
@@ -219,6 +228,7 @@ fn sofa_registry_36_unacknowledged_pushes_are_retried() {
         times.extend(pushed.iter().map(|_| harness.now.monotonic));
         harness.advance_clock(1);
     }
+
     let waits: Vec<Duration> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
     assert_eq!(waits, [Duration::from_secs(3); 3]);
 }

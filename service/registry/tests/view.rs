@@ -36,10 +36,12 @@ fn view_reports_counts_and_subscriber_states() {
         monotonic: Duration::from_millis(ms),
         unix_ms: 1_800_000_000_000 + ms,
     };
+
     let address = |connection: u64| format!("10.0.0.{connection}:40").parse().unwrap();
     for connection in [1, 2] {
         registry.connected_from(ConnectionId(connection), address(connection));
     }
+
     let subscription = Subscription {
         service: service_name(),
         id: RegistId::new("sub"),
@@ -49,6 +51,7 @@ fn view_reports_counts_and_subscriber_states() {
     registry
         .subscribe(ConnectionId(1), subscription, time_at(0))
         .unwrap();
+
     for id in 0..20 {
         publish_instance(&mut registry, 2, &format!("p{id:02}"), time_at(0));
     }
@@ -61,6 +64,7 @@ fn view_reports_counts_and_subscriber_states() {
         (counts.pushes, counts.retries, counts.slow_clients),
         (1, 0, 0)
     );
+
     registry.advance(time_at(4_000));
     let pushes = registry.take_outgoing_pushes(time_at(4_000));
     let counts = registry.counts(time_at(5_001));
@@ -68,12 +72,14 @@ fn view_reports_counts_and_subscriber_states() {
         (counts.pushes, counts.retries, counts.slow_clients),
         (2, 1, 1)
     );
+
     registry.acknowledge_push(ConnectionId(1), pushes[0].push, true, time_at(5_002));
     assert_eq!(registry.counts(time_at(9_000)).slow_clients, 0);
     assert_eq!(
         registry.subscribers(&service_name())[0].state,
         "acknowledged"
     );
+
     let history = registry.push_history(&service_name());
     let last = history.last().unwrap();
     assert_eq!((last.receivers, last.acknowledged), (1, 1));
@@ -90,6 +96,7 @@ fn view_reports_counts_and_subscriber_states() {
     assert_eq!(registry.counts(time_at(22_000)).held, 20);
     assert_eq!(registry.slot_instances(held[0].slot).len(), 20);
     assert_ne!(registry.slot_sums()[usize::from(held[0].slot)], 0);
+
     assert!(registry.release_guarded_instances(&service_name(), time_at(22_000)));
     assert_eq!(registry.guarded_services(time_at(22_000)), []);
     assert_eq!(registry.slot_sums(), vec![0; 256]);
@@ -107,6 +114,7 @@ fn view_reports_counts_and_subscriber_states() {
         );
     }
     assert_eq!(registry.resolve_abbreviated_name("com.x.S"), []);
+
     let (services, more) = registry.services("x.S", 0, time_at(22_000));
     assert_eq!((services.len(), more), (0, true));
     assert_eq!(registry.addresses(), [address(1)]);
@@ -132,6 +140,7 @@ fn short_name_resolves_to_the_service_rather_than_its_settings() {
         group: "SOFA.CONFIG".to_owned(),
         ..service_name()
     };
+
     for (connection, service, expected) in [
         (1, settings.clone(), settings),
         (2, service_name(), service_name()),
@@ -147,6 +156,7 @@ fn short_name_resolves_to_the_service_rather_than_its_settings() {
             version: 1,
             timestamp: 7,
         };
+
         registry
             .publish(ConnectionId(connection), publication, now)
             .unwrap();

@@ -54,6 +54,7 @@ impl Storage {
         service: S,
     ) -> Result<(LogSpec, ServiceLog<S>), RoleError> {
         let (state, signals) = State::new(service, Some(self.archive(name)?));
+
         let replica = state.clone();
         let spec = LogSpec::new(name, move || replica.machine());
         Ok((
@@ -154,6 +155,7 @@ impl Node {
     pub async fn watch_members(&self, log: &'static str) -> watch::Receiver<Vec<String>> {
         let cluster = self.cluster.clone();
         let (sender, receiver) = watch::channel(cluster.members(log).await);
+
         tokio::spawn(async move {
             while !sender.is_closed() {
                 tokio::time::sleep(MEMBERS_INTERVAL).await;
@@ -163,6 +165,7 @@ impl Node {
                 });
             }
         });
+
         receiver
     }
 
@@ -196,6 +199,7 @@ impl Node {
             let response = handle(request);
             runtime.spawn(async { response.await.map(reply) });
         };
+
         self.cluster.serve(class, Box::new(handler));
     }
 
@@ -231,6 +235,7 @@ fn advertised_address(
                      reachable only from this host: set {role}.advertise"
                 );
             }
+
             match ip {
                 Some(IpAddr::V6(ip)) => format!("[{ip}]:{}", listen.port()),
                 _ => format!("{host}:{}", listen.port()),

@@ -28,9 +28,11 @@ pub fn read_shared_token(name: &str, path: Option<&Path>) -> Result<Option<Arc<s
     let Some(path) = path else {
         return Ok(None);
     };
+
     let content = read_secret_file(name, path, 2 * *SHARED_TOKEN_BYTES.end() as u64)?;
     let content = String::from_utf8_lossy(&content);
     let token = content.trim_start_matches('\u{feff}').trim();
+
     if !SHARED_TOKEN_BYTES.contains(&token.len())
         || !token.bytes().all(|byte| byte.is_ascii_graphic())
     {
@@ -38,6 +40,7 @@ pub fn read_shared_token(name: &str, path: Option<&Path>) -> Result<Option<Arc<s
             "{name} = {path:?}: a token has 16 to 1,024 visible ASCII characters; create one with `openssl rand -hex 32`"
         )));
     }
+
     Ok(Some(token.into()))
 }
 
@@ -46,6 +49,7 @@ pub fn read_password_file(name: &str, path: Option<&Path>) -> Result<PasswordFil
     let Some(path) = path else {
         return Ok(PasswordFile::default());
     };
+
     let config_error = |problem: String| ConfigError(format!("{name} = {path:?}: {problem}"));
     let text = read_secret_text(name, path)?;
     let lines = text
@@ -53,6 +57,7 @@ pub fn read_password_file(name: &str, path: Option<&Path>) -> Result<PasswordFil
         .lines()
         .map(str::trim)
         .filter(|line| !line.is_empty());
+
     let users = lines.map(|line| {
         let parts = line.split_once(char::is_whitespace);
         let (user, password) = parts
@@ -60,6 +65,7 @@ pub fn read_password_file(name: &str, path: Option<&Path>) -> Result<PasswordFil
         Ok((user.to_owned(), password.trim().to_owned()))
     });
     let users = PasswordFile(users.collect::<Result<_, _>>()?);
+
     if users.0.is_empty() {
         Err(config_error("the file contains no users".to_owned()))
     } else {
@@ -71,6 +77,7 @@ pub fn read_password_file(name: &str, path: Option<&Path>) -> Result<PasswordFil
 pub fn read_secret_file(name: &str, path: &Path, bytes_max: u64) -> Result<Vec<u8>, ConfigError> {
     let config_error = |problem: String| ConfigError(format!("{name} = {path:?}: {problem}"));
     let io = |error: std::io::Error| config_error(error.to_string());
+
     let file = File::open(path).map_err(io)?;
     let mode = file.metadata().map_err(io)?.permissions().mode() & 0o777;
     if mode & 0o007 != 0 {
@@ -78,6 +85,7 @@ pub fn read_secret_file(name: &str, path: &Path, bytes_max: u64) -> Result<Vec<u
             "every user of this host can access it (mode {mode:03o}); restrict it with `chmod o-rwx`"
         )));
     }
+
     let mut secret = Vec::new();
     let mut file = file.take(bytes_max + 1);
     file.read_to_end(&mut secret).map_err(io)?;
@@ -86,5 +94,6 @@ pub fn read_secret_file(name: &str, path: &Path, bytes_max: u64) -> Result<Vec<u
             "the file exceeds the limit of {bytes_max} bytes"
         )));
     }
+
     Ok(secret)
 }

@@ -23,6 +23,7 @@ fn main() -> ExitCode {
         .and_then(|text| text.parse().ok())
         .filter(|seconds| (0.0..=1e6).contains(seconds))
         .unwrap_or(3.0);
+
     let mut sagas = Sagas::new(Config::default());
     let state = |number: u32| {
         let mut state = json!({
@@ -38,6 +39,7 @@ fn main() -> ExitCode {
         "Name": "three", "StartState": "S1", "Version": "1",
         "States": {"S1": state(1), "S2": state(2), "S3": state(3)},
     });
+
     let mut effects = Vec::new();
     let define = Command::Define {
         tenant: "t".into(),
@@ -47,11 +49,13 @@ fn main() -> ExitCode {
         eprintln!("{error}");
         return ExitCode::FAILURE;
     }
+
     let [machine, tenant, a]: [Arc<str>; 3] = ["three", "t", "a"].map(Into::into);
     for round in 0..4 {
         let start = Instant::now();
         let mut finished = 0_u64;
         let mut number = 0_u64;
+
         loop {
             for _ in 0..1_024 {
                 number += 1;
@@ -66,6 +70,7 @@ fn main() -> ExitCode {
                 };
                 let _ = sagas.apply(number / 1_000, command, &mut effects);
             }
+
             while let Some(effect) = effects.pop() {
                 match effect {
                     Effect::Call(call) => {
@@ -81,18 +86,22 @@ fn main() -> ExitCode {
                     Effect::Stopped { .. } => {}
                 }
             }
+
             if start.elapsed() >= Duration::from_secs_f64(seconds) {
                 break;
             }
         }
+
         if finished != number || !sagas.is_empty() {
             eprintln!("not all sagas finished: {number} started, {finished} finished");
             return ExitCode::FAILURE;
         }
+
         let per_second = finished as f64 / start.elapsed().as_secs_f64();
         println!(
             r#"{{"mode":"saga-bench","steps":3,"threads":1,"in_flight":1024,"sagas_per_s":{per_second:.0}}}"#
         );
     }
+
     ExitCode::SUCCESS
 }

@@ -29,6 +29,7 @@ fn run_definition(text: &str) {
         steps_max: 300,
         ..Config::default()
     });
+
     let mut effects = Vec::new();
     let define = Command::Define {
         tenant: String::new(),
@@ -37,10 +38,12 @@ fn run_definition(text: &str) {
     if sagas.apply(0, define, &mut effects).is_err() {
         return;
     }
+
     let name = sagas.latest_machines(None).next();
     let Some(name) = name.map(|(_, machine)| machine.name.clone()) else {
         return;
     };
+
     let mut params = Map::new();
     for (key, value) in [("from", "A"), ("to", "B"), ("kind", "inside")] {
         params.insert(key.into(), value.into());
@@ -54,6 +57,7 @@ fn run_definition(text: &str) {
         params: params.into(),
     };
     let _ = sagas.apply(0, start, &mut effects);
+
     for now_ms in 0..CALLS_MAX as u64 {
         let Some(effect) = effects.pop() else {
             // Advance the time to the next timer.
@@ -70,6 +74,7 @@ fn run_definition(text: &str) {
             let _ = sagas.apply(now_ms, Command::Returned { call, outcome }, &mut effects);
         }
     }
+
     // Every reachable state must survive a snapshot and restore.
     let restored = Sagas::restore(sagas.snapshot());
     assert!(restored.is_ok(), "{:?}", restored.err());

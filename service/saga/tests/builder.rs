@@ -14,6 +14,7 @@ fn build_transfer(check_task: Task) -> Value {
     let mut machine = Machine::new("transfer", "2")
         .comment("A & B")
         .recover(Recover::Pivot);
+
     let succeed = machine.succeed("Succeed");
     let failed = machine.fail("Failed", "NOT_ENOUGH", "there is <too little>");
     let undo = machine.compensate("Undo", &failed);
@@ -21,6 +22,7 @@ fn build_transfer(check_task: Task) -> Value {
         "Refund",
         Task::call("bank", "refund").input(json!(["$.[from]", 10])),
     );
+
     let net = Task::call("bank", "credit")
         .input("$.[to]")
         .changes()
@@ -33,6 +35,7 @@ fn build_transfer(check_task: Task) -> Value {
     let net = machine.task("Net", net.next(&join));
     let fee = machine.task("Fee", fee.next(&join));
     let pay = machine.fork("Pay", &[&net, &fee], 2);
+
     let ask = machine.again("Ask", |machine, ask| {
         let may = machine.choice(
             "May",
@@ -42,6 +45,7 @@ fn build_transfer(check_task: Task) -> Value {
         check_task.catch(ANY, &undo).next(&may)
     });
     let script = machine.task("Script", Task::script("if (a > 1) { return a }").next(&ask));
+
     let debit = Task::call("bank", "debit")
         .input(json!(["$.[part]", 10]))
         .status("#root == true", Status::Succeeded)
@@ -52,6 +56,7 @@ fn build_transfer(check_task: Task) -> Value {
         .debits("$.[part]", "10")
         .catch(ANY, &undo)
         .next(&script);
+
     let debit = machine.task("Debit", debit);
     machine.start(&debit)
 }
@@ -63,10 +68,12 @@ fn built_definition_loads_with_all_its_attributes() {
             .input(json!({"of": "$.[from]"}))
             .output("may", "$.#root[may]"),
     );
+
     let machine = load(&json.to_string()).unwrap();
     assert_eq!(machine.warnings, []);
     assert_eq!(machine.recover, Some(Recover::Pivot));
     assert_eq!((&*machine.name, &*machine.version), ("transfer", "2"));
+
     let state = |name: &str| machine.state(machine.by_name[name]);
     assert_eq!(&*machine.state(machine.start).name, "Debit");
     let debit = state("Debit");
@@ -74,6 +81,7 @@ fn built_definition_loads_with_all_its_attributes() {
         (debit.money, state("Net").money),
         (Some(Money::Debit), Some(Money::Credit))
     );
+
     let task = debit.task().unwrap();
     assert_eq!(task.compensate, Some(machine.by_name["Refund"]));
     assert_eq!(
@@ -81,12 +89,14 @@ fn built_definition_loads_with_all_its_attributes() {
         (2, Some(machine.by_name["Undo"]))
     );
     assert_eq!(task.repeat.as_ref().unwrap().parallel, 3);
+
     // Status rules keep the order in which they were added.
     assert!(matches!(task.status[0].when, StatusWhen::Expr(_)));
     assert_eq!(task.status[1].status, Status::Unknown);
     assert!(
         matches!(&state("Ask").task().unwrap().work, Work::SubMachine(name) if &**name == "asks")
     );
+
     let StateKind::Fork(fork) = &state("Pay").kind else {
         panic!()
     };
@@ -102,6 +112,7 @@ fn built_definition_passes_the_strict_check() {
         .input("$.[from]")
         .output("may", "$.#root");
     let text = build_transfer(ask).to_string();
+
     let source = Source {
         file: "m.json",
         text: &text,
@@ -123,10 +134,12 @@ fn terminal_drawing_shows_states_and_transitions() {
         .to_string(),
     )
     .unwrap();
+
     let text = draw::text(&machine);
     let title =
         "transfer 2: recovery compensates before the first credit and retries forward after it";
     assert_eq!(text.lines().next(), Some(title));
+
     for line in [
         "[Debit]  debit 10 from $.[part], bank.debit, for each, up to 2 retries  ↶ Refund",
         "{Undo}  compensates ◄",
@@ -139,6 +152,7 @@ fn terminal_drawing_shows_states_and_transitions() {
             "{line}\n{text}"
         );
     }
+
     // Each lane has a start and an end.
     let count = |symbols: &[char]| text.matches(symbols).count();
     assert_eq!(count(&['┐']), count(&['┘']));
@@ -155,9 +169,11 @@ fn svg_drawing_is_self_contained_and_escapes_names() {
         .to_string(),
     )
     .unwrap();
+
     let svg = draw::svg(&machine);
     assert!(svg.starts_with("<svg xmlns=") && svg.ends_with("</svg>\n"));
     assert!(!svg.contains("href"), "it needs no other file");
+
     let unusual_names = r#"{"Name": "<a>&\"", "StartState": "<&>\u0000", "States": {"<&>\u0000": {"Type": "Succeed"}}}"#;
     let svg = draw::svg(&load(unusual_names).unwrap());
     assert!(

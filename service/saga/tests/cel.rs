@@ -17,6 +17,7 @@ fn eval_cel(text: &str) -> Result<Value, String> {
         "people": {"name": "lilei", "age": 18, "children": [{"n": 1}]},
         "nrOfInstances": 3.0, "nrOfCompletedInstances": 3.0,
     })));
+
     let expression =
         Expr::parse_in(Dialect::Cel, text).map_err(|reason| format!("not read: {reason}"))?;
     let value = expression
@@ -188,12 +189,14 @@ fn seata_go_definition_runs() {
         "check" => succeeds_with(json!({"available": true})),
         _ => succeeds_with(json!(true)),
     };
+
     let mut harness = SagaHarness::with_definition(&order_definition(), respond);
     harness.start("order", params.clone()).unwrap();
     harness.assert_history(
         "SU",
         &["Create SU", "Check-loop-0 SU", "Check-loop-1 SU", "Pay SU"],
     );
+
     assert_eq!(
         harness.calls,
         [
@@ -203,6 +206,7 @@ fn seata_go_definition_runs() {
             r#"0 pay [{"amount":10,"id":"s-0"}]"#,
         ]
     );
+
     let mut harness = SagaHarness::with_definition(&order_definition(), move |call| {
         match &*call.service.method {
             "pay" => fails_with("*Declined"),
@@ -212,6 +216,7 @@ fn seata_go_definition_runs() {
     harness.start("order", params.clone()).unwrap();
     let undo = harness.calls.last().unwrap();
     assert_eq!(undo, r#"0 cancel [{"order":"SUCCESS"}]"#);
+
     // By the definition's rules, FAIL means failed and an exception means unknown.
     let mut harness = SagaHarness::with_definition(&order_definition(), |_| {
         succeeds_with(json!({"code": "FAIL"}))
@@ -219,6 +224,7 @@ fn seata_go_definition_runs() {
     harness.start("order", params.clone()).unwrap();
     assert!(harness.calls.len() > 1);
     assert_eq!(harness.saga().records[0].status.name(), "FA");
+
     let mut harness = SagaHarness::new(Config::default(), |_| fails_with("any"));
     harness.define(&order_definition());
     harness.start("order", params).unwrap();
@@ -244,6 +250,7 @@ fn definition_selects_its_expression_dialect() {
         .warnings
         .iter()
         .map(|warning| warning.what.to_string());
+
     assert_eq!(
         warnings.collect::<Vec<_>>(),
         [
@@ -251,6 +258,7 @@ fn definition_selects_its_expression_dialect() {
             "invalid status (expected SU, FA or UN): all Status rules of this state are ignored",
         ]
     );
+
     let load_with = |expression: Value, choice: &str| {
         let mut machine = order_definition();
         machine["Extensions"]["expression"] = expression;
@@ -259,6 +267,7 @@ fn definition_selects_its_expression_dialect() {
             .map(|_| ())
             .map_err(|error| error.to_string())
     };
+
     assert_eq!(load_with("cel".into(), "2 in order.items"), Ok(()));
     assert!(load_with("cel".into(), "[a].?[#this > 1]").is_err());
     let spring = load_with("spring".into(), "2 in order.items").unwrap_err();
@@ -268,6 +277,7 @@ fn definition_selects_its_expression_dialect() {
             .unwrap_err()
             .contains("expected `cel` or `spring`")
     );
+
     // A single expression can select CEL in a definition that uses SpEL.
     let input = json!([
         "$CEL.size(list)",
@@ -313,11 +323,13 @@ fn checker_evaluates_cel_status_rules() {
                 state["Status"] = json!({expression: "SU", "$exception{com.bank.Refused}": "FA", "$exception{*}": thrown});
             }
         }
+
         let text = machine.to_string().replace("$.[", "$.elContext[");
         let mut machine: Value = serde_json::from_str(&quote_context_keys(&text)).unwrap();
         machine["Extensions"]["expression"] = json!("cel");
         machine
     };
+
     let rules = |machine: &Value| {
         let (file, text) = ("m.json", machine.to_string());
         let rules = check(&[Source { file, text: &text }], false);
@@ -326,6 +338,7 @@ fn checker_evaluates_cel_status_rules() {
             .map(|finding| finding.rule.name())
             .collect::<Vec<_>>()
     };
+
     assert_eq!(rules(&transfer("return == true", "UN")), [""; 0]);
     assert_eq!(
         rules(&transfer("elContext == true || false", "UN")),

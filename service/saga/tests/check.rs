@@ -37,6 +37,7 @@ fn finding_summaries(machine: &Value, strict: bool) -> Vec<String> {
             .trim_end()
             .to_owned()
     };
+
     check_definitions(&[machine], strict)
         .iter()
         .map(summarize)
@@ -118,6 +119,7 @@ fn each_rule_reports_the_path_that_violates_it() {
     let undo = json!({"Type": "CompensationTrigger", "Next": "Failed"});
     let failed = json!({"Type": "Fail"});
     let any = json!(["java.lang.Throwable"]);
+
     let cases = [
         (
             "without a pivot the time may be over when the credit is paid",
@@ -250,6 +252,7 @@ fn each_rule_reports_the_path_that_violates_it() {
             vec!["error stuck /A A > B rejects the call"],
         ),
     ];
+
     let mut mismatches = Vec::new();
     for (description, machine, expected) in cases {
         let summaries = finding_summaries(&machine, false);
@@ -267,6 +270,7 @@ fn each_rule_reports_the_path_that_violates_it() {
             ));
         }
     }
+
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
@@ -277,6 +281,7 @@ fn definitions_without_money_get_warnings_unless_strict() {
             "Status": {"#root == true": "SU", "$Exception{java.lang.Throwable}": "FA"}})),
     });
     let machine = build_definition("m", json!({}), states);
+
     let rules = |strict| {
         finding_summaries(&machine, strict)
             .into_iter()
@@ -288,6 +293,7 @@ fn definitions_without_money_get_warnings_unless_strict() {
         "status /A",
         "uncompensated /A A returns a result that matches no Status rule",
     ];
+
     assert_eq!(
         rules(false).collect::<Vec<_>>(),
         expected.map(|suffix| format!("warning {suffix}"))
@@ -309,6 +315,7 @@ fn passes_of_a_cycle_are_compensated_with_the_last_variables() {
             "C": {"Type": "Succeed"}, "Undo": service_task("undo", json!({"Input": ["$.[number]"]})),
         }),
     );
+
     assert_eq!(
         finding_summaries(&machine, true),
         ["warning cycle-variables /A A > B > A"]
@@ -325,6 +332,7 @@ fn child_definitions_are_resolved_among_the_checked_files() {
         )
     };
     let (first, second) = (start("one", "other"), start("other", "one"));
+
     let rules = |machines: &[&Value]| -> Vec<(Rule, Vec<String>)> {
         let findings = check_definitions(machines, false);
         findings
@@ -333,6 +341,7 @@ fn child_definitions_are_resolved_among_the_checked_files() {
             .collect()
     };
     let recursion = |names: [&str; 3]| (Rule::Recursion, names.map(str::to_owned).to_vec());
+
     assert_eq!(rules(&[&first]), [(Rule::Name, vec![])]);
     assert_eq!(
         rules(&[&first, &second]),
@@ -378,10 +387,12 @@ fn assert_only_fundamental_errors(directory: &Path) {
         .filter(|(_, text)| load(text).is_ok())
         .collect();
     texts.sort();
+
     let sources: Vec<Source<'_>> = texts
         .iter()
         .map(|(file, text)| Source { file, text })
         .collect();
+
     let findings = check(&sources, false);
     let errors = findings
         .iter()
@@ -390,6 +401,7 @@ fn assert_only_fundamental_errors(directory: &Path) {
         assert!(FUNDAMENTAL_RULES.contains(&finding.rule), "{finding}");
         println!("{finding}");
     }
+
     assert!(
         !texts.is_empty(),
         "no definitions in {}",
@@ -404,6 +416,7 @@ fn a_definition_without_a_successful_path_is_an_error() {
         service_task("step", json!({"Next": next, "Catch": catch}))
     };
     let (error, warning) = ("error unreachable /A", "warning unreachable /Done");
+
     let cases = [
         (json!("A"), json!("Failed"), vec![error, warning]),
         (json!("Failed"), json!("Failed"), vec![error, warning]),
@@ -413,6 +426,7 @@ fn a_definition_without_a_successful_path_is_an_error() {
         (Value::Null, json!("Failed"), vec![warning]),
         (json!("Done"), json!("Failed"), vec![]),
     ];
+
     for (after_b, after_undo, expected) in cases {
         let states = json!({
             "A": step(json!("B")), "B": step(after_b),
@@ -436,12 +450,14 @@ fn too_large_definition_stops_the_check_with_a_warning() {
             service_task("x", json!({"CompensateState": "Undo", "Next": next})),
         );
     }
+
     states.insert("S4000".into(), json!({"Type": "Succeed"}));
     states.insert("Undo".into(), service_task("undo", json!({})));
     let machine = with_attributes(
         build_definition("m", json!({}), Value::Object(states)),
         json!({"StartState": "S0"}),
     );
+
     let findings = check_definitions(&[&machine], true);
     let rules: Vec<(Severity, Rule)> = findings
         .iter()

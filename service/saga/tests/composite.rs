@@ -30,12 +30,15 @@ fn loop_runs_elements_up_to_its_concurrency_limit() {
         |_| None,
     );
     assert_eq!(harness.calls, ["0 a [0,\"x\"]", "0 a [1,\"y\"]"]);
+
     let (first, second) = (harness.unanswered[0], harness.unanswered[1]);
     harness.deliver_outcome(second, succeeds_with(json!("R1")).unwrap());
     assert_eq!(harness.calls[2..], ["0 a [2,\"z\"]"]);
+
     harness.deliver_outcome(first, succeeds_with(json!("R0")).unwrap());
     let third = harness.unanswered[2];
     harness.deliver_outcome(third, succeeds_with(json!("R2")).unwrap());
+
     assert_eq!(
         harness.calls[3..],
         [r#"0 b [[{"r":"R0"},{"r":"R1"},{"r":"R2"}]]"#]
@@ -54,6 +57,7 @@ fn failed_loop_is_compensated_with_its_elements() {
             (method, _) => succeeds_with(json!(method)),
         },
     );
+
     harness.assert_history(
         "UN/SU",
         &[
@@ -122,6 +126,7 @@ fn forward_skips_the_loop_elements_that_succeeded() {
     let is_broken = Rc::clone(&broken);
     let mut states = loop_states(1, json!({}));
     states["A"]["Catch"] = json!([]);
+
     let mut harness = run_saga(
         states,
         json!({"list": ["x", "y", "z", "w"]}),
@@ -131,6 +136,7 @@ fn forward_skips_the_loop_elements_that_succeeded() {
         },
     );
     harness.assert_history("UN", &["A-loop-0 SU", "A-loop-1 UN"]);
+
     broken.set(false);
     let calls_before = harness.calls.len();
     harness.forward(json!({})).unwrap();
@@ -138,6 +144,7 @@ fn forward_skips_the_loop_elements_that_succeeded() {
         harness.calls[calls_before..calls_before + 3],
         [r#"0 a [1,"y"]"#, r#"0 a [2,"z"]"#, r#"0 a [3,"w"]"#]
     );
+
     harness.assert_history(
         "SU",
         &[
@@ -177,6 +184,7 @@ fn start_with_child(respond: impl FnMut(&Call) -> Option<Outcome> + 'static) -> 
             "UndoX": service_task("undoX", json!({"Input": ["$.[q]"]})), "UndoY": service_task("undoY", json!(null)),
         }),
     );
+
     let parent = build_definition(
         "parent",
         json!(null),
@@ -187,6 +195,7 @@ fn start_with_child(respond: impl FnMut(&Call) -> Option<Outcome> + 'static) -> 
             "UndoA": service_task("undoA", json!(null)), "UndoB": {"Type": "CompensateSubMachine", "Input": [{"q": 5}]},
         }),
     );
+
     let mut harness = SagaHarness::with_definition(&child, respond);
     harness.define(&parent);
     harness.start("parent", json!({"x": 4})).unwrap();
@@ -203,6 +212,7 @@ fn sub_machine_runs_as_a_separate_child_saga() {
     );
     let child = harness.sagas.get("s:0").unwrap();
     assert_eq!(harness.history_of(child).0, "SU");
+
     harness.compensate(json!({})).unwrap();
     assert_eq!(
         harness.calls[4..],
@@ -216,10 +226,12 @@ fn sub_machine_runs_as_a_separate_child_saga() {
         harness.history_of(harness.sagas.get("s:0").unwrap()).0,
         "SU/SU"
     );
+
     assert!(matches!(
         harness.apply(Command::Forget { saga: "s:0".into() }),
         Err(Refused::NotARoot(..))
     ));
+
     // The parent and its children are archived together.
     harness.apply(Command::Forget { saga: "s".into() }).unwrap();
     assert_eq!(
@@ -233,6 +245,7 @@ fn archived_saga_can_be_reloaded_and_compensated() {
     let mut harness = start_with_child(echo_method_name);
     harness.apply(Command::Forget { saga: "s".into() }).unwrap();
     let ended = Box::new(harness.ended.pop().unwrap());
+
     let mut changed = ended.clone();
     changed.saga.records.clear();
     changed.saga.machine.0 = 7;
@@ -240,6 +253,7 @@ fn archived_saga_can_be_reloaded_and_compensated() {
         harness.apply(Command::Reload(changed)),
         Err(Refused::NotAnEnd("s".into()))
     );
+
     harness.start_as("other", "child", json!({})).unwrap();
     harness.apply(Command::Reload(ended.clone())).unwrap();
     assert_eq!(
@@ -247,6 +261,7 @@ fn archived_saga_can_be_reloaded_and_compensated() {
         Err(Refused::SagaExists("s".into()))
     );
     harness.assert_history("SU", &["A SU", "B SU", "C SU"]);
+
     let calls_before = harness.calls.len();
     harness.compensate(json!({})).unwrap();
     assert_eq!(
@@ -264,12 +279,14 @@ fn archived_saga_can_be_reloaded_and_compensated() {
 fn compensation_undoes_a_failed_or_running_child_saga() {
     let broken = Rc::new(Cell::new(true));
     let is_broken = Rc::clone(&broken);
+
     let mut harness = start_with_child(move |call| match &*call.service.method {
         "y" if is_broken.get() => fails_with("E"),
         method => succeeds_with(json!(method)),
     });
     // A failed child saga throws no exception, so the parent continues, as in Seata.
     harness.assert_history("UN", &["A SU", "B UN", "C SU"]);
+
     broken.set(false);
     harness.compensate(json!({})).unwrap();
     harness.assert_history(
@@ -300,6 +317,7 @@ fn compensation_undoes_a_failed_or_running_child_saga() {
 fn retried_child_saga_resumes_at_its_failed_state() {
     let broken = Rc::new(Cell::new(true));
     let is_broken = Rc::clone(&broken);
+
     let child = build_definition(
         "child",
         json!(null),
@@ -310,6 +328,7 @@ fn retried_child_saga_resumes_at_its_failed_state() {
         json!(null),
         json!({"A": {"Type": "SubStateMachine", "StateMachineName": "child"}}),
     );
+
     let mut harness =
         SagaHarness::with_definition(&child, move |call| match &*call.service.method {
             "y" if is_broken.get() => fails_with("E"),
@@ -318,6 +337,7 @@ fn retried_child_saga_resumes_at_its_failed_state() {
     harness.define(&parent);
     harness.start("parent", json!({})).unwrap();
     harness.assert_history("UN", &["A UN"]);
+
     broken.set(false);
     harness.advance_to(1_000);
     harness.assert_history("SU", &["A UN", "A SU"]);
@@ -338,11 +358,13 @@ fn recursive_or_missing_child_sagas_stop_the_parent() {
             json!({"A": {"Type": "SubStateMachine", "StateMachineName": "one"}}),
         ),
     );
+
     let mut harness = SagaHarness::with_definition(&first, echo_method_name);
     harness.define(&second);
     harness.start("one", json!({})).unwrap();
     assert_eq!(harness.sagas.len(), 17);
     assert!(!harness.saga().is_running);
+
     let missing = build_definition(
         "missing",
         json!(null),
@@ -355,6 +377,7 @@ fn recursive_or_missing_child_sagas_stop_the_parent() {
         saga.exception.as_ref().unwrap().code,
         Some(Code::SubMachine)
     );
+
     // A child that never started needs no compensation.
     let compensate = Command::Compensate {
         saga: "x".into(),

@@ -18,12 +18,14 @@ fn input_and_output_are_evaluated_and_nulls_are_omitted() {
         "A": service_task("a", json!({"Input": [{"x": "$.[x]", "none": "$.[none]", "list": ["$.[none]", "$.[x]"], "fix": "a"}, "$.[none]"], "Output": {"r": "$.#root", "code": "$.code", "y": 1}, "Next": "B"})),
         "B": service_task("b", json!({"Input": ["$.[r]", "$.[code] + 1", "$.[y]"]})),
     });
+
     let harness = run_saga(states, json!({"x": 1, "none": null}), |call| {
         match &*call.service.method {
             "a" => succeeds_with(json!({"code": 7})),
             _ => succeeds_with(Value::Null),
         }
     });
+
     assert_eq!(
         harness.calls,
         [
@@ -52,6 +54,7 @@ fn state_that_ran_before_an_input_error_is_still_compensated() {
     let states = json!({
         "A": service_task("a", json!({"CompensateState": "Undo", "Input": ["$.[x].y"]})), "Undo": service_task("undo", json!(null)),
     });
+
     let mut harness = run_saga(states, json!({"x": {"y": 1}}), move |call| {
         match &*call.service.method {
             "a" if should_fail.replace(false) => network_failure(Kind::ReadTimeout),
@@ -59,6 +62,7 @@ fn state_that_ran_before_an_input_error_is_still_compensated() {
         }
     });
     harness.assert_history("UN", &["A UN"]);
+
     harness.forward(json!({"x": null})).unwrap();
     harness.assert_history("UN", &["A UN"]);
     harness.compensate(json!({})).unwrap();
@@ -71,6 +75,7 @@ fn choice_takes_the_first_true_condition() {
         "A": {"Type": "Choice", "Choices": [{"Expression": "[x] > 5", "Next": "B"}, {"Expression": "[x] > 1", "Next": "C"}], "Default": "D"},
         "B": service_task("b", json!(null)), "C": service_task("c", json!(null)), "D": {"Type": "Fail", "ErrorCode": "E", "Message": "m"},
     });
+
     for (x, status, history) in [
         (9, "SU", vec!["B SU"]),
         (3, "SU", vec!["C SU"]),
@@ -79,6 +84,7 @@ fn choice_takes_the_first_true_condition() {
         let harness = run_saga(states.clone(), json!({"x": x}), echo_method_name);
         harness.assert_history(status, &history);
     }
+
     let harness = run_saga(states, json!({"x": 0}), echo_method_name);
     assert_eq!(
         harness.saga().vars.get("_statemachine_error_code_"),
@@ -90,6 +96,7 @@ fn choice_takes_the_first_true_condition() {
 fn statuses_are_decided_by_rules_exceptions_and_updates() {
     let states_with = |attributes: Value| json!({"A": service_task("a", attributes)});
     let rules = json!({"Status": {"#root.code == 'S'": "SU", "#root.code == 'U'": "UN", "$Exception{Known}": "FA", "$Exception{java.lang.Throwable}": "UN"}});
+
     for (attributes, outcome, status) in [
         (rules.clone(), succeeds_with(json!({"code": "S"})), "SU"),
         (rules.clone(), succeeds_with(json!({"code": "U"})), "UN"),
@@ -152,6 +159,7 @@ fn caught_exception_does_not_affect_the_next_states_status() {
         "A": service_task("a", json!({"Catch": [{"Exceptions": ["Other"], "Next": "C"}, {"Exceptions": ["Base"], "Next": "B"}], "Next": "C"})),
         "B": service_task("b", json!({"CompensateState": "Undo", "Next": "C"})), "C": service_task("c", json!(null)), "Undo": service_task("undo", json!(null)),
     });
+
     let harness = run_saga(states, json!({}), |call| match &*call.service.method {
         "a" => Some(Outcome::Exception(Exception {
             ancestors: vec!["Base".into()],
@@ -159,6 +167,7 @@ fn caught_exception_does_not_affect_the_next_states_status() {
         })),
         method => succeeds_with(json!(method)),
     });
+
     harness.assert_history("UN", &["A FA", "B SU", "C SU"]);
     assert_eq!(
         &*harness.saga().exception.as_ref().unwrap().class,
@@ -170,6 +179,7 @@ fn caught_exception_does_not_affect_the_next_states_status() {
 fn retries_follow_the_backoff_of_their_rule() {
     let retry = json!([{"Exceptions": ["Business"], "IntervalSeconds": 2, "MaxAttempts": 1, "BackoffRate": 1.0}, {"IntervalSeconds": 1.5, "MaxAttempts": 4, "BackoffRate": 2}]);
     let states = json!({"A": service_task("a", json!({"Retry": retry, "IsForUpdate": true}))});
+
     let mut harness = run_saga(states, json!({}), |call| {
         if call.attempt == 2 {
             fails_with("Business")
@@ -177,10 +187,12 @@ fn retries_follow_the_backoff_of_their_rule() {
             network_failure(Kind::Connect)
         }
     });
+
     assert!(harness.saga().is_running);
     harness.advance_to(17_499);
     assert!(harness.saga().is_running);
     harness.advance_to(18_000);
+
     let times: Vec<u64> = harness
         .calls
         .iter()
@@ -188,6 +200,7 @@ fn retries_follow_the_backoff_of_their_rule() {
         .collect();
     // Connect +1.5, Business +2, Connect +3, +6, +9: interval * rate * count.
     assert_eq!(times[..5], [0, 1_500, 3_500, 6_500, 12_500]);
+
     harness.advance_to(21_500);
     assert_eq!(harness.calls.len(), 6);
     // The second attempt may have been executed.
@@ -198,6 +211,7 @@ fn retries_follow_the_backoff_of_their_rule() {
 fn unknown_outcome_survives_a_later_connection_failure() {
     let retry = json!([{"Exceptions": ["java.lang.Throwable"], "IntervalSeconds": 1, "MaxAttempts": 1, "BackoffRate": 1}]);
     let rules = json!({"$Exception{Known}": "FA"});
+
     for (first, last, status) in [
         (
             network_failure(Kind::ReadTimeout),
@@ -263,6 +277,7 @@ fn duplicate_and_unknown_responses_are_ignored() {
         harness.deliver_outcome(a, succeeds_with(json!(2)).unwrap()),
         Reply::Late
     );
+
     let mut unknown_call = a;
     unknown_call.saga.slot = 77;
     assert_eq!(
@@ -275,6 +290,7 @@ fn duplicate_and_unknown_responses_are_ignored() {
 #[test]
 fn asynchronous_state_does_not_block_the_saga() {
     let states = json!({"A": service_task("a", json!({"IsAsync": true, "Output": {"r": "$.#root"}, "Next": "B"})), "B": service_task("b", json!(null))});
+
     let mut harness = SagaHarness::new(Config::default(), |call| {
         if &*call.service.method == "a" {
             None
@@ -284,11 +300,13 @@ fn asynchronous_state_does_not_block_the_saga() {
     });
     harness.define(&build_definition("m", json!(null), states));
     harness.start("m", json!({})).unwrap();
+
     // The saga stays in the engine until the call has an outcome.
     harness.assert_history("SU", &["A SU", "B SU"]);
     assert_eq!(harness.sagas.outstanding().count(), 1);
     let forget = Command::Forget { saga: "s".into() };
     assert_eq!(harness.apply(forget), Err(Refused::Running("s".into())));
+
     let a = harness.unanswered[0];
     harness.deliver_outcome(a, succeeds_with(json!(1)).unwrap());
     assert_eq!((harness.ended.len(), harness.sagas.len()), (1, 0));
@@ -301,6 +319,7 @@ fn update_without_a_compensation_stops_compensation() {
         "A": service_task("a", json!({"IsForUpdate": true, "Next": "B"})), "B": service_task("b", json!({"Catch": [{"Exceptions": ["java.lang.Exception"], "Next": "C"}]})),
         "C": {"Type": "CompensationTrigger"},
     });
+
     let harness = run_saga(states, json!({}), |call| {
         if &*call.service.method == "b" {
             fails_with("E")
@@ -308,6 +327,7 @@ fn update_without_a_compensation_stops_compensation() {
             succeeds_with(json!(1))
         }
     });
+
     harness.assert_history("UN", &["A SU", "B FA"]);
     assert_eq!(
         harness.saga().exception.as_ref().unwrap().code,
@@ -328,6 +348,7 @@ fn persist_mode_update_overwrites_retried_records() {
     let both = json!({"IsRetryPersistModeUpdate": true, "IsCompensatePersistModeUpdate": true});
     let count = Rc::new(Cell::new(0));
     let counter = Rc::clone(&count);
+
     let mut harness = SagaHarness::with_definition(&two_step_definition(both), move |call| {
         counter.set(counter.get() + 1);
         match &*call.service.method {
@@ -336,11 +357,13 @@ fn persist_mode_update_overwrites_retried_records() {
             method => succeeds_with(json!(method)),
         }
     });
+
     harness.start("two", json!({})).unwrap();
     for _ in 0..3 {
         let _ = harness.forward(json!({}));
     }
     harness.assert_history("SU", &["A SU", "B SU"]);
+
     for _ in 0..4 {
         harness.compensate(json!({})).unwrap();
     }
@@ -353,14 +376,17 @@ fn script_task_runs_without_a_participant_call() {
         "A": {"Type": "ScriptTask", "ScriptContent": "if (x > 3) { throw new IllegalStateException('large') }; return 'x' + x", "Input": [{"x": "$.[x]"}], "Output": {"y": "$.#root"}, "Next": "B", "Catch": [{"Exceptions": ["java.lang.RuntimeException"], "Next": "C"}]},
         "B": service_task("b", json!({"Input": ["$.[y]"]})), "C": {"Type": "Fail"},
     });
+
     let harness = run_saga(states.clone(), json!({"x": 1}), echo_method_name);
     assert_eq!(harness.calls, ["0 b [\"x1\"]"]);
+
     let harness = run_saga(states.clone(), json!({"x": 4}), echo_method_name);
     harness.assert_history("FA", &[]);
     assert_eq!(
         &*harness.saga().exception.as_ref().unwrap().class,
         "java.lang.IllegalStateException"
     );
+
     let harness = run_saga(states, json!({}), echo_method_name);
     assert_eq!(harness.calls, ["0 b [\"xnull\"]"]);
 }
@@ -376,6 +402,7 @@ fn endless_cycle_stops_at_the_step_or_history_limit() {
         harness.saga().exception.as_ref().unwrap().code,
         Some(Code::TooLarge)
     );
+
     let states = json!({
         "A": service_task("a", json!({"Next": "B"})),
         "B": {"Type": "Choice", "Choices": [{"Expression": "[never] == 1", "Next": "C"}], "Default": "A"}, "C": {"Type": "Succeed"},
@@ -395,10 +422,12 @@ fn exceeding_a_limit_is_rejected_with_a_specific_error() {
         machines_max: 1,
         ..config_retaining_ended()
     };
+
     let big = "x".repeat(200);
     let result = big.clone();
     let mut harness = SagaHarness::new(config, move |_| succeeds_with(json!(result)));
     harness.define(&two_step_definition(json!(null)));
+
     let second_definition = Command::Define {
         tenant: TENANT.into(),
         text: build_definition("other", json!(null), json!({"A": {"Type": "Succeed"}})).to_string(),
@@ -415,6 +444,7 @@ fn exceeding_a_limit_is_rejected_with_a_specific_error() {
         harness.start("none", json!({})),
         Err(Refused::NoSuchMachine("none".into()))
     );
+
     harness.start("two", json!({})).unwrap();
     // A call with an oversized result was still executed.
     harness.assert_history("UN", &["A UN"]);
@@ -422,11 +452,13 @@ fn exceeding_a_limit_is_rejected_with_a_specific_error() {
         harness.start("two", json!({})),
         Err(Refused::SagaExists("s".into()))
     );
+
     harness.start_as("t", "two", json!({})).unwrap();
     assert_eq!(
         harness.start_as("u", "two", json!({})),
         Err(Refused::TooMuch("live sagas", 2))
     );
+
     let forget = |saga: &str| Command::Forget { saga: saga.into() };
     assert_eq!(
         harness.apply(forget("u")),
@@ -434,6 +466,7 @@ fn exceeding_a_limit_is_rejected_with_a_specific_error() {
     );
     harness.apply(forget("t")).unwrap();
     harness.start_as("u", "two", json!({})).unwrap();
+
     assert!(matches!(
         harness.apply(Command::Define {
             tenant: TENANT.into(),
@@ -449,6 +482,7 @@ fn value_nesting_and_variable_count_are_limited() {
         "A": service_task("a", json!({"Input": [{"p": "$.[p]"}], "Output": {"p": "$.#root"}, "Next": "B"})),
         "B": {"Type": "Choice", "Choices": [{"Expression": "[never] == 1", "Next": "C"}], "Default": "A"}, "C": {"Type": "Succeed"},
     });
+
     let deep = run_saga(states, json!({"p": 1}), |call| {
         succeeds_with(Value::clone(&call.args[0]))
     });
@@ -457,6 +491,7 @@ fn value_nesting_and_variable_count_are_limited() {
         Some(Code::TooLarge)
     );
     assert!(deep.saga().records.len() < 110);
+
     let many: serde_json::Map<String, Value> = (0..1_001)
         .map(|number| (number.to_string(), json!(1)))
         .collect();
@@ -473,6 +508,7 @@ fn business_keys_are_unique_among_live_sagas() {
     let names = Rc::new(RefCell::new(Vec::new()));
     let mut harness = SagaHarness::new(Config::default(), |_| None);
     harness.define(&build_definition("m", json!(null), json!({"A": service_task("a", json!({"Input": ["$.[_business_key_]", {"n": "$Sequence.BUSINESS_KEY|SIMPLE"}]}))})));
+
     let start = |id: &str| Command::Start {
         id: id.into(),
         machine: "m".into(),
@@ -480,9 +516,11 @@ fn business_keys_are_unique_among_live_sagas() {
         business_key: Some("order 1".into()),
         params: Vars::default(),
     };
+
     harness.apply(start("s")).unwrap();
     names.borrow_mut().push(harness.calls[0].clone());
     assert_eq!(*names.borrow(), [r#"0 a ["order 1",{"n":"s-0"}]"#]);
+
     assert_eq!(
         harness.apply(start("t")),
         Err(Refused::BusinessKeyInUse("order 1".into()))
@@ -491,6 +529,7 @@ fn business_keys_are_unique_among_live_sagas() {
         harness.saga().vars.get("A_business_key_"),
         Some(&json!("s-0"))
     );
+
     let call = harness.unanswered[0];
     harness.deliver_outcome(call, succeeds_with(json!(1)).unwrap());
     harness.apply(start("t")).unwrap();
@@ -508,10 +547,12 @@ fn new_semantics_apply_only_after_the_log_version_is_raised() {
         tenant: TENANT.into(),
         text: text.into(),
     };
+
     harness.sagas.in_version(1);
     let commented = choice.replace("{\"Name\"", "{/* larger */ \"Name\"");
     assert!(harness.apply(define(&commented)).is_err());
     harness.apply(define(choice)).unwrap();
+
     let params = json!({"order": {"amount": {"$decimal": "199.90"}}});
     harness.start_as("old", "m", params.clone()).unwrap();
     assert_eq!(harness.sagas.get("old").unwrap().status, Status::Failed);
@@ -534,6 +575,7 @@ fn new_semantics_apply_only_after_the_log_version_is_raised() {
 fn the_list_of_definitions_continues_after_any_entry() {
     let definitions = [("", "b"), ("x", "a"), ("x", "c"), ("y", "a")];
     let mut sagas = Sagas::new(Config::default());
+
     for (tenant, name) in definitions {
         let text = json!({"Name": name, "StartState": "s", "States": {"s": {"Type": "Succeed"}}});
         let define = Command::Define {
@@ -542,6 +584,7 @@ fn the_list_of_definitions_continues_after_any_entry() {
         };
         sagas.apply(0, define, &mut Vec::new()).unwrap();
     }
+
     for listed in 0..=definitions.len() {
         let rest = sagas.latest_machines(definitions[..listed].last().copied());
         let rest: Vec<_> = rest

@@ -85,12 +85,14 @@ fn corpus_expressions_evaluate_to_the_expected_values() {
 #[test]
 fn call_results_expose_their_fields_as_properties() {
     let result = json!({"code": "S", "list": []});
+
     let eval = |text: &str| {
         let expression = Expr::parse(text).unwrap();
         expression
             .eval(Root::Value(&result))
             .map(|value| value.into_owned())
     };
+
     assert_eq!(eval("code == 'S'").unwrap(), json!(true));
     assert_eq!(
         eval("#root != null && #root.size() > 0").unwrap(),
@@ -101,6 +103,7 @@ fn call_results_expose_their_fields_as_properties() {
         eval("return.code == 'S'").unwrap_err().to_string(),
         "property or field `return` cannot be found"
     );
+
     let null_result = Value::Null;
     let is_empty = Expr::parse("#root == null || #root.size() == 0").unwrap();
     assert!(is_empty.holds(Root::Value(&null_result)).unwrap());
@@ -124,6 +127,7 @@ fn eval_on_java_order(text: &str) -> Result<Value, String> {
         "day": {"$localDate": "2020-09-13"}, "next": {"$localDate": "2020-09-14"},
         "uuid": {"$uuid": "123e4567-e89b-12d3-a456-426614174000"},
     }));
+
     let expression = Expr::parse(text).map_err(|error| error.to_string())?;
     let value = expression
         .eval(Root::vars(&vars))
@@ -343,6 +347,7 @@ fn nesting_length_and_evaluation_steps_are_limited() {
     let minus = "-".repeat(10_000) + "1";
     let either = "true ? 1 : ".repeat(5_000) + "1";
     let or = "true".to_owned() + &" || true".repeat(5_000);
+
     for text in [&nested, &chain, &dots, &not, &minus, &either, &or] {
         assert!(
             eval_on_saga_vars(text)
@@ -350,16 +355,19 @@ fn nesting_length_and_evaluation_steps_are_limited() {
                 .contains("more than 128 levels deep")
         );
     }
+
     assert!(
         eval_on_saga_vars(&" ".repeat(70_000))
             .unwrap_err()
             .contains("the maximum is 65536")
     );
+
     let quadratic = "[collection].?[#root[collection].?[#root[collection].?[#root[collection].?[#root[collection].?[#root[collection].?[true].size() > 0].size() > 0].size() > 0].size() > 0].size() > 0].size()";
     assert_eq!(
         eval_on_saga_vars(quadratic).unwrap_err(),
         "evaluation exceeded the limit of 100000 steps"
     );
+
     let wide: Vec<u32> = (0..50_000).collect();
     let wide = vars_from_json(json!({"l": wide}));
     for text in [
@@ -375,6 +383,7 @@ fn nesting_length_and_evaluation_steps_are_limited() {
             "{text}"
         );
     }
+
     let long = vars_from_json(json!({"t": "x".repeat(600_000)}));
     let twice = Expr::parse("[t] + [t]").unwrap();
     assert!(twice.eval(Root::vars(&long)).is_err());
@@ -388,6 +397,7 @@ fn corpus_groovy_scripts_return_or_throw() {
             .run(&vars_from_json(variables))
             .unwrap()
     };
+
     let text =
         "if(throwException){ throw new RuntimeException(\"test\") } else { 'hello ' + inputA }";
     let thrown = run(text, json!({"throwException": true, "inputA": 1})).unwrap_err();
@@ -395,6 +405,7 @@ fn corpus_groovy_scripts_return_or_throw() {
         (thrown.class.as_str(), thrown.message.as_str()),
         ("java.lang.RuntimeException", "test")
     );
+
     assert_eq!(
         run(text, json!({"throwException": "", "inputA": 1})).unwrap(),
         json!("hello 1")
@@ -403,6 +414,7 @@ fn corpus_groovy_scripts_return_or_throw() {
         run("return 'hello ' + inputA; 2", json!({"inputA": "x"})).unwrap(),
         json!("hello x")
     );
+
     let unknown = Program::parse("inputA").unwrap().run(&Vars::default());
     assert_eq!(unknown.unwrap_err().to_string(), "no such variable: inputA");
 }
@@ -473,6 +485,7 @@ fn parse_and_evaluate(text: &str) {
     let value = Value::Object(map.clone());
     let mut vars = Vars::default();
     vars.extend(map);
+
     if let Ok(expression) = Expr::parse(text) {
         let _ = expression.eval(Root::vars(&vars));
         let _ = expression.eval(Root::Value(&value));
@@ -490,6 +503,7 @@ fn lookups_in_large_java_values_count_toward_the_step_limit() {
     let vars = vars_from_json(json!({
         "map": {"$map": pairs}, "text": "a".repeat(60_000), "list": [1, 2, 3, 4, 5, 6, 7, 8, 9],
     }));
+
     for text in [
         "[list].![[map]]",
         "[map][59999] + [map][59998]",
@@ -500,11 +514,13 @@ fn lookups_in_large_java_values_count_toward_the_step_limit() {
         let actual = expression.eval(Root::vars(&vars));
         assert!(actual.is_err(), "{text}: {actual:?}");
     }
+
     let single_lookup = Expr::parse("[map][59999]").unwrap();
     assert_eq!(
         *single_lookup.eval(Root::vars(&vars)).unwrap(),
         json!(59_999)
     );
+
     // A typical pattern for email addresses.
     let mail =
         r"'ann@shop.org' matches '[A-Za-z0-9._%+-]{1,64}@[A-Za-z0-9.-]{1,255}\.[A-Za-z]{2,6}'";

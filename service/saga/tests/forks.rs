@@ -20,6 +20,7 @@ fn fork_definition(fork: Value, changes: Value) -> Value {
         "Undo": service_task("undoA", json!(null)), "UndoB": service_task("undoB", json!(null)), "UndoC": service_task("undoC", json!(null)), "UndoE": service_task("undoE", json!(null)),
         "Back": {"Type": "CompensationTrigger", "Next": "Failed"}, "Failed": {"Type": "Fail"},
     }));
+
     let mut attributes = json_object(json!({"Type": "Fork", "Branches": ["B", "C"]}));
     attributes.extend(json_object(fork));
     states.insert("Fork".into(), attributes.into());
@@ -55,9 +56,11 @@ fn branches_run_concurrently_and_the_join_waits_for_all() {
             },
         );
     assert_eq!(called_methods(&harness), ["a", "b", "c"]);
+
     let (b, c) = (harness.unanswered[0], harness.unanswered[1]);
     harness.deliver_outcome(b, succeeds_with(json!(1)).unwrap());
     harness.assert_history("RU", &["A SU", "B SU", "C RU"]);
+
     harness.deliver_outcome(c, succeeds_with(json!(1)).unwrap());
     harness.assert_history("SU", &["A SU", "B SU", "C SU", "E SU", "D SU"]);
 }
@@ -81,6 +84,7 @@ fn fork_respects_its_concurrency_limit() {
 fn failed_branch_waits_for_the_others_and_is_retried_alone() {
     let broken = Rc::new(Cell::new(true));
     let is_broken = Rc::clone(&broken);
+
     let mut harness =
         start_fork_saga(
             &fork_definition(json!(null), json!(null)),
@@ -91,9 +95,11 @@ fn failed_branch_waits_for_the_others_and_is_retried_alone() {
             },
         );
     harness.assert_history("RU", &["A SU", "B UN", "C RU"]);
+
     let c = harness.unanswered[0];
     harness.deliver_outcome(c, succeeds_with(json!(1)).unwrap());
     harness.assert_history("UN", &["A SU", "B UN", "C SU", "E SU"]);
+
     broken.set(false);
     harness.advance_to(1_000);
     harness.assert_history("SU", &["A SU", "B UN", "C SU", "E SU", "B SU", "D SU"]);
@@ -103,6 +109,7 @@ fn failed_branch_waits_for_the_others_and_is_retried_alone() {
 #[test]
 fn compensation_waits_for_the_other_branches_and_undoes_them_all() {
     let changes = json!({"B": service_task("b", json!({"CompensateState": "UndoB", "Next": "Join", "Catch": [{"Exceptions": ["E"], "Next": "Back"}]}))});
+
     let mut harness = start_fork_saga(&fork_definition(json!(null), changes), |call| match &*call
         .service
         .method
@@ -112,6 +119,7 @@ fn compensation_waits_for_the_other_branches_and_undoes_them_all() {
         method => succeeds_with(json!(method)),
     });
     assert_eq!(called_methods(&harness), ["a", "b", "c"]);
+
     let c = harness.unanswered[0];
     harness.deliver_outcome(c, succeeds_with(json!(1)).unwrap());
     harness.assert_history(
@@ -132,8 +140,10 @@ fn join_timeout_stops_the_saga() {
             method => succeeds_with(json!(method)),
         },
     );
+
     harness.advance_to(4_999);
     harness.assert_history("RU", &["A SU", "B SU", "C SU", "E RU"]);
+
     harness.advance_to(5_000);
     harness.assert_history("UN", &["A SU", "B SU", "C SU", "E UN"]);
     assert_eq!(
@@ -160,6 +170,7 @@ fn nested_forks_run_and_recover() {
         "SU",
         &["A SU", "C SU", "F SU", "E SU", "G SU", "H SU", "D SU"],
     );
+
     let broken = Rc::new(Cell::new(true));
     let is_broken = Rc::clone(&broken);
     let mut harness = start_nested_fork_saga(move |call| match &*call.service.method {
@@ -167,6 +178,7 @@ fn nested_forks_run_and_recover() {
         method => succeeds_with(json!(method)),
     });
     harness.assert_history("UN", &["A SU", "C SU", "F SU", "E SU", "G UN"]);
+
     broken.set(false);
     harness.advance_to(1_000);
     harness.assert_history(
@@ -215,9 +227,11 @@ fn start_fork_saga_with_loop(
 fn loop_in_a_branch_runs_concurrently_with_other_branches() {
     let mut harness = start_fork_saga_with_loop(|_| None, json!({"all": [1, 2, 3]}));
     assert_eq!(called_methods(&harness), ["a"]);
+
     let a = harness.unanswered[0];
     harness.deliver_outcome(a, succeeds_with(json!(1)).unwrap());
     assert_eq!(called_methods(&harness)[1..], ["b", "b", "c"]);
+
     let (first, second, c) = (
         harness.unanswered[1],
         harness.unanswered[2],
@@ -229,6 +243,7 @@ fn loop_in_a_branch_runs_concurrently_with_other_branches() {
     harness.deliver_outcome(second, succeeds_with(json!(1)).unwrap());
     harness.deliver_outcome(first, succeeds_with(json!(1)).unwrap());
     assert_eq!(called_methods(&harness)[4..], ["e", "b"]);
+
     let last = harness.unanswered[5];
     harness.deliver_outcome(last, succeeds_with(json!(1)).unwrap());
     harness.assert_history(
@@ -249,6 +264,7 @@ fn loop_in_a_branch_runs_concurrently_with_other_branches() {
 fn recovery_retries_only_the_failed_loop_elements_of_a_branch() {
     let broken = Rc::new(Cell::new(true));
     let is_broken = Rc::clone(&broken);
+
     let mut harness = start_fork_saga_with_loop(
         move |call| match (&*call.service.method, call.element) {
             ("b", Some(1)) if is_broken.get() => fails_with("E"),
@@ -260,6 +276,7 @@ fn recovery_retries_only_the_failed_loop_elements_of_a_branch() {
         "UN",
         &["A SU", "B-loop-0 SU", "B-loop-1 UN", "C SU", "E SU"],
     );
+
     broken.set(false);
     harness.advance_to(1_000);
     harness.assert_history(
@@ -286,6 +303,7 @@ fn loop_elements_in_a_branch_are_compensated_in_reverse_order() {
         json!({"all": [1, 2]}),
     );
     harness.assert_history("UN", &["A SU", "B-loop-0 SU", "B-loop-1 SU", "C UN"]);
+
     harness.compensate(json!({})).unwrap();
     let undone: Vec<&str> = harness
         .calls
@@ -304,12 +322,14 @@ fn loops_in_two_branches_are_independent() {
             json!({"Next": "Join", "Input": ["$.[one]"], "Loop": {"Collection": format!("$.[{method}s]"), "ElementVariableName": "one"}}),
         )
     };
+
     let changes = json!({"B": element("b"), "C": element("c")});
     let mut harness =
         SagaHarness::with_definition(&fork_definition(json!(null), changes), |_| None);
     harness
         .start("fork", json!({"bs": [1, 2], "cs": ["x"]}))
         .unwrap();
+
     for _ in 0..4 {
         let next = *harness.unanswered.last().unwrap();
         harness.deliver_outcome(next, succeeds_with(json!(1)).unwrap());
@@ -320,6 +340,7 @@ fn loops_in_two_branches_are_independent() {
         .map(|call| call.split_once(' ').unwrap().1)
         .collect();
     assert_eq!(calls, ["a []", "b [1]", "c [\"x\"]"]);
+
     let b = harness.unanswered[1];
     harness.deliver_outcome(b, succeeds_with(json!(1)).unwrap());
     let b = *harness.unanswered.last().unwrap();
@@ -338,13 +359,16 @@ fn join_timeout_abandons_a_running_loop() {
         json!({"AwaitTimeout": 5_000}),
         json!({"B": service_task("b", element)}),
     );
+
     let mut harness = SagaHarness::with_definition(&machine, |call| match &*call.service.method {
         "b" => None,
         method => succeeds_with(json!(method)),
     });
+
     harness.start("fork", json!({"all": [1, 2]})).unwrap();
     harness.advance_to(5_000);
     harness.assert_history("UN", &["A SU", "B-loop-0 UN", "C SU", "E SU"]);
+
     let b = harness.unanswered[0];
     assert_eq!(
         harness.deliver_outcome(b, succeeds_with(json!(1)).unwrap()),

@@ -37,6 +37,7 @@ impl ComparisonHarness {
     fn apply(&mut self, command: Command) -> Result<(), Refused> {
         let mut effects = Vec::new();
         self.sagas.apply(self.now_ms, command, &mut effects)?;
+
         let mut pending = std::collections::VecDeque::from(effects);
         loop {
             while let Some(effect) = pending.pop_front() {
@@ -54,10 +55,12 @@ impl ComparisonHarness {
                     .unwrap();
                 pending.extend(effects);
             }
+
             // Advance the time through retry delays.
             if !self.sagas.iter().any(|saga| saga.is_running) {
                 return Ok(());
             }
+
             self.now_ms = self.now_ms.max(self.sagas.due_ms().unwrap());
             let mut effects = Vec::new();
             self.sagas
@@ -98,14 +101,17 @@ fn replayed_java_responses_produce_the_recorded_histories() {
         retention_ms: u64::MAX / 2,
         ..Config::default()
     };
+
     let records = include_str!("data/shop-histories.jsonl").lines();
     let records: Vec<Value> = records
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
     assert_eq!(records.len(), 34);
+
     for record in &records {
         let (mut responses, mut misses) = (record["answers"].as_array().unwrap().clone(), 0);
         let all_responses = responses.clone();
+
         let respond = move |call: &Call| {
             let state = match call.element {
                 Some(index) => format!("{}-loop-{index}", call.service.state),
@@ -129,6 +135,7 @@ fn replayed_java_responses_produce_the_recorded_histories() {
                         json!([state, [], call.args[0], null])
                     }),
             };
+
             Some(match response[3].as_array() {
                 None => Outcome::Value(response[2].clone().into()),
                 Some(thrown) => Outcome::Exception(Exception {
@@ -137,11 +144,13 @@ fn replayed_java_responses_produce_the_recorded_histories() {
                 }),
             })
         };
+
         let mut harness = harness::SagaHarness::new(config.clone(), respond);
         for (_, text) in files.iter().filter(|(_, text)| load(text).is_ok()) {
             let (tenant, text) = (harness::TENANT.into(), text.clone());
             harness.apply(Command::Define { tenant, text }).unwrap();
         }
+
         // If two files define the same name, the last one wins.
         let text = files
             .iter()
@@ -151,6 +160,7 @@ fn replayed_java_responses_produce_the_recorded_histories() {
             .clone();
         let tenant = harness::TENANT.into();
         harness.apply(Command::Define { tenant, text }).unwrap();
+
         harness
             .start(
                 record["machine"].as_str().unwrap(),
@@ -159,6 +169,7 @@ fn replayed_java_responses_produce_the_recorded_histories() {
             .unwrap();
         harness.advance_to(60_000);
         assert_matches_record(record, "", &harness);
+
         match record["then"].as_str() {
             Some("forward") => drop(harness.forward(record["thenParams"].clone())),
             Some(_) => drop(harness.compensate(record["thenParams"].clone())),
@@ -244,6 +255,7 @@ fn histories_of_own_definitions_match_those_of_seatas_engine() {
         include_str!("data/own-scenarios.json"),
         include_str!("data/own-histories.jsonl"),
     );
+
     let unknown: Vec<&String> = differing
         .iter()
         .filter(|line| {
@@ -252,6 +264,7 @@ fn histories_of_own_definitions_match_those_of_seatas_engine() {
             })
         })
         .collect();
+
     println!("{agreed} agree, {} differ", differing.len());
     for line in &unknown {
         println!("{line}");
@@ -277,6 +290,7 @@ fn compare_histories(
         now_ms: 1,
         started: 0,
     };
+
     let scenarios: Vec<Value> = serde_json::from_str(scenarios).unwrap();
     let mut expected: BTreeMap<String, Vec<Value>> = BTreeMap::new();
     for line in histories.lines() {
@@ -284,6 +298,7 @@ fn compare_histories(
         let file = line["file"].as_str().unwrap().to_owned();
         expected.entry(file).or_default().push(line);
     }
+
     let mut agreed = 0;
     let mut differing = Vec::new();
     for (file, text) in files {
@@ -308,12 +323,15 @@ fn compare_histories(
             }
         }
     }
+
     for (file, text) in files {
         let Some(seata) = expected.get(file) else {
             continue;
         };
+
         harness.define(text);
         let machine = load(text).unwrap().name.to_string();
+
         let mut own_scenarios: Vec<Value> = scenarios
             .iter()
             .filter(|scenario| scenario["machine"] == *machine)
@@ -323,6 +341,7 @@ fn compare_histories(
             own_scenarios.push(json!({"machine": machine, "params": {"a": 1}}));
         }
         assert_eq!(own_scenarios.len(), seata.len(), "{file}");
+
         for (scenario, seata) in own_scenarios.iter().zip(seata) {
             let diwan = normalize_history(run_scenario(&mut harness, file, scenario));
             let seata = normalize_history(seata.clone());
@@ -330,6 +349,7 @@ fn compare_histories(
                 agreed += 1;
                 continue;
             }
+
             let mut line = format!(
                 "{machine} {} {}\n",
                 scenario["params"],
@@ -351,6 +371,7 @@ fn compare_histories(
             differing.push(line);
         }
     }
+
     (agreed, differing)
 }
 
@@ -360,6 +381,7 @@ fn run_scenario(harness: &mut ComparisonHarness, file: &str, scenario: &Value) -
     line.insert("file".into(), file.into());
     line.insert("machine".into(), scenario["machine"].clone());
     line.insert("params".into(), scenario["params"].clone());
+
     harness.started += 1;
     let id = format!("saga-{}", harness.started);
     harness.twin.calls.clear();
@@ -373,12 +395,14 @@ fn run_scenario(harness: &mut ComparisonHarness, file: &str, scenario: &Value) -
         })
         .unwrap();
     describe_saga(&mut line, "", harness, &id);
+
     let Some(then) = scenario["then"]
         .as_str()
         .filter(|_| line.get("threw").is_none())
     else {
         return line.into();
     };
+
     harness.twin.calls.clear();
     line.insert("then".into(), then.into());
     let params = scenario["thenParams"]
@@ -395,6 +419,7 @@ fn run_scenario(harness: &mut ComparisonHarness, file: &str, scenario: &Value) -
     } else {
         Command::Compensate { saga, params }
     });
+
     match result {
         Ok(()) => describe_saga(&mut line, "then_", harness, &id),
         Err(Refused::CannotForward(..)) => {
@@ -413,6 +438,7 @@ fn describe_saga(
 ) {
     let saga = harness.sagas.get(id).unwrap();
     let calls = Value::Array(harness.twin.calls.clone());
+
     if let Some(exception) = &saga.exception
         && exception.code.is_some()
     {
@@ -421,6 +447,7 @@ fn describe_saga(
         line.insert(format!("{prefix}calls"), calls);
         return;
     }
+
     line.insert(format!("{prefix}status"), saga.status.name().into());
     line.insert(
         format!("{prefix}compensation_status"),
@@ -439,6 +466,7 @@ fn describe_saga(
 fn describe_states(harness: &ComparisonHarness, saga: &Saga) -> Value {
     let machine: &Machine = harness.sagas.machine(saga.machine).unwrap();
     let name = |number: u32| saga.records[number as usize].name(machine);
+
     saga.records
         .iter()
         .map(|record| {
@@ -448,12 +476,14 @@ fn describe_states(harness: &ComparisonHarness, saga: &Saga) -> Value {
                 Work::CompensateSubMachine => "SUB_MACHINE_COMPENSATION",
                 Work::Script(_) => "SCRIPT_TASK",
             };
+
             let mut entry = Map::new();
             entry.insert("name".into(), record.name(machine).into());
             entry.insert("type".into(), kind.into());
             entry.insert("status".into(), record.status.name().into());
             let compensation = saga.compensation_of(record).map(|status| status.name());
             entry.insert("compensation_status".into(), compensation.into());
+
             if let Some(related) = record.compensates {
                 entry.insert("compensates".into(), name(related).into());
             }
@@ -497,20 +527,24 @@ fn normalize_history(mut line: Value) -> Value {
             _ => {}
         }
     }
+
     mask_generated_values(&mut line);
     for (key, value) in line.as_object_mut().unwrap() {
         if let ("threw" | "then_threw", Some(text)) = (key.as_str(), value.as_str()) {
             *value = normalize_error_message(text).into();
         }
     }
+
     // Where Seata's engine throws, the harness does not print the calls.
     if line.get("then_threw").is_some() {
         line.as_object_mut().unwrap().remove("then_calls");
     }
+
     if line["machine"] == "simpleLoopTestStateMachine" {
         let states = line["states"].as_array().unwrap().clone();
         let calls = line["calls"].as_array().unwrap().clone();
         assert_eq!(states.len(), calls.len());
+
         let mut kept = Vec::new();
         for (state, method, satisfied) in [("FirstState", "foo", 4), ("SecondState", "bar", 4)] {
             let mut of_state: Vec<Value> = states
@@ -529,6 +563,7 @@ fn normalize_history(mut line: Value) -> Value {
             kept.extend(of_state.into_iter().take(satisfied));
             kept.extend(of_method.into_iter().take(satisfied));
         }
+
         line["states"] = kept.into();
         line["calls"] = Value::Null;
     }
@@ -542,6 +577,7 @@ fn normalize_error_message(text: &str) -> &str {
     {
         return "of null";
     }
+
     for words in [
         "No choice matched, maybe it is a bug. Choice state name:",
         "cannot matching status",

@@ -20,6 +20,7 @@ fn reference_to_a_missing_state_is_reported_with_its_location() {
         error.to_string(),
         "m.json:4:12: /States/A/Next: state `B` does not exist"
     );
+
     // Seata does not validate compensation states, and one of its own definitions names a missing
     // one.
     let machine = load(&definition_with_states(
@@ -45,14 +46,17 @@ fn definition_with_comments_is_parsed_as_by_fastjson() {
             "{{\n  // who\n  Name: 'm', /* where */ \"StartState\": 'A',,\n  \"States\": {{ /* it's\n  two */ 'A': {{\"Type\": 'Choice', \"Choices\": [],\n    /* x */ 'Default': '{next}', }},\n    \"B\": {{\"Type\": \"Succeed\"}} }} }} // end"
         )
     };
+
     let machine = load(&text("B")).unwrap();
     assert_eq!((&*machine.name, machine.states.len()), ("m", 2));
     assert!(machine.warnings.is_empty(), "{:?}", machine.warnings);
+
     let error = load_named(Some("m.json"), &text("C")).unwrap_err();
     assert_eq!(
         error.to_string(),
         "m.json:6:24: /States/A/Default: state `C` does not exist"
     );
+
     for (text, message) in [
         (
             "{\n /* Name",
@@ -65,6 +69,7 @@ fn definition_with_comments_is_parsed_as_by_fastjson() {
     ] {
         assert_eq!(load(text).unwrap_err().to_string(), message);
     }
+
     let large = format!("{{\"Name\": \"{}\"}}", "x".repeat(10 << 20));
     assert!(matches!(
         *load(&large).unwrap_err().what,
@@ -81,8 +86,10 @@ fn cycle_without_an_exit_is_rejected() {
         (path.as_str(), cause),
         ("/States/A", Fault::Endless(vec!["A".into(), "B".into()]))
     );
+
     let exit = r#", "Catch": [{"Exceptions": ["E"], "Next": "C"}]}, "C": {"Type": "Fail"}"#;
     load(&definition_with_states(&format!("{cycle}{exit}"))).unwrap();
+
     assert!(matches!(
         load_fault(r#""A": {"Type": "ScriptTask", "ScriptContent": "1", "Next": "A"}"#).1,
         Fault::Endless(_)
@@ -103,6 +110,7 @@ fn unknown_key_warning_suggests_the_nearest_valid_key() {
     let text = definition_with_states(
         r#""A": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "m", "Catches": [], "listener": "", "Retry": [{"MaxAttempt": 1, "MaxAttempts": 2}]}"#,
     );
+
     let machine = load(&text).unwrap();
     let warnings: Vec<String> = machine.warnings.iter().map(ToString::to_string).collect();
     assert_eq!(
@@ -185,8 +193,10 @@ fn invalid_definitions_are_rejected_with_a_path_and_a_reason() {
             (path, cause)
         );
     }
+
     let error = load("{\n \"Name\": }").unwrap_err();
     assert_eq!(error.place.line, Some((2, 10)));
+
     assert!(matches!(
         *load(&" ".repeat((1 << 20) + 1)).unwrap_err().what,
         Fault::TooLarge(_)
@@ -205,6 +215,7 @@ fn fork_branches_must_meet_at_a_single_join() {
         .to_string()
     };
     let task = r#"{"Type": "ServiceTask", "Next": "#;
+
     assert_eq!(
         fork(&format!(
             r#""B": {task}"D"}}, "C": {task}"D"}}, "D": {{"Type": "Succeed"}}"#
@@ -242,14 +253,17 @@ fn pivot_recovery_is_accepted_in_both_spellings() {
             r#"{{"Name": "m", "StartState": "A", {attributes}, "States": {{"A": {{"Type": "Succeed"}}}}}}"#
         ))
     };
+
     let portable =
         load_with(r#""RecoverStrategy": "Forward", "Extensions": {"recover": "Pivot"}"#).unwrap();
     assert_eq!(
         (portable.recover, portable.warnings.len()),
         (Some(Recover::Pivot), 0)
     );
+
     let bare = load_with(r#""RecoverStrategy": "Pivot""#).unwrap();
     assert_eq!(bare.recover, Some(Recover::Pivot));
     assert!(matches!(bare.warnings[0].what, WarningKind::NotSeata(_)));
+
     assert!(load_with(r#""RecoverStrategy": "Backward""#).is_err());
 }

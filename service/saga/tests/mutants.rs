@@ -113,12 +113,14 @@ fn judge_mutant(mutant: &Mutant) -> (Verdict, Option<Violation>, Vec<Finding>) {
             }
         };
     }
+
     let loads = |machine: &Value| diwan_saga::lang::load(&machine.to_string()).is_ok();
     if findings.iter().all(|finding| finding.rule.is_structural())
         || !mutant.machines.iter().all(loads)
     {
         return (Verdict::Structural, None, findings);
     }
+
     match first_violation(&mutant.machines, schedule_count(120)) {
         Some((_, violation)) => (Verdict::Unsafe, Some(violation), findings),
         None if findings.iter().any(|finding| finding.rule.is_structural()) => {
@@ -135,6 +137,7 @@ fn unsafe_mutants_are_rejected() {
         .iter()
         .flat_map(|machines| single_mistake_mutants(machines))
         .collect();
+
     let (next, judged) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
@@ -147,6 +150,7 @@ fn unsafe_mutants_are_rejected() {
             });
         }
     });
+
     let judged = judged.into_inner().unwrap();
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     let mut missed = Vec::new();
@@ -157,10 +161,12 @@ fn unsafe_mutants_are_rejected() {
                 .iter()
                 .for_each(|finding| println!("    {finding}"));
         }
+
         if let Verdict::Missed(description) = verdict {
             missed.push(description.clone());
             continue;
         }
+
         *counts.entry(format!("{verdict:?}")).or_default() += 1;
         if *verdict == Verdict::Unsafe {
             if let Some(violation) = violation {
@@ -173,6 +179,7 @@ fn unsafe_mutants_are_rejected() {
             }
         }
     }
+
     println!("{} mutants: {counts:#?}", all_mutants.len());
     assert!(
         missed.is_empty(),
@@ -180,6 +187,7 @@ fn unsafe_mutants_are_rejected() {
         missed.len(),
         missed.join("\n")
     );
+
     let count = |verdict: Verdict| counts.get(&format!("{verdict:?}")).copied().unwrap_or(0);
     assert!(count(Verdict::Unsafe) >= 500, "{counts:#?}");
 }
@@ -191,10 +199,12 @@ fn unsafe_mutants_with_two_mistakes_are_rejected() {
     let count = std::env::var("MUTANTS").map_or(300, |count| count.parse().unwrap());
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     let mut missed = Vec::new();
+
     for seed in 1..=count {
         let mut random = Random::new(seed);
         let mut first = single_mistake_mutants(&safe[random.below(safe.len())]);
         let first = first.swap_remove(random.below(first.len()));
+
         // A structurally invalid mutant is always rejected, so a second mutation tests nothing.
         if check_errors(&first.machines)
             .iter()
@@ -202,6 +212,7 @@ fn unsafe_mutants_with_two_mistakes_are_rejected() {
         {
             continue;
         }
+
         let mut second = single_mistake_mutants(&first.machines);
         let second = second.swap_remove(random.below(second.len()));
         match judge_mutant(&second).0 {
@@ -212,6 +223,7 @@ fn unsafe_mutants_with_two_mistakes_are_rejected() {
             verdict => *counts.entry(format!("{verdict:?}")).or_default() += 1,
         }
     }
+
     println!("two mistakes: {counts:?}");
     assert!(
         missed.is_empty(),

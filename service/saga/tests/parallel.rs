@@ -17,6 +17,7 @@ fn parallel_definition(attributes: Value, changes: Value) -> Value {
         json!({"Type": "Parallel", "Branches": ["B", "C", "B"], "Output": {"all": "$.#root"}, "Next": "D"}),
     );
     first.extend(json_object(attributes));
+
     let mut states = json_object(json!({
         "B": service_task("b", json!({"Next": "C", "CompensateState": "UndoB", "Input": ["$.[x]"]})),
         "C": service_task("c", json!({"Output": {"c": "$.#root"}})),
@@ -24,6 +25,7 @@ fn parallel_definition(attributes: Value, changes: Value) -> Value {
         "UndoB": service_task("undoB", json!(null)),
         "Back": {"Type": "CompensationTrigger", "Next": "Failed"}, "Failed": {"Type": "Fail"},
     }));
+
     states.insert("A".into(), first.into());
     states.extend(json_object(changes));
     build_definition("parallel", json!(null), states.into())
@@ -47,6 +49,7 @@ fn echo_method(call: &Call) -> Option<Outcome> {
 #[test]
 fn each_branch_runs_one_task_and_the_results_form_a_list() {
     let harness = start_parallel_saga(&parallel_definition(json!(null), json!(null)), echo_method);
+
     harness.assert_history(
         "SU",
         &[
@@ -99,6 +102,7 @@ fn catch_in_a_branch_leaves_the_parallel_after_the_others_finish() {
         "c" => fails_with("E"),
         _ => echo_method(call),
     };
+
     let harness = start_parallel_saga(&parallel_definition(json!(null), caught("D")), respond);
     harness.assert_history(
         "UN",
@@ -109,6 +113,7 @@ fn catch_in_a_branch_leaves_the_parallel_after_the_others_finish() {
             "D SU",
         ],
     );
+
     let harness = start_parallel_saga(
         &parallel_definition(json!({"Parallel": 1}), caught("Back")),
         respond,
@@ -123,6 +128,7 @@ fn catch_in_a_branch_leaves_the_parallel_after_the_others_finish() {
 fn recovery_retries_the_failed_branch_and_starts_the_queued_ones() {
     let broken = Rc::new(Cell::new(true));
     let is_broken = Rc::clone(&broken);
+
     let mut harness = start_parallel_saga(
         &parallel_definition(json!({"Parallel": 1}), json!(null)),
         move |call| match &*call.service.method {
@@ -131,6 +137,7 @@ fn recovery_retries_the_failed_branch_and_starts_the_queued_ones() {
         },
     );
     harness.assert_history("UN", &["A-parallel-0-B SU", "A-parallel-1-C FA"]);
+
     broken.set(false);
     harness.advance_to(1_000);
     harness.assert_history(
@@ -165,6 +172,7 @@ fn branch_errors_are_reported_at_their_source_location() {
         let text = serde_json::to_string_pretty(&parallel_definition(attributes, changes)).unwrap();
         load_named(Some("m.json"), &text).unwrap_err().to_string()
     };
+
     for (attributes, changes, expected) in [
         (
             json!({"Branches": ["B", "Back"]}),
@@ -203,6 +211,7 @@ fn branch_errors_are_reported_at_their_source_location() {
         let messages = fault(attributes, changes);
         assert!(messages.contains(expected), "{messages}");
     }
+
     let text = parallel_definition(
         json!({"Loop": {}}),
         json!({"B": service_task("b", json!({"Catches": []}))}),
@@ -231,11 +240,13 @@ fn checker_covers_the_branches_of_a_parallel_state() {
         let messages = findings.iter().map(ToString::to_string);
         messages.collect::<Vec<_>>()
     };
+
     let caught = json!({"C": service_task("c", json!({"Catch": [{"Exceptions": ["java.lang.Throwable"], "Next": "Back"}]}))});
     assert_eq!(
         findings(&parallel_definition(json!(null), caught.clone())),
         [""; 0]
     );
+
     let mut moving = parallel_definition(json!(null), caught);
     moving["States"]["B"]["Extensions"] = json!({"effect": "debit"});
     let messages = findings(&moving);

@@ -29,20 +29,24 @@ fn commit_failure_retries_commit() {
             "b" if is_broken.get() => fails_with("Broken"),
             method => succeeds_with(json!(method)),
         });
+
     harness.start("two", json!({})).unwrap();
     harness.assert_history("UN", &["A SU", "B UN"]);
     assert_eq!(harness.saga().recovery.as_ref().unwrap().due_ms, 1_000);
     assert!(harness.saga().recovery.as_ref().unwrap().is_forward);
+
     harness.advance_to(10_000);
     assert_eq!(
         harness.calls,
         ["0 a []", "0 b []", "1000 b []", "3000 b []", "7000 b []"]
     );
     assert_eq!(harness.sagas.recovering().count(), 1);
+
     broken.set(false);
     harness.advance_to(20_000);
     harness.assert_history("SU", &["A SU", "B UN", "B UN", "B UN", "B UN", "B SU"]);
     assert_eq!(harness.sagas.recovering().count(), 0);
+
     let ids: Vec<String> = (0..6)
         .map(|number| harness.saga().record_id(number))
         .collect();
@@ -62,15 +66,18 @@ fn compensation_failure_retries_compensation() {
             "Undo": {"Type": "CompensationTrigger", "Next": "Failed"}, "Failed": {"Type": "Fail"},
         }),
     );
+
     let mut harness =
         SagaHarness::with_definition(&machine, move |call| match &*call.service.method {
             "b" => fails_with("Broken"),
             "undoA" if is_broken.get() => fails_with("Broken"),
             _ => succeeds_with(json!(1)),
         });
+
     harness.start("two", json!({})).unwrap();
     harness.assert_history("UN/UN", &["A SU/UN", "B UN/SU", "UndoB SU", "UndoA UN"]);
     assert!(!harness.saga().recovery.as_ref().unwrap().is_forward);
+
     harness.advance_to(2_000);
     broken.set(false);
     harness.advance_to(MINUTE);
@@ -104,9 +111,11 @@ fn timeout_compensates_by_default() {
                 method => succeeds_with(json!(method)),
             }
         });
+
         harness.start("two", json!({})).unwrap();
         harness.advance_to(29 * MINUTE);
         assert_eq!(harness.saga().compensation, None);
+
         harness.advance_to(31 * MINUTE);
         assert_eq!(
             (harness.saga().status, harness.saga().compensation),
@@ -123,14 +132,17 @@ fn saga_timeout_compensates_a_call_without_a_response() {
         call_timeout_ms: 60 * MINUTE,
         ..config_retaining_ended()
     };
+
     let mut harness = SagaHarness::new(config, |call| match &*call.service.method {
         "b" => None,
         method => succeeds_with(json!(method)),
     });
+
     harness.define(&two_step_definition(json!(null)));
     harness.start("two", json!({})).unwrap();
     harness.advance_to(31 * MINUTE);
     harness.assert_history("UN/SU", &["A SU/SU", "B UN/SU", "UndoB SU", "UndoA SU"]);
+
     // The response finally arrives.
     let late = harness.unanswered[0];
     assert_eq!(
@@ -150,12 +162,14 @@ fn timeout_goes_forward_with_recover_strategy_forward() {
             method => succeeds_with(json!(method)),
         },
     );
+
     harness.start("two", json!({})).unwrap();
     harness.advance_to(60 * MINUTE);
     assert_eq!(
         (harness.saga().status, harness.saga().compensation),
         (Status::Unknown, None)
     );
+
     broken.set(false);
     harness.advance_to(70 * MINUTE);
     assert_eq!(
@@ -174,18 +188,22 @@ fn operator_can_compensate_a_saga_that_cannot_go_forward() {
             method => succeeds_with(json!(method)),
         },
     );
+
     harness.start("two", json!({})).unwrap();
     harness.advance_to(5_000);
     assert_eq!(harness.sagas.recovering().count(), 1);
+
     harness.compensate(json!({})).unwrap();
     assert_eq!(
         (harness.saga().status, harness.saga().compensation),
         (Status::Unknown, Some(Status::Succeeded))
     );
     assert_eq!(harness.sagas.recovering().count(), 0);
+
     let calls = harness.calls.len();
     harness.advance_to(90 * MINUTE);
     assert_eq!(harness.calls.len(), calls);
+
     // Everything is compensated, so there is no state to resume from.
     assert!(matches!(
         harness.forward(json!({})),
@@ -201,9 +219,11 @@ fn operator_can_compensate_a_running_saga_only_once() {
             method => succeeds_with(json!(method)),
         }
     });
+
     harness.start("two", json!({})).unwrap();
     harness.compensate(json!({})).unwrap();
     harness.assert_history("UN/RU", &["A SU", "B UN/RU", "UndoB RU"]);
+
     assert_eq!(
         harness.compensate(json!({})),
         Err(Refused::Running("s".into()))
@@ -212,6 +232,7 @@ fn operator_can_compensate_a_running_saga_only_once() {
         harness.forward(json!({})),
         Err(Refused::Running("s".into()))
     );
+
     let undo = harness.unanswered[1];
     assert_eq!(
         harness.deliver_outcome(undo, succeeds_with(json!(1)).unwrap()),
@@ -231,15 +252,18 @@ fn skip_continues_without_repeating_the_failed_call() {
             "C": service_task("c", json!(null)), "Undo": service_task("undo", json!(null)),
         }),
     );
+
     let mut harness = SagaHarness::with_definition(&machine, |call| match &*call.service.method {
         "b" => fails_with("Broken"),
         method => succeeds_with(json!(method)),
     });
+
     harness.start("three", json!({})).unwrap();
     harness.skip().unwrap();
     harness.assert_history("SU", &["A SU", "B SK", "C SU"]);
     assert_eq!(harness.calls, ["0 a []", "0 b []", "0 c []"]);
     assert_eq!(harness.forward(json!({})), Ok(Reply::Done));
+
     // B was skipped, so it may have been executed.
     harness.compensate(json!({})).unwrap();
     harness.assert_history(
@@ -271,8 +295,10 @@ fn recovery_continues_indefinitely_with_a_bounded_history() {
             method => succeeds_with(json!(method)),
         },
     );
+
     harness.start("two", json!({})).unwrap();
     harness.advance_to(100 * 24 * 60 * MINUTE);
+
     // Recovery runs once every five minutes.
     assert!(
         (28_000..30_000).contains(&harness.calls.len()),
@@ -283,6 +309,7 @@ fn recovery_continues_indefinitely_with_a_bounded_history() {
     let recovery = harness.saga().recovery.clone().unwrap();
     assert!(recovery.due_ms - harness.now_ms <= 5 * MINUTE);
     assert!(recovery.tries > 28_000);
+
     harness.apply(Command::Forget { saga: "s".into() }).unwrap();
     assert_eq!(harness.ended.len(), 1);
     assert_eq!((harness.sagas.len(), harness.sagas.due_ms()), (0, None));
@@ -294,10 +321,12 @@ fn without_recovery_a_timed_out_saga_stops_before_its_next_call() {
         recovers: false,
         ..config_retaining_ended()
     };
+
     let mut harness = SagaHarness::new(config, |call| match &*call.service.method {
         "a" => None,
         method => succeeds_with(json!(method)),
     });
+
     harness.define(&two_step_definition(json!(null)));
     harness.start("two", json!({})).unwrap();
     harness.advance_to(4 * MINUTE);
@@ -310,6 +339,7 @@ fn without_recovery_a_timed_out_saga_stops_before_its_next_call() {
         call_timeout_ms: 60 * MINUTE,
         ..config_retaining_ended()
     };
+
     let mut harness = SagaHarness::new(config, |_| None);
     harness.define(&two_step_definition(json!(null)));
     harness.start("two", json!({})).unwrap();
@@ -367,9 +397,11 @@ fn pivot_once_the_credit_is_called_recovery_goes_forward() {
             "credit" | "tell" if is_broken.get() => network_failure(Kind::ReadTimeout),
             method => succeeds_with(json!(method)),
         });
+
     harness.start("transfer", json!({})).unwrap();
     harness.advance_to(40 * MINUTE);
     assert_eq!(harness.saga().compensation, None);
+
     broken.set(false);
     harness.advance_to(50 * MINUTE);
     assert_eq!(
@@ -417,6 +449,7 @@ fn pivot_goes_forward_if_an_earlier_credit_attempt_was_unknown() {
             }
             method => succeeds_with(json!(method)),
         });
+
     harness.start("transfer", json!({})).unwrap();
     harness.advance_to(60 * MINUTE);
     assert_eq!(
@@ -433,14 +466,17 @@ fn pivot_ignores_a_compensation_trigger_after_the_credit() {
         "Tell": service_task("tell", json!({"IsForUpdate": true, "Catch": [{"Exceptions": ["java.lang.Throwable"], "Next": "Undo"}]})),
         "Undo": {"Type": "CompensationTrigger"},
     });
+
     let mut harness = SagaHarness::with_definition(&transfer_definition(states), move |call| {
         match &*call.service.method {
             "tell" if is_broken.get() => fails_with("Broken"),
             method => succeeds_with(json!(method)),
         }
     });
+
     harness.start("transfer", json!({})).unwrap();
     harness.assert_history("UN", &["A SU", "Credit SU", "Tell UN"]);
+
     broken.set(false);
     harness.advance_to(MINUTE);
     harness.assert_history("SU", &["A SU", "Credit SU", "Tell UN", "Tell SU"]);
@@ -455,14 +491,17 @@ fn pivot_includes_the_credits_of_child_sagas() {
     );
     let states =
         json!({"Credit": {"Type": "SubStateMachine", "StateMachineName": "pay", "Next": "Tell"}});
+
     let mut harness =
         SagaHarness::with_definition(&child, move |call| match &*call.service.method {
             "credit" => network_failure(Kind::ReadTimeout),
             method => succeeds_with(json!(method)),
         });
+
     harness.define(&transfer_definition(states));
     harness.start("transfer", json!({})).unwrap();
     harness.advance_to(60 * MINUTE);
+
     assert_eq!(harness.saga().compensation, None);
     assert!(harness.saga().recovery.as_ref().unwrap().is_forward);
     assert!(
@@ -481,6 +520,7 @@ fn restored_snapshot_lists_the_outstanding_calls() {
             method => succeeds_with(json!(method)),
         }
     });
+
     harness.start("two", json!({})).unwrap();
     let restored = Sagas::restore(harness.sagas.snapshot()).unwrap();
     let calls: Vec<_> = restored.outstanding().collect();
@@ -489,6 +529,7 @@ fn restored_snapshot_lists_the_outstanding_calls() {
         (&*calls[0].service.method, calls[0].id),
         ("b", harness.unanswered[0])
     );
+
     let mut effects = Vec::new();
     let mut restored = restored;
     let returned = Command::Returned {
@@ -503,6 +544,7 @@ fn restored_snapshot_lists_the_outstanding_calls() {
             ..
         }]
     ));
+
     assert_eq!(restored.apply(2, returned, &mut effects), Ok(Reply::Late));
     assert_eq!(restored.outstanding().count(), 0);
 }

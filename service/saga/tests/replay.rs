@@ -42,6 +42,7 @@ fn test_definitions() -> Vec<Value> {
     let back = json!({"Type": "CompensationTrigger", "Next": "Failed"});
     let failed = json!({"Type": "Fail"});
     let undo = service_task("undo", json!({"Input": ["$.[element]"]}));
+
     vec![
         build_definition(
             "child",
@@ -151,6 +152,7 @@ fn random_command(
             } else {
                 pending.swap_remove(index)
             };
+
             let thrown = |class: &str, kind| {
                 Outcome::Exception(Exception {
                     kind,
@@ -177,6 +179,7 @@ fn new_engine() -> Sagas {
         recovery_records: 20,
         ..Config::default()
     };
+
     let mut sagas = Sagas::new(config);
     for machine in test_definitions() {
         let define = Command::Define {
@@ -185,6 +188,7 @@ fn new_engine() -> Sagas {
         };
         sagas.apply(0, define, &mut Vec::new()).unwrap();
     }
+
     sagas
 }
 
@@ -209,6 +213,7 @@ fn the_same_commands_give_the_same_state_with_or_without_a_snapshot() {
         let mut sagas = new_engine();
         let mut log = Vec::new();
         let mut results = Vec::new();
+
         for _ in 0..300 {
             let command = random_command(&mut random, &mut now_ms, &mut pending, &mut started);
             let mut effects = Vec::new();
@@ -228,13 +233,16 @@ fn the_same_commands_give_the_same_state_with_or_without_a_snapshot() {
                     Effect::Ended(_) => {}
                 }
             }
+
             // Every outstanding call was sent and has no response yet.
             for call in sagas.outstanding() {
                 assert!(pending.contains(&call.id), "seed {seed}");
             }
+
             log.push((now_ms, command));
             results.push((reply, effects));
         }
+
         let end = snapshot_json(&sagas);
         let half = random.below(log.len());
         let mut replica = new_engine();
@@ -247,6 +255,7 @@ fn the_same_commands_give_the_same_state_with_or_without_a_snapshot() {
                 replica = Sagas::restore(snapshot).unwrap();
                 assert_eq!(snapshot_json(&replica), text, "seed {seed}");
             }
+
             let mut replayed = Vec::new();
             assert_eq!(
                 replica.apply(now_ms, command, &mut replayed),
@@ -255,8 +264,10 @@ fn the_same_commands_give_the_same_state_with_or_without_a_snapshot() {
             );
             assert_eq!(replayed, effects, "seed {seed}");
         }
+
         assert_eq!(snapshot_json(&replica), end, "seed {seed}");
     }
+
     println!("{ends:?}");
 }
 
@@ -306,6 +317,7 @@ fn snapshot_is_consistent_while_sagas_keep_running() {
         let (shared, _signals) = Shared::new(Config::default(), None);
         *shared.lock() = new_engine();
         let mut machine = shared.machine();
+
         let mut writer = InterleavingWriter {
             shared,
             random: Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1),
@@ -314,7 +326,9 @@ fn snapshot_is_consistent_while_sagas_keep_running() {
             started: 0,
             written: Vec::new(),
         };
+
         writer.apply_random_commands(2_500);
+
         // Remove the stopped sagas, so that their slots are reused while the snapshot is written.
         let mut effects = Vec::new();
         for number in 0..writer.started {
@@ -330,16 +344,19 @@ fn snapshot_is_consistent_while_sagas_keep_running() {
                 .iter()
                 .any(|effect| matches!(effect, Effect::Ended(_)))
         );
+
         let expected = snapshot_json(&writer.shared.lock());
         let earlier = machine.snapshot();
         let write = machine.snapshot();
         write(&mut writer).unwrap();
+
         assert!(writer.written == expected.as_bytes(), "seed {seed}");
         assert_ne!(
             snapshot_json(&writer.shared.lock()),
             expected,
             "seed {seed}"
         );
+
         // Only the latest snapshot can be written.
         earlier(&mut Vec::new()).unwrap_err();
     }
@@ -352,11 +369,13 @@ fn every_saga_finishes_once_participants_respond() {
         let (mut now_ms, mut pending, mut started) = (0, Vec::new(), 0);
         let mut sagas = new_engine();
         let mut effects = Vec::new();
+
         for _ in 0..200 {
             let command = random_command(&mut random, &mut now_ms, &mut pending, &mut started);
             let _ = sagas.apply(now_ms, command, &mut effects);
             pending.extend(drain_calls(&mut effects));
         }
+
         for _ in 0..5_000 {
             for call in pending.drain(..) {
                 let outcome = Outcome::Value(json!({"n": 1}).into());
@@ -374,6 +393,7 @@ fn every_saga_finishes_once_participants_respond() {
                 break;
             }
         }
+
         // The remaining sagas need an operator: they cannot be compensated or have no state to
         // resume from.
         for saga in sagas.iter().filter(|saga| saga.parent.is_none()) {
@@ -423,6 +443,7 @@ fn no_money_is_lost_under_random_call_failures() {
             _ => json!({"RecoverStrategy": "Forward", "Extensions": {"recover": "Pivot"}}),
         };
         let is_pivot = attributes.get("Extensions").is_some();
+
         let transfer = build_definition(
             "transfer",
             attributes,
@@ -432,6 +453,7 @@ fn no_money_is_lost_under_random_call_failures() {
                 "Tell": service_task("tell", json!(null)), "Refund": service_task("refund", json!(null)), "TakeBack": service_task("takeBack", json!(null)),
             }),
         );
+
         let mut sagas = Sagas::new(Config {
             retention_ms: 1 << 50,
             ..Config::default()
@@ -447,6 +469,7 @@ fn no_money_is_lost_under_random_call_failures() {
                 &mut effects,
             )
             .unwrap();
+
         let start = Command::Start {
             id: "s".into(),
             machine: "transfer".into(),
@@ -455,6 +478,7 @@ fn no_money_is_lost_under_random_call_failures() {
             params: Vars::default(),
         };
         sagas.apply(0, start, &mut effects).unwrap();
+
         let mut bank = Bank::default();
         let (mut now_ms, mut faults_left) = (0, random.below(30));
         loop {
@@ -465,11 +489,13 @@ fn no_money_is_lost_under_random_call_failures() {
                     _ => None,
                 })
                 .collect();
+
             if faults_left > 0 && random.below(5) == 0 {
                 // A new leader takes over and resends all calls.
                 sagas = Sagas::restore(sagas.snapshot()).unwrap();
                 calls = sagas.outstanding().collect();
             }
+
             for call in calls {
                 let exception = |kind| {
                     Outcome::Exception(Exception {
@@ -499,6 +525,7 @@ fn no_money_is_lost_under_random_call_failures() {
                     )
                     .unwrap();
             }
+
             let saga = sagas.get("s").unwrap();
             if !effects.is_empty() {
                 continue;
@@ -506,10 +533,12 @@ fn no_money_is_lost_under_random_call_failures() {
             if !saga.is_running && saga.recovery.is_none() {
                 break;
             }
+
             assert!(now_ms < 1 << 40, "seed {seed}: {saga:?}");
             now_ms = now_ms.max(sagas.due_ms().unwrap());
             sagas.apply(now_ms, Command::Tick, &mut effects).unwrap();
         }
+
         let saga = sagas.get("s").unwrap();
         let (debit, credit) = (
             bank.has_executed("s", "debit"),
@@ -523,6 +552,7 @@ fn no_money_is_lost_under_random_call_failures() {
             "seed {seed}: {saga:?}"
         );
         assert_eq!((debit, credit), (is_done, is_done), "seed {seed}: {saga:?}");
+
         // A credit that may be spent is never taken back.
         let taken_back = bank.0.get(&("s".into(), "credit".into())) == Some(&false);
         let was_clear = saga.records.iter().all(|record| {
@@ -538,8 +568,10 @@ fn no_money_is_lost_under_random_call_failures() {
             !(is_pivot && taken_back && !was_clear),
             "seed {seed}: {saga:?}"
         );
+
         ends[usize::from(is_done)] += 1;
     }
+
     println!("{} undone, {} done", ends[0], ends[1]);
     assert!(
         std::env::var("SEEDS").is_ok() || ends[0] > 100 && ends[1] > 100,
@@ -587,6 +619,7 @@ fn almost_valid_definition() -> impl Strategy<Value = String> {
         "effect",
         "recover",
     ]);
+
     let leaf = prop_oneof![
         Just(Value::Null),
         any::<bool>().prop_map(Value::from),
@@ -615,6 +648,7 @@ fn almost_valid_definition() -> impl Strategy<Value = String> {
         ])
         .prop_map(Value::from),
     ];
+
     let value = leaf.prop_recursive(6, 60, 6, move |inner| {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..4).prop_map(Value::from),

@@ -122,6 +122,7 @@ impl SeataHarness {
             calls: VecDeque::new(),
             sleeping: BTreeMap::new(),
         };
+
         for text in machines {
             let (tenant, text) = (TENANT.into(), text.clone());
             harness.apply(Command::Define { tenant, text }).unwrap();
@@ -153,6 +154,7 @@ impl SeataHarness {
         let method = call.service.method.to_string();
         let input = call.args.first().cloned().unwrap_or_default();
         let mut outcome = self.twin.respond(call);
+
         let bound = if method.starts_with("compensate") {
             0.8
         } else {
@@ -161,6 +163,7 @@ impl SeataHarness {
         if input["throwExceptionRandomly"] == "true" && self.random() > bound {
             outcome = Outcome::Exception(demo_exception(&format!("{method} execute failed")));
         }
+
         let takes_ms = input["sleepTime"].as_u64().unwrap_or(0);
         self.sleeping
             .insert((self.now_ms + takes_ms, call.id), outcome);
@@ -172,9 +175,11 @@ impl SeataHarness {
             while let Some(call) = self.calls.pop_front() {
                 self.handle_call(&call);
             }
+
             if is_reached(&self.sagas) {
                 return true;
             }
+
             let response_ms = self.sleeping.keys().next().map(|(at_ms, _)| *at_ms);
             let due_ms = self.sagas.due_ms();
             let next_ms = response_ms.into_iter().chain(due_ms).min();
@@ -182,6 +187,7 @@ impl SeataHarness {
                 self.now_ms = self.now_ms.max(until_ms);
                 return false;
             };
+
             self.now_ms = self.now_ms.max(next_ms);
             // Fire timers first, so that a response at exactly the saga's deadline is late.
             if due_ms.is_some_and(|due_ms| due_ms <= self.now_ms) {
@@ -224,6 +230,7 @@ fn run_step(harness: &mut SeataHarness, row: &SeataTest, step: &Step) -> Result<
             Some(_) => Err(format!("{id} is known")),
         };
     }
+
     if let Some(params) = &step.start {
         let first = 1 + harness
             .sagas
@@ -246,6 +253,7 @@ fn run_step(harness: &mut SeataHarness, row: &SeataTest, step: &Step) -> Result<
         }
         harness.run_until_stopped();
     }
+
     let saga = id();
     if let Some(params) = step.forward.clone() {
         let skip = false;
@@ -261,9 +269,11 @@ fn run_step(harness: &mut SeataHarness, row: &SeataTest, step: &Step) -> Result<
             .map_err(|reason| reason.to_string())?;
         harness.run_until_stopped();
     }
+
     if let Some(wait_ms) = step.wait_ms {
         harness.run_until(harness.now_ms + wait_ms, |_| false);
     }
+
     if let Some(until) = &step.until {
         let is_reached = |sagas: &Sagas| {
             let saga = sagas.get("saga-1").unwrap();
@@ -281,6 +291,7 @@ fn run_step(harness: &mut SeataHarness, row: &SeataTest, step: &Step) -> Result<
             return Err(format!("never {until}"));
         }
     }
+
     if step.times > 1 {
         let failed = harness.sagas.iter().find(|saga| {
             saga.exception
@@ -289,6 +300,7 @@ fn run_step(harness: &mut SeataHarness, row: &SeataTest, step: &Step) -> Result<
         });
         return failed.map_or(Ok(()), |saga| Err(format!("{:?}", saga.exception)));
     }
+
     check_assertions(harness, row, step)
 }
 
@@ -302,6 +314,7 @@ fn check_assertions(harness: &SeataHarness, row: &SeataTest, step: &Step) -> Res
             ));
         }
     };
+
     let status = saga.status.name();
     if let Some(expected) = &step.status {
         compare("status", expected.clone(), status.into());
@@ -314,6 +327,7 @@ fn check_assertions(harness: &SeataHarness, row: &SeataTest, step: &Step) -> Res
             format!("one of {expected:?}: {is_listed}"),
         );
     }
+
     if let Some(expected) = &step.compensation {
         let actual = saga.compensation.map(Status::name);
         compare(
@@ -329,6 +343,7 @@ fn check_assertions(harness: &SeataHarness, row: &SeataTest, step: &Step) -> Res
             saga.exception.is_some().to_string(),
         );
     }
+
     let code = saga.exception.as_ref().and_then(|exception| exception.code);
     let code = code.map(|code| format!("{code:?}"));
     if row.timeout_ms.is_none() {
@@ -345,6 +360,7 @@ fn check_assertions(harness: &SeataHarness, row: &SeataTest, step: &Step) -> Res
     if let Some(expected) = &step.global {
         compare("global", expected.clone(), global_status(saga).into());
     }
+
     let vars = Value::Object(saga.vars.to_map());
     for name in &step.present {
         let is_present = vars.get(name).is_some_and(|value| !value.is_null());
@@ -354,6 +370,7 @@ fn check_assertions(harness: &SeataHarness, row: &SeataTest, step: &Step) -> Res
         let actual = vars.pointer(pointer).unwrap_or(&Value::Null);
         compare(pointer, expected.to_string(), actual.to_string());
     }
+
     if step.business_key_of_first {
         let machine = harness.sagas.machine(saga.machine).unwrap();
         let first = &saga.records[0];
@@ -370,6 +387,7 @@ fn check_assertions(harness: &SeataHarness, row: &SeataTest, step: &Step) -> Res
             format!("{actual:?}"),
         );
     }
+
     if let Some(key) = &step.business_key {
         let mut sagas = harness.sagas.iter();
         let found = sagas.find(|saga| saga.business_key.as_deref() == Some(key.as_str()));
@@ -379,6 +397,7 @@ fn check_assertions(harness: &SeataHarness, row: &SeataTest, step: &Step) -> Res
             found.unwrap().id.to_string(),
         );
     }
+
     if mismatches.is_empty() {
         Ok(())
     } else {
@@ -394,12 +413,14 @@ fn seata_engine_tests_pass() {
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
+
     let (mut passed, mut mismatches, mut not_applicable) = (0, Vec::new(), Vec::new());
     for row in &rows {
         if let Some(reason) = &row.not {
             not_applicable.push(format!("{}.{}: {reason}", row.class, row.test));
             continue;
         }
+
         let coordinated = row.class == "db.StateMachineDBTests";
         let mut has_passed = true;
         for (number, case) in row.cases.iter().enumerate() {
@@ -413,6 +434,7 @@ fn seata_engine_tests_pass() {
                         .unwrap_or(default.transaction_timeout_ms),
                     ..default
                 };
+
                 let mut harness = SeataHarness::new(&machines, config, seed);
                 for step in case {
                     if let Err(reason) = run_step(&mut harness, row, step) {
@@ -426,14 +448,17 @@ fn seata_engine_tests_pass() {
                 }
             }
         }
+
         passed += usize::from(has_passed);
     }
+
     let disabled = rows.iter().filter(|row| row.disabled.is_some()).count();
     println!(
         "{passed} of {} hold, {disabled} of them are disabled in Seata",
         rows.len()
     );
     println!("none here: {}", not_applicable.join("\n"));
+
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
     // 91 with `@Test`, and one that is disabled without it.
     assert_eq!((rows.len(), disabled, not_applicable.len()), (92, 11, 1));
@@ -444,6 +469,7 @@ fn seata_engine_tests_pass() {
 fn engine_test_definitions() -> Vec<String> {
     let entries = fs::read_dir(crate::histories::conformance_directory()).unwrap();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
+
     // The other files belong to Seata's parser tests and reuse some names.
     let is_engine_test = |path: &PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();

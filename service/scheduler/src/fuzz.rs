@@ -17,9 +17,11 @@ pub fn fuzz_jobs(data: &[u8]) {
     if let Ok(cron) = text.parse::<Cron>() {
         let _ = cron.next(Timestamp::constant(1_800_000_000, 0), &TimeZone::UTC);
     }
+
     for kind in ["", "multipart/form-data; boundary=b"] {
         let _ = Form::read(&text, kind, data.to_vec().into()).now_or_never();
     }
+
     if let Ok(steps) = serde_json::from_slice::<Vec<WorkflowStep>>(data) {
         let _ = check_graph(&steps);
     }

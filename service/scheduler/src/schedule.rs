@@ -44,6 +44,7 @@ fn deserialize_time<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, 
         Millis(u64),
         Text(String),
     }
+
     let millis = |text: &str| {
         let time: Timestamp = text.parse().map_err(serde::de::Error::custom)?;
         u64::try_from(time.as_millisecond()).map_err(serde::de::Error::custom)
@@ -127,9 +128,11 @@ impl Schedule {
             PERIOD_MS_MIN..=PERIOD_MS_MAX => Ok(period_ms),
             _ => Err(ScheduleError::Period(name)),
         };
+
         if self.zone.is_some() && self.cron.is_none() {
             return Err(ScheduleError::Kinds);
         }
+
         match (&self.cron, self.every_ms, self.delay_ms, self.at) {
             (None, None, None, None) => Ok(Timing::OnDemand),
             (Some(cron), None, None, None) => {
@@ -171,6 +174,7 @@ impl PlanRequest {
         match self.schedule.timing() {
             Ok(timing) => {
                 let mut next = timing.next(self.after_ms);
+
                 let late_before_ms = self.now_ms.saturating_sub(LATE_MS);
                 if let Some(first) = next
                     && first < late_before_ms
@@ -179,6 +183,7 @@ impl PlanRequest {
                     missed_ms = Some(first);
                     next = timing.next_from(self.after_ms, late_before_ms - 1);
                 }
+
                 while let Some(due) = next
                     && times.len() < TIMES_PER_PLAN
                 {
@@ -191,6 +196,7 @@ impl PlanRequest {
                 tracing::error!(job = self.job, %error, "a job's schedule is invalid on this node, so the job will not be scheduled")
             }
         }
+
         Command::Planned {
             job: self.job,
             version: self.version,

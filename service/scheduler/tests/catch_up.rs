@@ -58,6 +58,7 @@ fn catch_up_runs_retries_and_children_wait_from_version_4() {
         let mut harness = SchedulerHarness::new(Misfire::FireAll);
         harness.version = version;
         let block = Block::CoverEarly;
+
         harness
             .put_job(
                 "child",
@@ -126,6 +127,7 @@ fn pause_holds_workflow_catch_up_runs_and_deletion_cancels_them() {
             ..Spec::default()
         },
     );
+
     let runs = harness.runs();
 
     harness.apply(Command::Pause("poll".into())).unwrap();

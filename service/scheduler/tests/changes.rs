@@ -22,6 +22,7 @@ fn changing_a_job_withdraws_runs_that_are_not_due_yet() {
     let mut harness = SchedulerHarness::new(Misfire::FireAll);
     harness.advance_time(9_900);
     assert_eq!(harness.due_periods(), [1], "it is decided ahead");
+
     harness.put_fixed_rate_job(Misfire::FireAll, 50_000);
     assert!(harness.due_periods().is_empty());
     harness.advance_time(50_000);
@@ -33,6 +34,7 @@ fn changing_a_job_withdraws_runs_that_are_not_due_yet() {
     harness.apply_plans();
     harness.advance_time(50_000);
     assert_eq!(harness.due_periods(), [5, 20], "a pause misses nothing");
+
     harness.advance_time(49_900);
     assert_eq!(harness.due_periods(), [5, 20, 25]);
     harness.apply(Command::Remove("poll".into())).unwrap();
@@ -45,6 +47,7 @@ fn due_time_kept_by_a_new_schedule_reuses_its_run() {
     harness.put_poll_job(cron_spec("0/10 * * * * ?"));
     harness.advance_time(9_900);
     let first = harness.runs()[0].id;
+
     harness.put_poll_job(cron_spec("0/5 * * * * ?"));
     assert_eq!(harness.runs()[0].id, first);
     harness.advance_time(100);
@@ -55,6 +58,7 @@ fn due_time_kept_by_a_new_schedule_reuses_its_run() {
     let next = harness.runs()[1].id;
     harness.apply(Command::Pause("poll".into())).unwrap();
     assert_eq!(harness.runs().len(), 1);
+
     let executor = "http://10.0.0.1:9999".into();
     harness
         .apply(Command::Sent {
@@ -63,6 +67,7 @@ fn due_time_kept_by_a_new_schedule_reuses_its_run() {
         })
         .unwrap();
     assert_eq!(harness.runs()[1].state, RunState::Running);
+
     harness.apply(Command::Resume("poll".into())).unwrap();
     harness.apply_plans();
     harness.advance_time(100);
@@ -83,6 +88,7 @@ fn history_explains_why_a_job_ran_or_did_not_run() {
     harness.apply(Command::Resume("poll".into())).unwrap();
     harness.apply_plans();
     harness.advance_time(3_600_000);
+
     let history_at = |ms: u64| harness.state.history_at("poll", START_MS + ms).unwrap();
     assert!(matches!(history_at(10_000), DueTimeHistory::Runs(runs) if runs.len() == 1));
     assert!(
@@ -106,6 +112,7 @@ fn a_job_keeps_its_last_ten_scripts() {
         }),
         ..Spec::default()
     };
+
     for number in 1..=12 {
         harness.now_ms += 1_000;
         harness.put_poll_job(script(number));
@@ -114,6 +121,7 @@ fn a_job_keeps_its_last_ten_scripts() {
             ..script(number)
         });
     }
+
     let scripts = harness.poll_job().scripts().into_iter();
     let stored =
         scripts.map(|version| (version.changed_ms - START_MS, version.script.source.clone()));

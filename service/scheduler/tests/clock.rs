@@ -21,9 +21,11 @@ fn due_times_without_a_leader_follow_the_misfire_policy() {
         let mut harness = SchedulerHarness::new(misfire);
         harness.advance_time(10_000);
         harness.report_wall_time(START_MS + HOUR_MS + 14_000);
+
         let observed = (harness.due_periods(), harness.poll_job().missed());
         let first: Vec<u64> = { observed.0.iter().copied() }.take(dues.len()).collect();
         assert_eq!((first, observed.1), (dues, missed), "{misfire:?}");
+
         // Later runs are on time, although the log's clock lags.
         let due_ms = harness.state.due().unwrap().0 / 1_000;
         assert_eq!(due_ms, harness.now_ms + 6_000 - 200, "{misfire:?}");
@@ -45,13 +47,16 @@ fn assert_no_due_time_runs_twice(version: u32) {
     harness.report_wall_time(START_MS + HOUR_MS);
     let dues = harness.due_periods();
     assert_eq!(dues.len(), 360);
+
     harness.report_wall_time(START_MS);
     for _ in 0..359 {
         harness.advance_time(10_000);
     }
     assert_eq!(harness.due_periods(), dues);
+
     harness.advance_time(20_000);
     assert_eq!(harness.due_periods().len(), 361);
+
     let trigger = Command::Trigger {
         name: "poll".into(),
         params: None,
@@ -98,6 +103,7 @@ fn jobs_continue_at_once_after_a_future_time_is_corrected() {
             harness.version = version_during_jump;
             harness.report_wall_time(START_MS + YEAR_MS);
             assert_eq!(harness.due_periods(), early, "{misfire:?}");
+
             harness.version = 3;
             harness.report_wall_time(START_MS);
             (0..3).for_each(|_| harness.advance_time(10_000));
@@ -139,26 +145,31 @@ fn many_jobs_are_corrected_in_batches_with_the_same_result() {
                 })
                 .unwrap();
         }
+
         // This job is in the last batch.
         harness.put_fixed_rate_job(Misfire::FireAll, 10_000);
         let chunks = (0..).map_while(|chunk| harness.state.outstanding(2, chunk));
         assert_eq!(chunks.count(), other_jobs / 10_000 + 1);
+
         harness.report_wall_time(START_MS + 60_000);
         harness.set_wall_time(START_MS);
         harness.apply(Command::Tick).unwrap();
         let is_corrected = harness.poll_job().decided_until_ms <= START_MS;
         assert_eq!(is_corrected, other_jobs == 0);
+
         if pauses {
             harness.apply(Command::Pause("poll".into())).unwrap();
         }
         while harness.state.due() == Some(LogTime(0)) {
             harness.apply(Command::Tick).unwrap();
         }
+
         harness.advance_time(75_000);
         harness.apply(Command::Resume("poll".into())).unwrap();
         (0..3).for_each(|_| harness.advance_time(10_000));
         harness.due_periods()
     };
+
     assert_eq!(outcome(0, false), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
     for pauses in [false, true] {
         assert_eq!(outcome(25_000, pauses), outcome(0, pauses), "{pauses}");
@@ -178,13 +189,16 @@ fn delays_retries_and_plans_do_not_wait_for_a_future_time() {
         retries: 1,
         ..Spec::default()
     });
+
     harness.report_success(harness.runs()[0].id);
     harness.advance_time(10_000);
     let future_run = harness.runs().pop().unwrap();
+
     harness.report_wall_time(START_MS + 10_000);
     harness.report_result(future_run.id, 500);
     let retry = harness.runs().pop().unwrap();
     assert_eq!((retry.attempt, retry.send_at_ms), (2, START_MS + 10_000));
+
     harness.report_success(retry.id);
     harness.advance_time(10_000);
     assert_eq!(harness.due_periods().last(), Some(&2));
@@ -202,6 +216,7 @@ fn delays_retries_and_plans_do_not_wait_for_a_future_time() {
         after_ms: job.decided_until_ms,
         now_ms: START_MS + YEAR_MS,
     };
+
     harness.apply(request.compute_plan()).unwrap();
     harness.apply_plans();
     assert_eq!(harness.poll_job().planned.first(), Some(START_MS + 30_000));

@@ -13,9 +13,11 @@ fn format_fire_times(zone: &str, after: &str, expression: &str, count: usize) ->
     let Ok(cron) = expression.parse::<Cron>() else {
         return "refused".into();
     };
+
     let zone = TimeZone::get(zone).unwrap();
     let mut after: Timestamp = after.parse().unwrap();
     let mut fire_times = Vec::new();
+
     while fire_times.len() < count {
         // Quartz looks a hundred years ahead.
         let next = cron.next(after, &zone);
@@ -42,6 +44,7 @@ fn fire_times_match_quartz_except_for_its_known_bugs() {
         include_str!("cron/quartz.tsv"),
         include_str!("cron/dst.tsv"),
     ];
+
     let mut mismatches = Vec::new();
     let mut compared = 0;
     for line in data.iter().flat_map(|data| data.lines()) {
@@ -49,10 +52,12 @@ fn fire_times_match_quartz_except_for_its_known_bugs() {
         else {
             panic!("{line}");
         };
+
         let expected = match expected {
             "=" | "any" => quartz,
             expected => expected,
         };
+
         compared += 1;
         let actual = format_fire_times(zone, after, expression, 8);
         if actual != expected {
@@ -61,6 +66,7 @@ fn fire_times_match_quartz_except_for_its_known_bugs() {
             ));
         }
     }
+
     assert!(compared > 350, "{compared}");
     assert!(
         mismatches.is_empty(),

@@ -24,6 +24,7 @@ fn result_of_a_deleted_job_does_not_affect_a_job_reusing_its_id() {
         imported.spec.retries = 2;
         imported.spec.children = vec!["child".into()];
         import_jobs(&mut harness, &[imported.clone()], false).unwrap();
+
         let run = harness.trigger("old");
         let executor = "http://a/".to_owned();
         harness.apply(Command::Sent { run, executor }).unwrap();
@@ -53,6 +54,7 @@ fn a_waiting_retry_is_cancelled_from_version_4_on() {
             retry_ms: 15_000,
             ..Spec::default()
         });
+
         let run = harness.trigger("poll");
         harness.report_result(run, 500);
 
@@ -82,6 +84,7 @@ fn a_retry_that_was_in_flight_keeps_its_result() {
         retries: 1,
         ..Spec::default()
     });
+
     let first = harness.trigger("poll");
     harness.report_result(first, 500);
     let run = first + 1;

@@ -121,6 +121,7 @@ impl SchedulerHarness {
             epoch: 1,
             version: self.version,
         };
+
         self.state.apply(context, command, &mut Output::default())
     }
 
@@ -159,6 +160,7 @@ impl SchedulerHarness {
                 after_ms: last.unwrap_or(job.decided_until_ms),
                 now_ms: self.state.now_ms(),
             };
+
             self.apply(request.compute_plan()).unwrap();
             if self.poll_job() == job {
                 return;

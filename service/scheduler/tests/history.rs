@@ -51,6 +51,7 @@ fn sharded_harness_at_version(version: u32) -> SchedulerHarness {
         let (app, address) = (String::new(), address.into());
         harness.apply(Command::Register { app, address }).unwrap();
     }
+
     put_job(&mut harness, "report", Spec::default());
     harness.put_poll_job(Spec {
         route: Route::ShardingBroadcast,
@@ -81,6 +82,7 @@ fn a_child_runs_if_its_parent_started_before_the_log_was_upgraded() {
     for succeeds_before in [false, true] {
         let mut harness = sharded_harness_at_version(1);
         let first = trigger_job(&mut harness, "poll", None);
+
         if !succeeds_before {
             harness.version = Scheduler::version();
         }
@@ -88,6 +90,7 @@ fn a_child_runs_if_its_parent_started_before_the_log_was_upgraded() {
         harness.version = Scheduler::version();
         displace_history(&mut harness);
         assert_eq!(child_run_count(&harness), 0);
+
         harness.report_success(first + 1);
         assert_eq!(child_run_count(&harness), 1);
     }
@@ -126,12 +129,14 @@ fn the_results_of_a_job_outlive_the_shared_history() {
         let run = trigger_job(&mut harness, "poll", None);
         harness.report_success(run);
     }
+
     let run = trigger_job(&mut harness, "poll", None);
     let outcome = Outcome {
         code: 500,
         message: String::new(),
     };
     harness.apply(Command::Result { run, outcome }).unwrap();
+
     displace_history(&mut harness);
     let job = harness.state.job("poll").unwrap().id;
     let past = harness.state.archived_summaries().summary(job);
@@ -139,9 +144,11 @@ fn the_results_of_a_job_outlive_the_shared_history() {
         past.last_result().map(|last| (last.run, last.state)),
         Some((run, RunState::Failed))
     );
+
     let mut expected = [RunState::Succeeded; STATES_KEPT];
     expected[0] = RunState::Failed;
     assert_eq!(Vec::from_iter(past.states()), expected);
+
     harness.apply(Command::Remove("poll".into())).unwrap();
     assert_eq!(
         harness
@@ -164,6 +171,7 @@ fn killing_a_run_also_kills_the_others_at_its_executor() {
         }
         run
     });
+
     assert_eq!(harness.apply(Command::KillRun(runs[1])), Ok(2));
     let states = runs.map(|run| harness.state.run(run).unwrap().state);
     assert_eq!(
@@ -175,5 +183,6 @@ fn killing_a_run_also_kills_the_others_at_its_executor() {
             RunState::Decided
         ]
     );
+
     assert!(harness.apply(Command::KillRun(runs[1])).is_err());
 }

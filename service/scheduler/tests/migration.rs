@@ -114,6 +114,7 @@ fn static_addresses_replace_registrations_and_jobs_follow_a_renamed_group() {
         harness.state.candidates("bank", &[]),
         ["http://b/", "http://a/"]
     );
+
     let renamed = Command::PutGroup {
         group: Box::new(executor_group(4, "shop", &[])),
         renames: Some("bank".into()),
@@ -131,10 +132,12 @@ fn future_start_keeps_the_fixed_rate_phase_and_can_be_moved() {
         ..imported_job(1, "poll")
     };
     import_jobs(&mut harness, &[paused], false).unwrap();
+
     assert_eq!(resume_poll_from(&mut harness, START_MS + 15_000), Ok(1));
     run_for(&mut harness, 3);
     assert_eq!(resume_poll_from(&mut harness, START_MS + 30_000), Ok(1));
     run_for(&mut harness, 40);
+
     assert_eq!(harness.due_periods(), [3, 4]);
     assert_eq!(resume_poll_from(&mut harness, START_MS), Ok(0));
 }
@@ -145,6 +148,7 @@ fn a_past_start_runs_each_due_time_once_and_later_misfires_apply_again() {
     run_for(&mut harness, 21);
     harness.apply(Command::Pause("poll".into())).unwrap();
     run_for(&mut harness, 40);
+
     import_jobs(
         &mut harness,
         &[ImportedJob {
@@ -154,9 +158,11 @@ fn a_past_start_runs_each_due_time_once_and_later_misfires_apply_again() {
         false,
     )
     .unwrap();
+
     resume_poll_from(&mut harness, START_MS).unwrap();
     run_for(&mut harness, 1);
     assert_eq!(harness.due_periods(), [1, 2, 3, 4, 5, 6]);
+
     harness.now_ms += 32_000;
     run_for(&mut harness, 5);
     assert_eq!(
@@ -177,6 +183,7 @@ fn long_weekday_names_from_version_2_are_abbreviated_on_upgrade() {
         schedule,
         ..Spec::default()
     });
+
     harness.version = 3;
     harness.apply(Command::Tick).unwrap();
     assert_eq!(

@@ -43,13 +43,16 @@ fn job_waits_at_the_open_run_limit_and_continues_when_runs_end() {
         for _ in 0..OPEN_MAX + 100 {
             harness.advance_time(10_000);
         }
+
         let open = harness.runs();
         assert!(open.iter().all(|run| run.state == RunState::Decided));
         assert!((OPEN_MAX..=OPEN_MAX + 1).contains(&(open.len() as u32)));
+
         for run in open {
             harness.report_success(run.id);
         }
         harness.advance_time(10_000);
+
         let dues = harness.due_periods();
         assert_eq!(
             dues.last(),
@@ -74,13 +77,16 @@ fn catching_up_on_a_million_missed_due_times_is_bounded() {
         let mut harness = SchedulerHarness::new(misfire);
         harness.put_fixed_rate_job(misfire, 500);
         harness.advance_time(WEEK_MS);
+
         let is_missed = |due_ms: u64| due_ms < START_MS + WEEK_MS - 5_000;
         let missed = |harness: &SchedulerHarness| -> Vec<u64> {
             let dues = harness.runs().into_iter().map(|run| run.due_ms);
             dues.filter(|due_ms| is_missed(*due_ms)).collect()
         };
+
         assert_eq!(missed(&harness).len(), count, "{misfire:?}");
         assert!(harness.poll_job().planned.len() < 100);
+
         if misfire == Misfire::FireAll {
             for run in harness.runs() {
                 harness.report_success(run.id);
@@ -102,6 +108,7 @@ fn ten_thousand_jobs_that_are_due_at_one_moment_all_run() {
         at: Some(at_ms),
         ..Schedule::default()
     };
+
     for number in 0..10_000 {
         let put = Command::Put {
             name: format!("job-{number}"),
@@ -112,6 +119,7 @@ fn ten_thousand_jobs_that_are_due_at_one_moment_all_run() {
             paused: None,
         };
         let id = i32::try_from(harness.apply(put).unwrap()).unwrap();
+
         let planned = Command::Planned {
             job: id,
             version: 1,
@@ -123,7 +131,9 @@ fn ten_thousand_jobs_that_are_due_at_one_moment_all_run() {
         };
         harness.apply(planned).unwrap();
     }
+
     assert!(harness.runs().is_empty());
+
     harness.now_ms = at_ms;
     harness.apply(Command::Tick).unwrap();
     let runs = harness.runs();

@@ -37,6 +37,7 @@ fn only_a_changed_script_updates_its_timestamp_and_overlaps() {
             overlap_of_run(&harness, run),
         )
     };
+
     let (first_ms, _) = run_with(script_spec("date", 0));
     assert_eq!(run_with(script_spec("date", 5_000)), (first_ms, None));
     assert_eq!(run_with(script_spec("date", 9_000)), (first_ms, None));
@@ -59,8 +60,10 @@ fn undelivered_shard_is_retried_elsewhere_and_reports_the_overlap() {
         retries: 1,
         ..Spec::default()
     });
+
     let first = harness.trigger("poll");
     assert_eq!(overlap_of_run(&harness, first), None);
+
     let outcome = Outcome::new(500, "connection refused".into());
     harness
         .apply(Command::Refused {
@@ -69,6 +72,7 @@ fn undelivered_shard_is_retried_elsewhere_and_reports_the_overlap() {
             outcome,
         })
         .unwrap();
+
     let retry = harness.state.run(first + 2).unwrap();
     assert_eq!(
         (retry.shard, retry.executor.as_deref()),
@@ -78,6 +82,7 @@ fn undelivered_shard_is_retried_elsewhere_and_reports_the_overlap() {
         [first, first + 2].map(|run| overlap_of_run(&harness, run)),
         [Some(Overlap::OtherShard); 2]
     );
+
     harness.report_success(first);
     assert_eq!(overlap_of_run(&harness, first + 2), None);
 }

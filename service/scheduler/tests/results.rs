@@ -41,12 +41,14 @@ fn lost_run_is_retried_only_if_on_unknown_is_retry() {
     let run = trigger_poll(&mut harness);
     harness.apply(lost_command(run)).unwrap();
     assert_eq!(harness.runs().len(), 3);
+
     harness.report_result(run, 500);
     assert_eq!(
         harness.runs().len(),
         3,
         "a late failure brings no further one"
     );
+
     let second = harness.runs()[2].id;
     harness.apply(lost_command(second)).unwrap();
     assert_eq!(
@@ -72,6 +74,7 @@ fn child_jobs_start_after_all_shards_succeed() {
         };
         harness.apply(register).unwrap();
     }
+
     harness.put_poll_job(Spec {
         app: "bank".into(),
         route: Route::ShardingBroadcast,
@@ -79,10 +82,12 @@ fn child_jobs_start_after_all_shards_succeed() {
         retries: 1,
         ..Spec::default()
     });
+
     let first = trigger_poll(&mut harness);
     harness.report_success(first);
     harness.report_result(first + 1, 500);
     assert_eq!(harness.runs().len(), 3);
+
     harness.report_success(first + 2);
     let runs = harness.runs();
     assert_eq!((runs.len(), &*runs[3].name), (4, "report"));
@@ -118,6 +123,7 @@ fn alarm_stays_outstanding_until_it_is_acknowledged() {
         });
         alarms.collect()
     };
+
     harness.report_result(run, 500);
     assert_eq!(
         alarms(&harness.outstanding()),
@@ -147,14 +153,17 @@ fn runs_are_distributed_according_to_the_route() {
             };
             harness.apply(register).unwrap();
         }
+
         harness.put_poll_job(Spec {
             app: "bank".into(),
             route,
             ..Spec::default()
         });
+
         for _ in 0..3 {
             trigger_poll(&mut harness);
         }
+
         let executors = harness.runs().into_iter().filter_map(|run| run.executor);
         let executors: std::collections::BTreeSet<String> = executors.collect();
         assert_eq!(executors.len(), distinct_executors, "{route:?}");
@@ -187,6 +196,7 @@ fn later_run_lookup_finds_only_runs_certainly_sent_afterwards() {
         harness.apply(Command::Sent { run, executor }).unwrap();
         run
     };
+
     let first = send(&mut harness, 0);
     let accepted_ms = harness.now_ms;
     let later = |harness: &SchedulerHarness, run| {
@@ -195,6 +205,7 @@ fn later_run_lookup_finds_only_runs_certainly_sent_afterwards() {
             .find_later_run(run, accepted_ms)
             .map(|run| run.id)
     };
+
     // This run may have been decided before the first was accepted, and may have overtaken it.
     let second = send(&mut harness, 100);
     assert_eq!(later(&harness, first), None);
@@ -202,6 +213,7 @@ fn later_run_lookup_finds_only_runs_certainly_sent_afterwards() {
         harness.state.blocking_run(&harness.runs()[1], executor),
         Some(first)
     );
+
     let third = send(&mut harness, 1_000);
     let fourth = send(&mut harness, 1_000);
     assert_eq!(later(&harness, first), Some(third));
@@ -216,12 +228,14 @@ fn result_may_arrive_before_the_sent_command() {
     harness.put_poll_job(Spec::default());
     let run = trigger_poll(&mut harness);
     harness.report_success(run);
+
     let executor = "http://10.0.0.2:9999".to_owned();
     let sent = Command::Sent {
         run,
         executor: executor.clone(),
     };
     assert!(harness.apply(sent).is_err());
+
     let run = harness.runs()[0].clone();
     assert_eq!(
         (run.state, run.executor),

@@ -32,6 +32,7 @@ fn count_attempts(mut harness: SchedulerHarness, job: &str, scenario: &str) -> u
     let run = harness.trigger(job);
     let outcome = Outcome::new(500, String::new());
     let executor = EXECUTOR.to_owned();
+
     match scenario {
         "failure" => harness.report_result(run, 500),
         "timeout" => harness.report_result(run, 502),
@@ -53,6 +54,7 @@ fn count_attempts(mut harness: SchedulerHarness, job: &str, scenario: &str) -> u
         }
         _ => harness.report_lost(run),
     }
+
     match scenario {
         "late failure" => harness.report_result(run, 500),
         "late success" => harness.report_success(run),
@@ -68,6 +70,7 @@ fn count_attempts(mut harness: SchedulerHarness, job: &str, scenario: &str) -> u
             harness.report_result(retry.id, 500);
         }
     }
+
     assert_eq!(harness.state.open_run_count(), 0);
     harness.runs().len()
 }

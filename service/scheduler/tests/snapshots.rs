@@ -33,6 +33,7 @@ fn harness_with_varied_jobs(version: u32) -> SchedulerHarness {
         };
         harness.apply(register).unwrap();
     }
+
     for number in 0..200 {
         let schedule = match number % 4 {
             0 => Schedule {
@@ -50,6 +51,7 @@ fn harness_with_varied_jobs(version: u32) -> SchedulerHarness {
             },
             _ => Schedule::default(),
         };
+
         let spec = Spec {
             app: "bank".into(),
             params: format!("{}", number / 7),
@@ -61,6 +63,7 @@ fn harness_with_varied_jobs(version: u32) -> SchedulerHarness {
             }),
             ..Spec::default()
         };
+
         let put = Command::Put {
             name: format!("job-{number}"),
             spec: Box::new(spec),
@@ -68,11 +71,13 @@ fn harness_with_varied_jobs(version: u32) -> SchedulerHarness {
         };
         harness.apply(put).unwrap();
     }
+
     for effect in harness.outstanding() {
         if let diwan_scheduler::state::Effect::Plan(request) = effect {
             harness.apply(request.compute_plan()).unwrap();
         }
     }
+
     harness.advance_time(12_000);
     harness.apply(Command::Remove("job-8".into())).unwrap();
     harness
@@ -91,6 +96,7 @@ fn state_is_unchanged_by_a_snapshot_round_trip() {
             (harness.state.due(), 200)
         );
         assert!(restored_state.job("job-8").is_none() && restored_state.job("job-199").is_some());
+
         // The restored state behaves identically.
         std::mem::swap(&mut harness.state, &mut restored_state);
         for state in [&mut harness.state, &mut restored_state] {
@@ -98,6 +104,7 @@ fn state_is_unchanged_by_a_snapshot_round_trip() {
         }
         harness.advance_time(100_000);
         let after = all_jobs(&harness.state);
+
         std::mem::swap(&mut harness.state, &mut restored_state);
         harness.now_ms -= 100_000;
         harness.advance_time(100_000);

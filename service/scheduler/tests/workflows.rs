@@ -26,6 +26,7 @@ impl WorkflowHarness {
         let mut harness = SchedulerHarness::new(Misfire::DoNothing);
         harness.register("http://a/");
         harness.register("http://b/");
+
         let work = Spec {
             app: "bank".into(),
             params: "own".into(),
@@ -41,6 +42,7 @@ impl WorkflowHarness {
                 },
             )
             .unwrap();
+
         let steps = parse_steps(definition);
         check_graph(&steps).unwrap();
         harness
@@ -53,6 +55,7 @@ impl WorkflowHarness {
                 },
             )
             .unwrap();
+
         let run = harness.trigger("flow");
         harness.apply(Command::Begin(run)).unwrap();
         Self { harness, run }
@@ -80,6 +83,7 @@ impl WorkflowHarness {
             .iter()
             .find(|run| run.step.as_ref().unwrap().index == index)
             .unwrap();
+
         self.harness
             .apply(Command::Result {
                 run: run.id,
@@ -122,6 +126,7 @@ fn results_flow_through_branches_joins_and_approvals() {
         { "name": "sign", "approval": true, "after": ["book", "notify", "audit"] },
         { "name": "close", "job": "work", "after": ["sign"] },
     ]));
+
     assert_eq!(flow.finish_step(0, 200, "7").unwrap(), "in");
     assert_eq!(
         flow.states(),
@@ -135,15 +140,18 @@ fn results_flow_through_branches_joins_and_approvals() {
             Waiting
         ]
     );
+
     assert_eq!(flow.finish_step(4, 200, "ok").unwrap(), "in/7/${x}");
     assert_eq!(
         [flow.finish_step(1, 200, "3"), flow.finish_step(1, 200, "4")].map(Option::unwrap),
         ["7", "7"]
     );
     assert_eq!(flow.states()[5..], [AwaitingApproval, Waiting]);
+
     flow.harness.state = snapshot_round_trip(&flow.harness.state, |snapshot| snapshot).0;
     flow.apply_action("sign", StepAction::Approve).unwrap();
     assert!(flow.apply_action("sign", StepAction::Approve).is_err());
+
     assert_eq!(
         flow.finish_step(6, 200, "closed").unwrap(),
         r#"{"audit":"ok","book":"[\"3\",\"4\"]"}"#
@@ -158,6 +166,7 @@ fn failed_run_stays_resumable_and_repeats_only_its_failed_shard() {
         { "name": "book", "job": "sharded", "retries": 1 },
         { "name": "close", "job": "work", "after": ["book"] },
     ]));
+
     for (code, message) in [(200, "a"), (500, "first"), (500, "second")] {
         flow.finish_step(0, code, message);
     }
@@ -165,10 +174,12 @@ fn failed_run_stays_resumable_and_repeats_only_its_failed_shard() {
         flow.outcome(),
         (RunState::Failed, r#"step "book" has not succeeded: second"#)
     );
+
     for _ in 0..=ENDED_KEPT {
         let run = flow.harness.trigger("work");
         flow.harness.report_success(run);
     }
+
     flow.harness.apply(Command::ResumeRun(flow.run)).unwrap();
     let open = flow.harness.state.open_step_runs(flow.run);
     assert_eq!(
@@ -177,6 +188,7 @@ fn failed_run_stays_resumable_and_repeats_only_its_failed_shard() {
             .collect::<Vec<_>>(),
         [(1, 2)]
     );
+
     flow.finish_step(0, 200, "b");
     assert_eq!(flow.finish_step(1, 500, "no").unwrap(), r#"["a","b"]"#);
     flow.apply_action("close", StepAction::Skip).unwrap();
@@ -222,12 +234,14 @@ fn a_run_keeps_its_version_and_only_an_operator_can_end_it() {
         ..Spec::default()
     };
     flow.harness.put_job("flow", new_definition).unwrap();
+
     let later = flow.harness.trigger("flow");
     flow.harness.apply(Command::Begin(later)).unwrap();
     assert_eq!(
         flow.harness.state.run(later).unwrap().state,
         RunState::Skipped
     );
+
     assert!(flow.harness.apply(Command::Begin(flow.run)).is_err());
     assert!(
         flow.harness
@@ -247,6 +261,7 @@ fn a_run_keeps_its_version_and_only_an_operator_can_end_it() {
         ),
         (vec![Failed, Waiting], RunState::Killed, 0)
     );
+
     flow.harness.apply(Command::ResumeRun(flow.run)).unwrap();
     flow.finish_step(0, 200, "");
     // Without a result, the next job gets its own parameters.
@@ -318,6 +333,7 @@ fn errors_for_invalid_definitions_name_the_step() {
                 .starts_with("step \"s\": job")
         );
     }
+
     let error = harness.put_job(
         "work",
         Spec {

@@ -15,12 +15,14 @@ fn main() {
     let (first, count) = (next_number(), next_number());
     let only_bug = arguments.next();
     let violation_filter = arguments.next().unwrap_or_default();
+
     let searches = Bug::ALL.map(|bug| (format!("{bug:?}"), Bugs::of(bug), false));
     let page_cache = ("PageCache".to_owned(), Bugs::default(), true);
     for (name, bugs, trusts_page_cache) in searches.into_iter().chain([page_cache]) {
         if only_bug.as_ref().is_some_and(|only_bug| *only_bug != name) {
             continue;
         }
+
         let detections = (first..first + count).filter_map(|seed| {
             let report = diwan_sim::run_simulation(&diwan_sim::Options {
                 bugs,
@@ -33,6 +35,7 @@ fn main() {
                 .filter(|violation| violation.what.contains(&violation_filter))?;
             Some(format!("seed {seed}: {violation}"))
         });
+
         for detections in detections.take(3) {
             println!(
                 "{name}: {}",

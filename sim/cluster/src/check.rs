@@ -47,6 +47,7 @@ impl SafetyChecker {
                 "nodes {first_leader} and {node} both lead term {term}"
             ));
         }
+
         let compacted = raft.status().compacted.index;
         for (index, committed_entry) in self.committed.range(compacted + 1..) {
             // Delayed votes can elect a leader for a term that is already over. Such a leader
@@ -81,6 +82,7 @@ impl SafetyChecker {
                 applied_in_term: term,
             })
             .entry;
+
         if *existing == applied {
             Ok(())
         } else {
@@ -130,6 +132,7 @@ impl Simulation {
                 self.record_if_violated(result);
             }
         }
+
         if let Some((key, operations)) = self.history.first_violation() {
             let description = format!(
                 "history is not linearizable: no order explains the operations on key {key}: {operations:?}"
@@ -175,6 +178,7 @@ impl Simulation {
             .filter_map(|candidate| candidate.member(group));
         let leader = members.find(|candidate| candidate.group.raft().role() == Role::Leader);
         let members = leader.map(|candidate| candidate.group.raft().configuration().members());
+
         for member in members.unwrap_or_default() {
             let node = &self.nodes[self.node_index(&member)];
             if node.id != member {
@@ -182,6 +186,7 @@ impl Simulation {
                     "{member} is still a member although its disk was replaced"
                 ));
             }
+
             let applied = node.member(group).map_or(0, |candidate| candidate.applied);
             if applied + 500 < last_committed {
                 return self.record_violation(format!(
@@ -198,6 +203,7 @@ impl Simulation {
         let Some(member) = self.nodes[node].member(group) else {
             return;
         };
+
         let in_force = member.group.raft().configuration();
         let logged = member.configurations.values().next_back();
         let is_reset = matches!(self.faults.disk_loss, Some(DiskLoss::Reset { .. }));

@@ -77,11 +77,15 @@ impl Simulation {
     pub(crate) fn start_client_operation(&mut self, client: Client) {
         let operation_id = self.next_operation_id;
         self.next_operation_id += 1;
+
         let (group, is_searcher) = match client {
             Client::Guesser => (self.pick_group(), false),
             Client::Searcher { group } => (group, true),
         };
+
         let groups = self.groups.len() as u64;
+
+        // The key is congruent to the group's index, and advances as operations are issued.
         let key = operation_id / (OPERATIONS_PER_KEY * groups) * groups + group as u64;
         let put = (is_searcher || self.random.permille(600)).then_some(operation_id);
         self.pending_operations.insert(
@@ -93,6 +97,7 @@ impl Simulation {
                 called_at: self.now,
             },
         );
+
         let uses_last_leader = self.random.permille(700);
         let node = if is_searcher {
             self.groups[group].search_node
@@ -101,6 +106,7 @@ impl Simulation {
         } else {
             usize::try_from(self.random.below(self.nodes.len() as u64)).unwrap_or(0)
         };
+
         let delay = self.random.between(100, 3_000);
         self.schedule_after(delay, Event::Arrive { operation_id, node });
         self.schedule_after(4_000_000, Event::GiveUp { operation_id });
@@ -113,12 +119,14 @@ impl Simulation {
         if let Some(until) = self.pause_end(node) {
             return self.schedule_at(until, Event::Arrive { operation_id, node });
         }
+
         let now = self.nodes[node].clock.local_time(self.now);
         let group = self.group_of_key(operation.key);
         let is_reachable = !self.is_in_second_cluster(node);
         let Some(process) = self.nodes[node].process.as_mut().filter(|_| is_reachable) else {
             return self.finish_failed(operation_id);
         };
+
         let member = &mut process.members[group];
         member.group.advance(now);
         self.faults.assign_operation(operation_id, node);
@@ -142,12 +150,14 @@ impl Simulation {
             }
             None => member.group.start_read(operation_id),
         }
+
         self.process_ready(node, group);
     }
 
     pub(crate) fn finish_operation(&mut self, operation_id: u64) -> Option<PendingOperation> {
         let operation = self.pending_operations.remove(&operation_id)?;
         self.faults.release_operation(operation_id);
+
         let idle_factor = if !self.options.idles {
             1
         } else if operation.client != Client::Guesser {

@@ -94,6 +94,7 @@ impl FileState {
             self.dropped.remove(&sector_index);
             position += count;
         }
+
         self.bytes = self.bytes.max(offset + bytes.len());
     }
 
@@ -153,6 +154,7 @@ impl DiskState {
             }
             *operations_until_power_failure -= 1;
         }
+
         if self.read_only {
             self.counts.writes_refused_read_only += 1;
             return Err(io::ErrorKind::ReadOnlyFilesystem.into());
@@ -262,6 +264,7 @@ impl SimDisk {
             counts,
             ..
         } = &mut *state;
+
         counts.crashes += 1;
         for change in name_changes.drain(..) {
             let applies = change.iter().all(|change| match change {
@@ -279,6 +282,7 @@ impl SimDisk {
                 };
             }
         }
+
         *names = durable_names.clone();
         // Vary the survival rate between crashes, from none of the unsynced sectors to all.
         let survival_eighths = random.below(9);
@@ -317,6 +321,7 @@ impl SimDisk {
             file.bytes = file.durable.len();
         }
         files.retain(|id, _| names.values().any(|named_ids| named_ids == id));
+
         state.incarnation += 1;
         state.operations_until_power_failure = None;
         state.power_failed = false;
@@ -400,6 +405,7 @@ impl SimDisk {
         let Some(&id) = state.names.get(name) else {
             return;
         };
+
         state.counts.sectors_corrupted += 1;
         let (sector_index, position) = (
             offset as usize / SECTOR_BYTES,
@@ -438,12 +444,14 @@ impl Directory for SimDisk {
         if state.names.contains_key(name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
+
         let id = state.next_file_id;
         state.next_file_id += 1;
         state.files.insert(id, FileState::default());
         state.names.insert(name.to_owned(), id);
         let change = vec![NameChange::Set(name.to_owned(), id)];
         state.name_changes.push(change);
+
         Ok(SimFile {
             state: self.state.clone(),
             id,
@@ -522,6 +530,7 @@ impl File for SimFile {
         if offset + buffer.len() > file.bytes {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         let mut position = 0;
         while position < buffer.len() {
             let from = (offset + position) % SECTOR_BYTES;
@@ -544,6 +553,7 @@ impl File for SimFile {
                 file.write(bytes, offset as usize);
             }
         }
+
         state.check_modification(self.incarnation)?;
         state.counts.writes += 1;
         if state.write_failures > 0 {
@@ -555,6 +565,7 @@ impl File for SimFile {
             }
             return Err(io::Error::other("simulated write failure"));
         }
+
         let used = state.used_bytes();
         let file = state.files.get(&self.id).ok_or(io::ErrorKind::NotFound)?;
         let growth_bytes = (offset + bytes.len() as u64).saturating_sub(file.bytes as u64);
@@ -566,6 +577,7 @@ impl File for SimFile {
             state.counts.writes_refused_full += 1;
             return Err(io::ErrorKind::StorageFull.into());
         }
+
         let mut offset = offset as usize;
         if state.misdirections > 0 {
             state.misdirections -= 1;
@@ -573,6 +585,7 @@ impl File for SimFile {
             let blocks = state.files[&self.id].bytes as u64 / BLOCK_BYTES;
             offset = (state.fork_random().below(blocks.max(1)) * BLOCK_BYTES) as usize;
         }
+
         if let Some(file) = state.files.get_mut(&self.id) {
             file.write(bytes, offset);
         }
@@ -587,10 +600,12 @@ impl File for SimFile {
         let mut random = state.fork_random();
         let file = state.files.get_mut(&self.id);
         let file = file.ok_or(io::ErrorKind::NotFound)?;
+
         if !fails {
             file.sync();
             return Ok(());
         }
+
         for (sector_index, versions) in std::mem::take(&mut file.pending) {
             let Some(newest) = versions.last() else {
                 continue;
@@ -601,6 +616,7 @@ impl File for SimFile {
                 file.dropped.insert(sector_index, *newest);
             }
         }
+
         state.sync_failures -= 1;
         state.counts.syncs_failed += 1;
         Err(io::Error::other("simulated sync failure"))

@@ -65,6 +65,7 @@ impl Simulation {
         if self.random.permille(300) && self.lose_majority() {
             return;
         }
+
         self.counts.add("disks lost");
         let restarts = self.random.below(3) as u32;
         self.faults.disk_loss = Some(DiskLoss::One { node, restarts });
@@ -93,6 +94,7 @@ impl Simulation {
         else {
             return false;
         };
+
         if self.groups.len() > 1
             || time_left < 2 * SECOND_CLUSTER_MICROS
             || status.configuration.peers.len() < 3
@@ -100,9 +102,11 @@ impl Simulation {
         {
             return false;
         }
+
         self.counts.add("majorities lost");
         let peers = status.configuration.peers;
         self.faults.disk_loss = Some(DiskLoss::Majority { intact, peers });
+
         self.crash_node(intact, false);
         self.nodes[intact].down_until = self.now + SECOND_CLUSTER_MICROS / 2;
         self.schedule_after(SECOND_CLUSTER_MICROS / 2, Event::Start { node: intact });
@@ -178,6 +182,7 @@ impl Simulation {
             }
             Some(DiskLoss::Reset { intact }) => self.reset_members(intact),
         }
+
         self.schedule_after(CHECK_INTERVAL_MICROS, Event::DiskLoss);
     }
 

@@ -64,6 +64,7 @@ impl DurabilityChecker {
             last: last_log_id(&start.log),
             pending: BTreeMap::new(),
         };
+
         let reported = std::mem::replace(self, recovered);
         let (before, after) = (&reported.hard_state, &self.hard_state);
         let is_preserved = after.term > before.term
@@ -73,6 +74,7 @@ impl DurabilityChecker {
                 "hard state {before:?} was reported as durable, but {after:?} was recovered"
             ));
         }
+
         // Pending writes may or may not have survived, and may have replaced entries. The end of
         // the log is therefore only known if no write was pending.
         if reported.pending.is_empty() && reported.last != self.last {

@@ -41,6 +41,7 @@ impl FaultRates {
             };
         }
         weights[4] = weights[4].max(1);
+
         let pause_micros = *random.pick(&[300_000, 1_000_000, 3_000_000]);
         let crash_after_message_permille = *random.pick(&[0, 0, 2, 20]);
         let partition_after_change_permille = *random.pick(&[0, 500, 900]);
@@ -139,6 +140,7 @@ impl Simulation {
         if self.is_fault_free_phase() {
             return;
         }
+
         let rates = self.faults.rates;
         let choice = rates.choose_fault_type(&mut self.random);
         self.mix_into_digest(&[4, choice as u64]);
@@ -149,6 +151,7 @@ impl Simulation {
         } else {
             node
         };
+
         match choice {
             0 => {
                 let loses_power = self.random.permille(600);
@@ -156,6 +159,7 @@ impl Simulation {
                 let downtime_micros = self.random.between(1_000, 8_000_000);
                 self.schedule_after(downtime_micros, Event::Start { node: victim });
             }
+
             1 => {
                 // All nodes lose power simultaneously.
                 self.counts.add("power failures of all nodes");
@@ -165,15 +169,18 @@ impl Simulation {
                     self.schedule_after(downtime_micros, Event::Start { node });
                 }
             }
+
             2 => {
                 self.counts.add("pauses");
                 let until = self.now + self.random.between(10_000, 4 * ELECTION_TIMEOUT_MICROS);
                 self.nodes[victim].paused_until = until;
                 self.schedule_after(until - self.now, Event::Resume { node: victim });
             }
+
             3 => self.inject_partition(victim),
             4 => self.heal_network(),
             5 => self.disturb_network(),
+
             6 if self.random.permille(500) && self.faults.corrupted_node() != Some(victim) => {
                 self.counts.add("failing syncs");
                 self.nodes[victim].disk_may_fail = true;
@@ -183,12 +190,14 @@ impl Simulation {
                 self.counts.add("slow disks");
                 self.nodes[victim].disk_factor = self.random.between(1, 300);
             }
+
             7 => {
                 self.counts.add("clock changes");
                 self.randomize_clock_rate(victim);
                 let year_ms = 366 * 86_400_000;
                 self.nodes[victim].wall_error_ms = *self.random.pick(&[0, 0, year_ms, -year_ms]);
             }
+
             8 => self.transfer_leadership(group),
             9 => self.fill_disk(victim),
             10 => self.corrupt_disk(victim),
@@ -196,6 +205,7 @@ impl Simulation {
             _ if self.random.permille(800) => self.inject_membership_change(group),
             _ => self.take_snapshot(victim, group),
         }
+
         if self.random.permille(300) {
             self.heal_network();
         }
@@ -229,6 +239,7 @@ impl Simulation {
                     }
                 }
             }
+
             1 => {
                 self.counts.add("isolated members");
                 for other in (0..node_count).filter(|other| *other != victim) {
@@ -236,6 +247,7 @@ impl Simulation {
                     self.network.cut_links.insert((other, victim));
                 }
             }
+
             2 => {
                 self.counts.add("one-way partitions");
                 let cuts_inbound = self.random.permille(500);
@@ -247,6 +259,7 @@ impl Simulation {
                     });
                 }
             }
+
             _ => {
                 // Split the nodes into two halves. Only the victim can reach both.
                 self.counts.add("bridges");
@@ -285,6 +298,7 @@ impl Simulation {
         if peers.is_empty() {
             return;
         }
+
         let peer = self.random.pick(&peers).clone();
         if member.group.raft_mut().transfer_leader(&peer).is_ok() {
             self.counts.add("transfers");
@@ -297,6 +311,7 @@ impl Simulation {
         let Some(leader) = self.current_leader(group).filter(|_| !is_recovering) else {
             return;
         };
+
         let voters = self.random.between(1, 5).max(self.random.between(1, 5));
         // Exclude a node whose disk may have to be replaced.
         let healthy_nodes =
@@ -304,10 +319,13 @@ impl Simulation {
         let mut peers: Vec<PeerId> = healthy_nodes
             .map(|node| self.nodes[node].id.clone())
             .collect();
+
+        // This is a Fisher-Yates shuffle.
         for index in (1..peers.len()).rev() {
             let other = usize::try_from(self.random.below(index as u64 + 1)).unwrap_or(0);
             peers.swap(index, other);
         }
+
         let learners = peers.split_off(usize::try_from(voters).unwrap_or(1).min(peers.len()));
         let learners = learners
             .into_iter()
@@ -317,6 +335,7 @@ impl Simulation {
             learners,
             ..Configuration::of(peers)
         };
+
         let Some(member) = self.nodes[leader].member_mut(group) else {
             return;
         };
@@ -343,6 +362,7 @@ impl Simulation {
         let Some(member) = self.nodes[leader].member(group) else {
             return;
         };
+
         let has_enough_peers = member.group.raft().configuration().peers.len() >= 3;
         // During a membership change, the leader may be one of two members whose votes are both
         // required.

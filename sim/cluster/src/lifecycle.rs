@@ -23,6 +23,7 @@ impl Simulation {
         if self.nodes[node].process.is_some() || self.now < self.nodes[node].down_until {
             return;
         }
+
         let groups = self.groups.len();
         let host = &mut self.nodes[node];
         host.incarnation += 1;
@@ -30,10 +31,12 @@ impl Simulation {
         if self.options.trusts_page_cache {
             host.store.trust_page_cache();
         }
+
         let recovery = host.store.open(groups, host.incarnation, &mut self.counts);
         let Some(starts) = self.check_wal_recovery(node, recovery) else {
             return;
         };
+
         for (group, start) in starts.iter().enumerate() {
             let checker = self.nodes[node]
                 .store
@@ -47,6 +50,7 @@ impl Simulation {
                 ));
             }
         }
+
         let now = self.nodes[node].clock.local_time(self.now);
         let members = starts
             .into_iter()
@@ -61,6 +65,7 @@ impl Simulation {
             liveness,
             outboxes: Outboxes::default(),
         });
+
         self.counts.add("starts");
         if self.options.idles {
             let incarnation = self.nodes[node].incarnation;
@@ -105,6 +110,7 @@ impl Simulation {
         } else {
             Configuration::default()
         };
+
         let mut config = Config::new(host.id.clone(), initial);
         config.seed = options.seed
             ^ (node as u64) << 32
@@ -125,6 +131,7 @@ impl Simulation {
             config.append_timeout = Duration::from_millis(700);
             config.install_timeout = Duration::from_secs(5);
         }
+
         config.cache_bytes_max = 4_000;
         let (entries, inflight) = if options.hostile_elections && has_fast_disk {
             (1, 1)
@@ -164,6 +171,7 @@ impl Simulation {
             } else {
                 "killed processes"
             });
+
             let pending_ids: Vec<u64> = self
                 .pending_operations
                 .keys()

@@ -41,6 +41,7 @@ pub fn is_linearizable(history: &[Operation]) -> bool {
         history.len() <= 512,
         "history exceeds 512 operations; rotate keys earlier"
     );
+
     let seen_values: BTreeSet<u64> = history.iter().filter_map(Operation::read_value).collect();
     // A put with an unknown outcome whose value no get returned can be treated as never applied.
     // Keeping many such puts would make the search intractable.
@@ -48,6 +49,7 @@ pub fn is_linearizable(history: &[Operation]) -> bool {
         Action::Put(value) => operation.returned != u64::MAX || seen_values.contains(&value),
         Action::Get(_) => true,
     };
+
     let mut operations: Vec<Operation> = history.iter().filter(is_relevant).copied().collect();
     operations.sort_by_key(|operation| (operation.called, operation.returned));
     let mut visited = BTreeSet::new();
@@ -85,6 +87,7 @@ fn search_valid_order(
     let first = (first..operations.len())
         .find(|index| !ordered.contains(*index))
         .unwrap_or(operations.len());
+
     let remaining = || (first..operations.len()).filter(|index| !ordered.contains(*index));
     let has_response = |index: usize| operations[index].returned != u64::MAX;
     if !remaining().any(has_response) {
@@ -93,6 +96,7 @@ fn search_valid_order(
     if !visited.insert((*ordered, value)) {
         return false;
     }
+
     // An operation that returned before another was invoked must be ordered first.
     let earliest_return = remaining()
         .map(|index| operations[index].returned)
@@ -101,6 +105,7 @@ fn search_valid_order(
     let candidates: Vec<usize> = remaining()
         .take_while(|index| operations[*index].called <= earliest_return)
         .collect();
+
     for index in candidates {
         let next = match operations[index].action {
             Action::Put(written) => written,

@@ -46,6 +46,7 @@ impl Simulation {
         if let Some(until) = self.pause_end(node) {
             return self.schedule_at(until, Event::Watch { node, incarnation });
         }
+
         self.schedule_after(TICK_MICROS, Event::Watch { node, incarnation });
         let host = &mut self.nodes[node];
         let now = host.clock.local_time(self.now);
@@ -54,6 +55,7 @@ impl Simulation {
         };
         let (peers_to_ping, _) = process.liveness.advance(now);
         self.report_liveness_to_members(node);
+
         for to in peers_to_ping {
             self.send_ping(Ping {
                 from: node,
@@ -83,6 +85,7 @@ impl Simulation {
         if let Some(until) = self.pause_end(recipient) {
             return self.schedule_at(until, Event::Ping(ping));
         }
+
         let host = &mut self.nodes[recipient];
         let now = host.clock.local_time(self.now);
         let Some(process) = &mut host.process else {
@@ -115,6 +118,7 @@ impl Simulation {
         let Some(process) = &self.nodes[node].process else {
             return;
         };
+
         let members = process.members[group]
             .group
             .raft()
@@ -124,6 +128,7 @@ impl Simulation {
         let all_respond = peer_nodes
             .filter(|peer| *peer != node)
             .all(|peer| process.liveness.is_responsive(&peer));
+
         let now = self.nodes[node].clock.local_time(self.now);
         let Some(member) = self.nodes[node].member_mut(group) else {
             return;
@@ -131,6 +136,7 @@ impl Simulation {
         let was_quiesced = member.group.raft().is_quiesced();
         member.group.advance(now);
         member.group.raft_mut().nodes_answer(all_respond);
+
         if was_quiesced {
             self.counts.add(if all_respond {
                 "liveness checks of quiescent members"

@@ -34,6 +34,7 @@ impl Network {
         if self.cut_links.contains(&(from, to)) || random.permille(self.loss_permille) {
             return Vec::new();
         }
+
         let copies = 1 + u64::from(random.permille(self.duplicate_permille));
         let mut delay = || {
             let (low, high) = self.delay_micros;

@@ -129,6 +129,7 @@ impl Member {
                 self.configurations.insert(reset.index, configuration);
             }
         }
+
         if let Some(first) = write.append.first() {
             self.configurations.split_off(&first.id.index);
         }

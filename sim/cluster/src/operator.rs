@@ -22,6 +22,7 @@ impl Simulation {
         if is_recovering || !self.can_tolerate_losing(node) {
             return;
         }
+
         let loses_power = self.random.permille(600);
         self.crash_node(node, loses_power);
         let host = &mut self.nodes[node];
@@ -34,6 +35,7 @@ impl Simulation {
                 replaced: false,
             });
         }
+
         let downtime_micros = self.random.between(1_000, 3_000_000);
         self.schedule_after(downtime_micros, Event::Start { node });
     }
@@ -65,6 +67,7 @@ impl Simulation {
         let awaits_repair =
             |corrupted: CorruptedNode| corrupted.node == node && !corrupted.replaced;
         let is_corrupted = self.faults.corrupted.is_some_and(awaits_repair);
+
         match opened {
             Ok((starts, RecoveredData::All)) => {
                 if is_corrupted {
@@ -73,6 +76,7 @@ impl Simulation {
                 }
                 return Some(starts);
             }
+
             // Documented limitation: no later batch proves that the last batch was durable, so
             // corruption in it looks like a torn write.
             Ok((_, RecoveredData::Proven)) if is_corrupted => {
@@ -82,15 +86,18 @@ impl Simulation {
             Ok((_, survived)) => self.record_violation(format!(
                 "node {node} lost durable data in WAL recovery: {survived:?}"
             )),
+
             Err(StoreError::Wal(Error::Corrupt { .. })) if is_corrupted => {
                 self.counts.add("corrupt logs rejected");
                 self.replace_disk(node);
             }
+
             Err(StoreError::Wal(Error::Full)) => {
                 self.counts.add("starts delayed by a full disk");
                 self.nodes[node].store.kill();
                 self.schedule_after(700_000, Event::Start { node });
             }
+
             Err(error) => {
                 self.nodes[node].incarnation += 1;
                 self.on_disk_failure(node, format!("the node cannot start: {error}"));
@@ -105,12 +112,14 @@ impl Simulation {
             node,
             replaced: true,
         });
+
         let host = &mut self.nodes[node];
         host.incarnation += 1;
         let replacement_count = host.id.index() + 1;
         host.id = Node::peer_id(node, replacement_count);
         let seed = self.random.bits();
         host.store = Store::new(seed);
+
         let downtime_micros = self.random.between(1_000, 3_000_000);
         self.schedule_after(downtime_micros, Event::Start { node });
         self.schedule_after(1_000, Event::Operator);
@@ -145,11 +154,13 @@ impl Simulation {
         let Some(member) = self.nodes[leader].member(group) else {
             return false;
         };
+
         let configuration = member.group.raft().configuration().clone();
         let has_current_id = |member: &_| self.nodes[self.node_index(member)].id == *member;
         if configuration.members().iter().all(has_current_id) {
             return member.is_settled();
         }
+
         let with_current_ids = |members: &[_]| {
             let retained = members
                 .iter()
@@ -162,6 +173,7 @@ impl Simulation {
             learners: with_current_ids(&configuration.learners),
             ..Configuration::of(with_current_ids(&configuration.peers))
         };
+
         if let Some(member) = self.nodes[leader].member_mut(group)
             && member.change_members(target)
         {

@@ -26,11 +26,13 @@ impl Simulation {
         else {
             return;
         };
+
         let was_full = process.queue.is_disk_full();
         let flushed = match host.store.flush(&mut process.queue) {
             Ok(flushed) => flushed,
             Err(error) => return self.on_disk_failure(node, error.to_string()),
         };
+
         let is_full = process.queue.is_disk_full();
         if is_full != was_full {
             for member in &mut process.members {
@@ -41,6 +43,7 @@ impl Simulation {
                 self.schedule_after(0, Event::Resume { node });
             }
         }
+
         let host = &self.nodes[node];
         let (incarnation, factor) = (host.incarnation, host.disk_factor);
         match (was_full, is_full) {
@@ -53,6 +56,7 @@ impl Simulation {
             (true, false) => self.counts.add("recoveries from a full disk"),
             _ => {}
         }
+
         if flushed.bytes > 0 {
             if flushed_groups(&flushed).len() > 1 {
                 self.counts.add("syncs of several groups");
@@ -76,6 +80,7 @@ impl Simulation {
             }
             self.start_sync(node);
         }
+
         let process = self.nodes[node].process.as_ref();
         if process.is_some_and(|process| process.queue.is_disk_full()) {
             let delay = self.random.between(2_000, 200_000);
@@ -88,6 +93,7 @@ impl Simulation {
         if let Err(error) = host.store.sync() {
             return self.on_disk_failure(node, error.to_string());
         }
+
         if let Some(process) = &mut host.process {
             let flushed = process.syncing.take().unwrap_or_default();
             let groups = flushed_groups(&flushed);
@@ -98,6 +104,7 @@ impl Simulation {
                 let raft = process.members[group].group.raft_mut();
                 raft.hard_state_persisted(sequence);
             }
+
             for (id, sequence) in flushed.groups {
                 let group = group::index_of_wal_id(id);
                 host.store
@@ -107,6 +114,7 @@ impl Simulation {
                     .mark_persisted(sequence);
                 process.members[group].group.raft_mut().persisted(sequence);
             }
+
             self.start_sync(node);
             for group in groups {
                 self.process_ready(node, group);
@@ -120,6 +128,7 @@ impl Simulation {
             return self
                 .record_violation(format!("unexpected disk failure on node {node}: {error}"));
         }
+
         self.counts.add("members stopped by their disk");
         // Either the host or only the process stops. In the second case, the page cache may still
         // show data that never reached the disk.
@@ -131,6 +140,7 @@ impl Simulation {
         } else {
             store.kill()
         }
+
         let downtime_micros = self.random.between(1_000, 3_000_000);
         self.schedule_after(downtime_micros, Event::Start { node });
     }

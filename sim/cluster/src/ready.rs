@@ -25,6 +25,7 @@ impl Simulation {
         if let Some(member) = self.nodes[node].member_mut(group) {
             member.group.advance(now);
         }
+
         loop {
             let Some(member) = self.nodes[node].member_mut(group) else {
                 return;
@@ -34,10 +35,12 @@ impl Simulation {
             if ready.is_empty() {
                 break;
             }
+
             let incarnation = self.nodes[node].incarnation;
             for event in ready.events {
                 self.on_raft_event(node, group, event);
             }
+
             let host = &mut self.nodes[node];
             if let (Some(write), Some(process)) = (&ready.write, &mut host.process) {
                 host.store
@@ -55,9 +58,11 @@ impl Simulation {
                 }
                 self.start_sync(node);
             }
+
             for message in ready.messages {
                 self.send_message(node, group, &message.to, message.token, message.body);
             }
+
             for read in ready.read_back {
                 let delay = self.random.between(50, 3_000);
                 self.schedule_after(
@@ -73,6 +78,7 @@ impl Simulation {
                     },
                 );
             }
+
             for peer in ready.offers {
                 self.offer_snapshot(node, group, &peer);
             }
@@ -90,6 +96,7 @@ impl Simulation {
                     },
                 );
             }
+
             self.apply_entries(node, group, ready.apply);
             for (ticket, outcome) in ready.outcomes {
                 match outcome {
@@ -98,6 +105,7 @@ impl Simulation {
                     Outcome::Committed(_) => {}
                 }
             }
+
             for (context, outcome) in ready.reads {
                 match outcome {
                     Ok(()) => self.finish_read(node, context),
@@ -105,6 +113,7 @@ impl Simulation {
                 }
             }
         }
+
         self.check_configuration(node, group);
         self.update_timer(node, group);
     }
@@ -118,6 +127,7 @@ impl Simulation {
         if deadline == Time::NEVER {
             return;
         }
+
         let fire_at = host.clock.simulated_time(deadline).max(self.now + 1);
         if fire_at != member.timer {
             self.schedule_timer(node, group, fire_at);
@@ -131,6 +141,7 @@ impl Simulation {
         let Some(member) = host.member_mut(group) else {
             return;
         };
+
         member.timer = fire_at;
         self.schedule_at(
             fire_at,
@@ -160,6 +171,7 @@ impl Simulation {
                     }
                 }
             }
+
             RaftEvent::Configuration { configuration, .. } => {
                 let name = if configuration.is_joint() {
                     "joint configurations"
@@ -168,6 +180,7 @@ impl Simulation {
                 };
                 self.counts.add(name);
             }
+
             RaftEvent::ChangeEnded(result) => {
                 if let Some(member) = self.nodes[node].member_mut(group) {
                     member.changing = false;
@@ -177,6 +190,7 @@ impl Simulation {
                     Err(_) => "membership changes failed",
                 });
             }
+
             RaftEvent::TransferFailed(_) => self.counts.add("transfers failed"),
             RaftEvent::Leading { .. } => {}
         }
@@ -191,6 +205,7 @@ impl Simulation {
         let Some(last_index) = apply.last().map(|apply| apply.entry.id.index) else {
             return;
         };
+
         let member = self.nodes[node].member(group);
         let term = member.map_or(0, |member| member.group.raft().term());
         for diwan_replica::CommittedEntry { entry, ticket } in apply {
@@ -199,6 +214,7 @@ impl Simulation {
                 let result = safety.check_applied_entry(node, term, &entry);
                 self.record_if_violated(result);
             }
+
             if let Payload::Data(data) = &entry.payload {
                 if self.group_of_key(machine::key_of_put(data)) != group {
                     self.record_violation(format!(
@@ -214,6 +230,7 @@ impl Simulation {
                 self.finish_put(ticket, entry.id.index);
             }
         }
+
         let incarnation = self.nodes[node].incarnation;
         let member = self.nodes[node].member(group);
         let is_leader = member.is_some_and(|running| running.group.raft().role() == Role::Leader);
@@ -225,6 +242,7 @@ impl Simulation {
             let delay = self.random.below(3_000);
             self.schedule_after(delay, Event::Crash { node, incarnation });
         }
+
         let is_slow = self.random.permille(100);
         if let Some(member) = self.nodes[node].member_mut(group) {
             member.applied = last_index;

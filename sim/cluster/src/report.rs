@@ -71,6 +71,7 @@ impl fmt::Display for Report {
             self.seed,
             self.duration_micros / 1_000_000
         )?;
+
         for (name, count) in self.counts.iter() {
             writeln!(f, "  {count:>10} {name}")?;
         }

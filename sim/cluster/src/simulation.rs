@@ -160,6 +160,7 @@ impl Simulation {
             down_until: 0,
             wall_error_ms: 0,
         };
+
         let nodes: Vec<Node> = (0..options.nodes)
             .map(|index| node(index, &mut random))
             .collect();
@@ -173,6 +174,7 @@ impl Simulation {
                 FaultRates::draw_random(&mut random)
             },
         );
+
         let mut simulation = Self {
             options: options.clone(),
             now: 0,
@@ -194,6 +196,7 @@ impl Simulation {
             fault_free_since: None,
             sync_delay_micros: 0,
         };
+
         for node in 0..options.nodes {
             simulation.randomize_clock_rate(node);
             simulation.schedule_at(0, Event::Start { node });
@@ -202,6 +205,7 @@ impl Simulation {
             let client = Client::Guesser;
             simulation.schedule_after(1_000_000, Event::Client { client });
         }
+
         simulation.schedule_after(3_000_000, Event::Fault);
         simulation.schedule_at(options.minutes * 60_000_000, Event::Calm);
         simulation
@@ -257,6 +261,7 @@ impl Simulation {
                 None => self.receive_packet(packet),
             },
             Event::Departs { node, incarnation } => self.send_batches(node, incarnation),
+
             Event::Timer {
                 node,
                 group,
@@ -273,11 +278,13 @@ impl Simulation {
                     }
                 }
             }
+
             Event::Synced { node, incarnation } => {
                 if self.nodes[node].incarnation == incarnation {
                     self.on_sync_complete(node);
                 }
             }
+
             Event::ReadBack {
                 node,
                 group,
@@ -304,6 +311,7 @@ impl Simulation {
                     }
                 }
             }
+
             Event::Applied {
                 node,
                 group,
@@ -318,6 +326,7 @@ impl Simulation {
                     self.process_ready(node, group);
                 }
             }
+
             Event::Fetched {
                 node,
                 group,
@@ -329,6 +338,7 @@ impl Simulation {
                     self.on_snapshot_fetched(node, group, token, from);
                 }
             }
+
             Event::Loaded {
                 node,
                 group,
@@ -339,6 +349,7 @@ impl Simulation {
                     self.on_snapshot_loaded(node, group, token);
                 }
             }
+
             Event::Resume { node } => self.process_ready_of_all_groups(node),
             Event::Start { node } => self.start_node(node),
             Event::Part { node } => {
@@ -346,6 +357,7 @@ impl Simulation {
                     self.inject_partition(node);
                 }
             }
+
             Event::Crash { node, incarnation } => {
                 if self.nodes[node].incarnation == incarnation {
                     self.counts.add("power failures after a message");
@@ -354,20 +366,24 @@ impl Simulation {
                     self.schedule_after(downtime_micros, Event::Start { node });
                 }
             }
+
             Event::Room { node, incarnation } => {
                 if self.nodes[node].incarnation == incarnation {
                     self.retry_after_full_disk(node);
                 }
             }
+
             Event::Free { node } => self.nodes[node].store.set_full(None),
             Event::DiskLoss => self.advance_disk_loss(),
             Event::Operator => self.replace_member(),
             Event::Watch { node, incarnation } => self.run_liveness_check(node, incarnation),
             Event::Ping(ping) => self.on_ping_arrival(ping),
+
             Event::Client { client } => self.start_client_operation(client),
             Event::Arrive { operation_id, node } => self.on_operation_arrival(operation_id, node),
             Event::GiveUp { operation_id } => self.finish_unknown(operation_id),
             Event::Fault => self.inject_fault(),
+
             Event::Calm => {
                 self.stop_faults();
                 self.fault_free_since = Some(self.now);
@@ -380,6 +396,7 @@ impl Simulation {
                     self.schedule_after(HALF_FAULT_FREE_MICROS, Event::HalfCalm);
                 }
             }
+
             Event::HalfCalm => {
                 self.check_progress(20, "with one deaf member");
                 self.network = Network::fault_free();
@@ -437,6 +454,7 @@ impl Simulation {
                 );
             }
         }
+
         Report {
             seed: self.options.seed,
             digest: self.digest,

@@ -26,6 +26,7 @@ impl Simulation {
         if host.store.rejects_snapshots() {
             return self.counts.add("snapshots rejected by a full disk");
         }
+
         let member = &mut process.members[group];
         let index = member.group.raft().applied_index();
         let latest = host.store.snapshots.get(&group);
@@ -35,6 +36,7 @@ impl Simulation {
         let Some(meta) = member.group.raft().snapshot_meta(index) else {
             return;
         };
+
         let state = member.machine.clone();
         host.store.snapshots.insert(group, Snapshot { meta, state });
         member.group.raft_mut().compact(index, 20);
@@ -68,12 +70,14 @@ impl Simulation {
         let reachable = !cut.contains(&(from, node)) && !cut.contains(&(node, from));
         let source_snapshot = self.nodes[from].store.snapshots.get(&group).cloned();
         let snapshot = source_snapshot.filter(|_| reachable && self.nodes[from].process.is_some());
+
         let host = &mut self.nodes[node];
         let Some(process) = &mut host.process else {
             return;
         };
         let member = &mut process.members[group];
         let snapshot = snapshot.filter(|_| !host.store.rejects_snapshots());
+
         let expected_last = member.group.raft().fetching(token);
         match snapshot.filter(|snapshot| Some(snapshot.meta.last) == expected_last) {
             Some(snapshot) => {
@@ -97,6 +101,7 @@ impl Simulation {
                 member.group.raft_mut().snapshot_failed(token, "gone");
             }
         }
+
         self.process_ready(node, group);
     }
 

@@ -77,6 +77,7 @@ impl Store {
         if recovery.torn.is_some() {
             counts.add("torn tails cut");
         }
+
         let survived = match recovery.end {
             end if end >= self.durable => RecoveredData::All,
             end if end >= self.proven => RecoveredData::Proven,
@@ -84,6 +85,7 @@ impl Store {
         };
         // Opening writes a batch that records the durable position before it.
         (self.proven, self.durable) = (recovery.end, wal.durable_position());
+
         let reader = wal.reader();
         let start = |group| {
             let snapshot = self.snapshots.get(&group).map(|stored| stored.meta.clone());
@@ -170,16 +172,19 @@ impl Store {
                 }
             }
         }
+
         batches.sort();
         let newest = batches.len().saturating_sub(2)..batches.len();
         if batches.is_empty() {
             return false;
         }
+
         let (_, name, offset) = if random.permille(300) {
             random.pick(&batches[newest])
         } else {
             random.pick(&batches)
         };
+
         // The bit may be in the header, the records or the padding.
         let byte_offset = *offset as u64 + random.below(512);
         self.disk.corrupt(name, byte_offset, 1 << random.below(8));

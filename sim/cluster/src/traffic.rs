@@ -70,6 +70,8 @@ impl Simulation {
             Body::AppendResponse(append) => append.success && self.random.permille(20),
             _ => false,
         };
+
+        // A power failure right after a vote or an acknowledgement checks that it was durable.
         if is_relied_on
             && !self.is_fault_free_phase()
             && self
@@ -79,6 +81,7 @@ impl Simulation {
             let (delay, incarnation) = (self.random.below(4_000), self.nodes[node].incarnation);
             self.schedule_after(delay, Event::Crash { node, incarnation });
         }
+
         let is_request = RequestKind::from_body(&body).is_some();
         let mut message = if is_request {
             let own_id = &self.nodes[node].id;
@@ -100,14 +103,17 @@ impl Simulation {
             };
             wire::encode_response(body, kind)
         };
+
         let sender = self.nodes[node].member(group);
         identity::attach(
             &mut message,
             sender.and_then(|member| member.group.raft().identity()),
         );
+
         if self.groups.len() > 1 {
             return self.add_to_batch(node, group, (to.clone(), is_request), token, &message);
         }
+
         let mut bytes = BytesMut::new();
         message.encode(&mut bytes);
         let content = PacketContent::One {
@@ -132,12 +138,14 @@ impl Simulation {
         let Some(process) = &mut host.process else {
             return;
         };
+
         let is_first = process.outboxes.is_empty();
         let outbox = process.outboxes.entry(to).or_default();
         outbox.sent_tokens.push((group, token));
         if !batch::append_item(&mut outbox.bytes, token, group::wal_id(group), message) {
             return self.record_violation(format!("cannot add {message:?} to a batch"));
         }
+
         if is_first {
             let delay = self.random.below(BATCH_DELAY_MICROS_MAX);
             self.schedule_after(delay, Event::Departs { node, incarnation });
@@ -152,6 +160,7 @@ impl Simulation {
         if let Some(until) = self.pause_end(node) {
             return self.schedule_at(until, Event::Departs { node, incarnation });
         }
+
         let Some(process) = &mut self.nodes[node].process else {
             return;
         };
@@ -179,11 +188,13 @@ impl Simulation {
             .network
             .delivery_delays(node, recipient, &mut self.random);
         let copies = arrivals.len();
+
         self.counts.add(match copies {
             0 => "packets lost",
             1 => "packets",
             _ => "packets duplicated",
         });
+
         for delay in arrivals {
             let packet = Packet {
                 to: to.clone(),
@@ -213,12 +224,14 @@ impl Simulation {
                 self.mix_into_digest(&[5, endpoints[0], endpoints[1], bytes.len() as u64]);
             }
         }
+
         if self.nodes[node].id != to {
             return self.counts.add("packets for members that are gone");
         }
         if self.nodes[node].process.is_none() {
             return;
         }
+
         let received_tokens = match content {
             PacketContent::One {
                 token,
@@ -241,6 +254,7 @@ impl Simulation {
                 self.receive_batch(node, &from, &bytes, &sent_tokens)
             }
         };
+
         match received_tokens {
             Ok(received_tokens) => distinct_groups(&received_tokens)
                 .into_iter()
@@ -263,6 +277,7 @@ impl Simulation {
             .map(|item| self.receive_item(node, from, item?))
             .collect();
         let received_tokens = received_tokens?;
+
         if received_tokens == *sent_tokens {
             Ok(received_tokens)
         } else {
@@ -293,6 +308,7 @@ impl Simulation {
         } else {
             wire::decode_response(item.message).map_err(|error| error.to_string())?
         };
+
         let value = &mut self.nodes[node];
         let now = value.clock.local_time(self.now);
         let members = value.process.as_mut().map(|process| &mut process.members);
@@ -304,6 +320,7 @@ impl Simulation {
                 .pending_requests
                 .insert((sender.clone(), token), kind);
         }
+
         member.group.advance(now);
         match member
             .group

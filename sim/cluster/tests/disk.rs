@@ -44,6 +44,7 @@ fn a_crash_keeps_any_version_of_each_sector() {
         );
         outcomes.insert(sector_fill_bytes(&disk));
     }
+
     let expected: Vec<Vec<u8>> = [1, 2]
         .iter()
         .flat_map(|&a| [1, 2, 3].map(|b| vec![1, a, b, 1]))
@@ -63,6 +64,7 @@ fn synced_data_survives_a_crash_and_all_data_survives_a_kill() {
             ErrorKind::Other,
             "the handle is dead"
         );
+
         assert_eq!(
             sector_fill_bytes(&disk_with_unsynced_writes(seed).kill()),
             [1, 2, 3, 1]
@@ -78,6 +80,7 @@ fn rename_may_be_lost_until_the_directory_is_synced() {
         disk.create("a").unwrap().sync().unwrap();
         Directory::sync(&disk).unwrap();
         disk.rename("a", "b").unwrap();
+
         let names = disk.crash().names();
         match names[0].as_str() {
             "a" => lost += 1,
@@ -85,6 +88,7 @@ fn rename_may_be_lost_until_the_directory_is_synced() {
         }
         assert_eq!(names.len(), 1);
     }
+
     assert!(kept > 10 && lost > 10);
 }
 
@@ -109,23 +113,29 @@ fn data_dropped_by_a_failed_sync_is_not_written_by_a_later_sync() {
 fn faults_are_injected_on_demand_and_counted() {
     let disk = disk_with_unsynced_writes(1);
     let file = disk.open("a").unwrap();
+
     disk.fail_writes(1);
     file.write_at(&[4; 512], 0).unwrap_err();
+
     disk.set_capacity(Some(2048));
     file.write_at(&[4; 512], 0).unwrap();
     let full_error = file.write_at(&[4; 512], 2048).unwrap_err();
     assert_eq!(full_error.kind(), ErrorKind::StorageFull);
+
     disk.set_read_only(true);
     let read_only_error = file.write_at(&[4; 512], 0).unwrap_err();
     assert_eq!(read_only_error.kind(), ErrorKind::ReadOnlyFilesystem);
     disk.set_read_only(false);
+
     disk.misdirect_writes(1);
     file.write_at(&[5; 512], 512).unwrap();
     disk.corrupt("a", 700, 1);
+
     disk.fail_power_after(1);
     file.sync().unwrap();
     file.sync().unwrap_err();
     assert!(disk.has_power_failed());
+
     let counts = disk.counts();
     let expected = DiskCounts {
         writes_failed: 1,

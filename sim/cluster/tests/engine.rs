@@ -43,9 +43,11 @@ fn no_command_is_lost_or_duplicated_and_reads_are_linearizable() {
         assert!(report.violation.is_none(), "{report}");
         counts.merge(&report.counts);
     }
+
     for (name, count) in counts.iter() {
         println!("{count:>10} {name}");
     }
+
     for name in REQUIRED_EVENTS {
         assert!(counts.get(name) > 0, "no {name}");
     }
@@ -82,6 +84,7 @@ fn every_seeded_bug_is_detected() {
             let report = run_simulation(&Options { seed, seeded_bug });
             report.violation.map(|violation| (seed, violation.what))
         });
+
         println!("{seeded_bug:?}: {detection:?}");
         assert!(detection.is_some(), "{seeded_bug:?}");
     }

@@ -24,6 +24,7 @@ fn run_until_idle(log: &mut Log, model: &mut LogStoreModel, now: &mut Duration) 
         if requests.is_empty() && new_steps.is_empty() {
             return steps;
         }
+
         for step in &new_steps {
             if let Step::Snapshot(position) = step {
                 let chunks = vec![Bytes::from("state"), Bytes::from("more state")];
@@ -31,6 +32,7 @@ fn run_until_idle(log: &mut Log, model: &mut LogStoreModel, now: &mut Duration) 
             }
         }
         steps.append(&mut new_steps);
+
         for (id, request) in requests {
             *now += Duration::from_micros(100);
             let reply = model.execute(request);
@@ -51,15 +53,18 @@ fn store_with_ten_blocks(snapshot_log_bytes: u64) -> LogStoreModel {
     let mut config = log_config("writer");
     config.snapshot_log_bytes = snapshot_log_bytes;
     let mut log = Log::new(config, now);
+
     let steps = run_until_idle(&mut log, &mut model, &mut now);
     let is_leadership_start =
         |step: &Step| matches!(step, Step::Leadership(Leadership::Start { .. }));
     assert!(steps.iter().any(is_leadership_start), "{steps:?}");
+
     for number in 0..10_u64 {
         log.propose(number, Bytes::from(format!("command {number}")))
             .unwrap();
         run_until_idle(&mut log, &mut model, &mut now);
     }
+
     log.retire(now);
     run_until_idle(&mut log, &mut model, &mut now);
     assert!(log.has_no_ownership());
@@ -70,6 +75,7 @@ fn store_with_ten_blocks(snapshot_log_bytes: u64) -> LogStoreModel {
 fn reader_error(model: &mut LogStoreModel, config: Config) -> String {
     let mut now = Duration::from_secs(100);
     let mut log = Log::new(config, now);
+
     for _ in 0..5 {
         let steps = run_until_idle(&mut log, model, &mut now);
         if let Some(Step::Failed(error)) = steps.last() {
@@ -147,6 +153,7 @@ fn block_from_another_log_history_is_reported() {
     let (mut block, _) = Block::read(&model.block(4).unwrap()).unwrap();
     block.commands = vec!["another command".into()];
     model.corrupt_block(4, Some(block.write().0));
+
     // The replaced block is valid by itself, but the next block no longer chains to it.
     let message = reader_error(&mut model, log_config("reader"));
     assert!(
@@ -171,9 +178,11 @@ fn store_that_lost_acknowledged_blocks_is_detected() {
     let mut log = Log::new(log_config("reader"), now);
     run_until_idle(&mut log, &mut model, &mut now);
     assert_eq!(log.status().position.next, 10);
+
     model.rewind(8);
     now += Duration::from_secs(1);
     let steps = run_until_idle(&mut log, &mut model, &mut now);
+
     let Some(Step::Failed(error)) = steps.last() else {
         panic!("{steps:?}");
     };
@@ -203,11 +212,13 @@ fn command_larger_than_a_block_is_rejected() {
     let (mut model, mut now) = (LogStoreModel::default(), Duration::ZERO);
     let mut log = Log::new(log_config("writer"), now);
     run_until_idle(&mut log, &mut model, &mut now);
+
     let limit = log.command_bytes_max();
     log.propose(1, Bytes::from(vec![0; limit])).unwrap();
     let result = log.propose(2, Bytes::from(vec![0; limit + 1]));
     let bytes = limit + 1;
     assert_eq!(result, Err(Rejection::TooLarge { bytes, limit }));
+
     run_until_idle(&mut log, &mut model, &mut now);
     assert_eq!(
         model.block(0).unwrap().len(),

@@ -43,6 +43,7 @@ fn assert_bug_is_detected(bug_name: &str, expected_violation: &str, options_with
         violation.what.contains(expected_violation),
         "{bug_name} in world {seed}: {violation}"
     );
+
     let report_without_bug = run_simulation(&one_minute_options(seed));
     assert!(
         report_without_bug.violation.is_none(),

@@ -76,6 +76,7 @@ fn random_put_job(random: &mut Random, is_brief: bool) -> Command {
         zone: Some("UTC".into()),
         ..Schedule::default()
     };
+
     let schedule = match random.below(4) {
         0 if is_brief => cron("0-9 0 8 15 1 ? 2027"),
         1 if is_brief => cron("0/3 0 8 15 1 ? 2027"),
@@ -87,6 +88,7 @@ fn random_put_job(random: &mut Random, is_brief: bool) -> Command {
         },
         _ => Schedule::default(),
     };
+
     let number = usize::try_from(random.below(5)).unwrap_or_default();
     let spec = Spec {
         app: "bank".into(),
@@ -110,6 +112,7 @@ fn random_put_job(random: &mut Random, is_brief: bool) -> Command {
         alarm: (random.below(3) == 0).then(|| "http://10.0.0.9/".to_owned()),
         ..Spec::default()
     };
+
     Command::Put {
         name: format!("job-{number}"),
         spec: Box::new(spec),
@@ -161,6 +164,7 @@ impl Script for ScheduleWorkload {
             Effect::Alarm(alarm) => return Command::Alarmed(alarm.id),
             Effect::Send(trigger) => trigger,
         };
+
         let run = trigger.run;
         let identity = (run.job, run.due_ms, run.attempt);
         let first_identity = *self.sent_runs.entry(run.id).or_insert(identity);
@@ -168,6 +172,7 @@ impl Script for ScheduleWorkload {
             first_identity, identity,
             "a resent run must have the same job, due time and attempt"
         );
+
         if self.discards_results {
             return Command::Tick;
         }
@@ -176,6 +181,7 @@ impl Script for ScheduleWorkload {
             let outcome = Outcome { code, message };
             Command::Result { run, outcome }
         };
+
         if run.id.is_multiple_of(5) {
             // Queue a second result for this run, and a result for a run that may not be due yet or
             // may never exist.
@@ -183,6 +189,7 @@ impl Script for ScheduleWorkload {
                 .extend([result(run.id, 502), result(run.id + 1, 500)]);
             self.runs_with_spurious_results.extend([run.id, run.id + 1]);
         }
+
         if run.id.is_multiple_of(7) {
             let outcome = Outcome {
                 code: 500,
@@ -193,6 +200,7 @@ impl Script for ScheduleWorkload {
                 outcome,
             };
         }
+
         // Every third run fails.
         let code = if run.id.is_multiple_of(3) { 500 } else { 200 };
         result(run.id, code)
@@ -219,6 +227,7 @@ impl Script for ScheduleWorkload {
                 return Err(format!("run {} has the result of another run", run.id));
             }
         }
+
         for job in state.jobs().iter() {
             let timing = job.schedule().timing();
             let timing = timing.map_err(|error| error.to_string())?;
@@ -251,6 +260,7 @@ impl Script for ScheduleWorkload {
                 due = timing.next(due_ms);
             }
         }
+
         Ok(())
     }
 }

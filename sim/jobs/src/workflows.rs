@@ -54,6 +54,7 @@ fn random_step_graph(random: &mut Random) -> Vec<WorkflowStep> {
                 equals: (random.below(2) == 0).then(|| "0".to_owned()),
                 ..StepCondition::default()
             });
+
         WorkflowStep {
             name: format!("s{index}"),
             job: (!approval).then(|| format!("job-{}", random.below(JOB_COUNT))),
@@ -97,6 +98,7 @@ impl WorkflowWorkload {
                 StepAction::Retry
             }
         };
+
         Command::ChangeStep(Box::new(StepChange {
             run,
             step,
@@ -114,6 +116,7 @@ impl WorkflowWorkload {
         if run.state.is_open() && !awaits_approval {
             return Err(format!("run {} of a workflow is stuck", run.id));
         }
+
         for (index, (step, status)) in progress.steps.iter().zip(&progress.states).enumerate() {
             let fail = |reason: &str| Err(format!("step {} of run {} {reason}", step.name, run.id));
             let step_runs = state
@@ -131,6 +134,7 @@ impl WorkflowWorkload {
                     .iter()
                     .filter(|(_, step_run)| step_run.state == RunState::Succeeded),
             );
+
             if decisions.len() < step_runs.len()
                 || status.starts > 1 && !self.retried.contains(&run.id)
             {
@@ -149,6 +153,7 @@ impl WorkflowWorkload {
             {
                 return fail("was never finished");
             }
+
             let predecessors = progress
                 .steps
                 .iter()
@@ -200,10 +205,12 @@ impl Script for WorkflowWorkload {
                 };
                 put_command(format!("job-{}", self.requests % JOB_COUNT), spec)
             }
+
             1 => Command::Register {
                 app: "bank".into(),
                 address: format!("http://10.0.0.{}:9999", random.below(3)),
             },
+
             2 | 3 => {
                 let steps = random_step_graph(random);
                 assert_eq!(check_graph(&steps), Ok(()));
@@ -220,6 +227,7 @@ impl Script for WorkflowWorkload {
                     },
                 )
             }
+
             7.. if !self.actionable_steps.is_empty() => self.random_operator_action(random),
             _ => Command::Trigger {
                 name: workflow,
@@ -240,10 +248,12 @@ impl Script for WorkflowWorkload {
         let Some(step) = &run.step else {
             return Command::Begin(run.id);
         };
+
         let decision = (step.run, step.index, step.start, run.shard, run.attempt);
         if *self.sent.entry(decision).or_insert(run.id) != run.id {
             self.violation = Some(format!("executors have received two runs for {decision:?}"));
         }
+
         let outcome = Outcome::new(
             if run.id.is_multiple_of(5) { 500 } else { 200 },
             (run.id % 2).to_string(),
@@ -262,6 +272,7 @@ impl Script for WorkflowWorkload {
 
     fn observe(&mut self, _: LogTime, state: &Scheduler) -> Result<(), String> {
         self.actionable_steps.clear();
+
         let recent = state
             .runs(0)
             .rev()

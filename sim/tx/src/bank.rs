@@ -137,12 +137,14 @@ impl Banks {
         if seeded_bug == Some(SeededBug::NoFence) {
             self.rows.remove(&order.key);
         }
+
         let is_credit = order.side == Side::Credit;
         let was_tried = self.rows.get(&order.key) == Some(&FenceStatus::Tried);
         if order.operation == Operation::Compensate && is_credit && was_tried {
             // A credit cannot be compensated because the money may already be spent.
             return BankReply::Refused;
         }
+
         let mut rows = FenceTransaction {
             rows: &mut self.rows,
             undo: None,
@@ -156,6 +158,7 @@ impl Banks {
             }
             Err(FenceError::Store(never)) => match never {},
         };
+
         let account = &mut self.accounts[order.account];
         let BankOrder { side, cents, .. } = *order;
         let lacks_funds = side == Side::Debit && account.balance - account.reserved < cents;
@@ -182,6 +185,7 @@ impl Banks {
             Operation::Commit | Operation::Act => account.balance += cents,
             Operation::Try | Operation::Rollback | Operation::Compensate => {}
         }
+
         BankReply::Done(entered)
     }
 

@@ -23,6 +23,7 @@ impl Simulation {
                 )
             }));
         }
+
         if let Some(state) = self.coordinator.leader_state() {
             let state = state.lock();
             let globals = state.globals();
@@ -47,6 +48,7 @@ impl Simulation {
                 }
             }
         }
+
         let balances: i64 = self
             .banks
             .accounts
@@ -78,6 +80,7 @@ impl Simulation {
             let key = step_key(&transfer.id, side, account).ok();
             key.and_then(|key| self.banks.fence_status(&key))
         };
+
         let is_credited = fence_status((Side::Credit, transfer.to)) == Some(FenceStatus::Tried);
         let payers = transfer.payers(machine).into_iter();
         let debited = payers.filter(|payer| fence_status(*payer) == Some(FenceStatus::Tried));
@@ -86,6 +89,7 @@ impl Simulation {
             debited == transfer.payers(machine).len() && is_credited,
             debited == 0 && !is_credited,
         );
+
         let Some(sagas) = self.sagas.leader_state() else {
             return Err("the saga group has no leader".into());
         };
@@ -93,6 +97,7 @@ impl Simulation {
         let Some(saga) = sagas.get(&transfer.id) else {
             return Err("saga not found".into());
         };
+
         match (saga.status, saga.compensation) {
             (Status::Succeeded, None) if is_fully_applied => Ok("sagas done"),
             (_, Some(Status::Succeeded)) if is_not_applied => Ok("sagas undone"),
@@ -129,6 +134,7 @@ impl Simulation {
             .filter(|row| **row == Some(FenceStatus::Committed));
         let committed = committed.count();
         let tried = rows.contains(&Some(FenceStatus::Tried));
+
         match (committed, tcc.acknowledged_decision) {
             (2, Some(true) | None) if !tried => Ok("transactions committed"),
             (0, Some(false) | None) if !tried => Ok("transactions rolled back"),

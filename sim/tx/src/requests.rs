@@ -63,6 +63,7 @@ pub(crate) fn order_for_saga_call(call: &Call) -> Option<BankOrder> {
         "forbid" => (Side::Credit, Operation::Compensate),
         _ => return None,
     };
+
     let account = usize::try_from(number(1)?).ok()?;
     Some(BankOrder {
         key: step_key(call.args.first()?.as_str()?, side, account).ok()?,
@@ -85,6 +86,7 @@ pub(crate) fn order_for_branch(end: &BranchEndRequest, commit: bool) -> Option<B
         "debit" => Side::Debit,
         _ => Side::Credit,
     };
+
     Some(BankOrder {
         key: branch_key(&end.xid, end.branch_id, side).ok()?,
         operation: if commit {
@@ -106,6 +108,7 @@ pub(crate) fn saga_outcome(response: Result<BankReply, CallFailure>) -> Outcome 
             ..Exception::business(class, "no response")
         })
     };
+
     match response {
         Ok(BankReply::Done(_)) => Outcome::Value(Value::Bool(true).into()),
         Ok(BankReply::Refused) => {

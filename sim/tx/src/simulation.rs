@@ -189,16 +189,19 @@ impl Simulation {
             recovery_most_ms: 30_000,
             ..SagaConfig::default()
         };
+
         let account = |random: &mut Random| Account {
             balance: OPENING_BALANCE,
             reserved: 0,
             closed: random.chance(1, 8),
         };
         let accounts = (0..ACCOUNTS).map(|_| account(&mut random)).collect();
+
         let count = random.between(2, 10);
         let transfers = (0..count)
             .map(|number| random_transfer(&mut random, number))
             .collect();
+
         Self {
             options,
             random,
@@ -249,18 +252,21 @@ impl Simulation {
     fn run_to_end(&mut self) {
         self.sagas.elect(0);
         self.coordinator.elect(0);
+
         for machine in saga_definitions() {
             let (tenant, text) = (String::new(), machine.to_string());
             let data = host::batch(&[Command::Define { tenant, text }]);
             self.sagas
                 .propose(self.now_us, data, ProposalOutcome::Answered);
         }
+
         for transfer in 0..self.transfers.len() {
             let at_us = self.random.below(FAULTS_US / 2);
             self.schedule_after(at_us, Event::Start(transfer));
         }
         self.schedule_after(0, Event::Fault);
         self.schedule_after(OPERATOR_INTERVAL_US, Event::Operate);
+
         let mut event_count = 0;
         while self.violation.is_none() {
             self.on_signals();
@@ -269,12 +275,14 @@ impl Simulation {
                 self.check_final_invariants();
                 return;
             }
+
             let Some(((at_us, _), event)) = self.events.pop_first() else {
                 self.violation = Some("no events remain, but a transfer is unfinished".into());
                 return;
             };
             self.now_us = self.now_us.max(at_us);
             event_count += 1;
+
             if event_count > EVENTS_MAX || self.now_us > START_US + FAULTS_US + DAY_US {
                 self.violation = Some(format!(
                     "transfers did not finish within the time or event limit: {}",
@@ -294,6 +302,7 @@ impl Simulation {
                 .iter()
                 .all(|saga| !saga.is_running && saga.recovery.is_none())
         });
+
         let transactions = self.coordinator.leader_state();
         let transactions = transactions.is_some_and(|state| state.lock().is_empty());
         let is_work = |event: &Event| {
@@ -302,6 +311,7 @@ impl Simulation {
                 Event::Start(_) | Event::Decide(_) | Event::Returned(_)
             )
         };
+
         sagas
             && transactions
             && self.waiting.is_empty()
@@ -353,6 +363,7 @@ impl Simulation {
         } else {
             ProposalOutcome::Answered
         };
+
         match outcome {
             ProposalOutcome::Answered => {}
             ProposalOutcome::Lost | ProposalOutcome::Early => {
@@ -372,6 +383,7 @@ impl Simulation {
             ServiceKind::Sagas => self.sagas.leader(),
             ServiceKind::Transactions => self.coordinator.leader(),
         }?;
+
         self.mix_into_digest(&data);
         let outcome = self.draw_proposal_outcome(service);
         let now_us = self.now_us;
@@ -379,6 +391,7 @@ impl Simulation {
             ServiceKind::Sagas => self.sagas.propose(now_us, data, outcome),
             ServiceKind::Transactions => self.coordinator.propose(now_us, data, outcome),
         };
+
         if outcome != ProposalOutcome::Answered {
             let pause = self.random.between(1_000, 5 * SECOND_US);
             self.schedule_after(pause, Event::Restart(service, leader));
@@ -397,6 +410,7 @@ impl Simulation {
             // Retry later, because no majority is running.
             return self.schedule_after(100_000, Event::Elect(service));
         }
+
         let node = *self.random.pick(&running_nodes);
         self.counts.add("leaders");
         match service {
@@ -422,6 +436,7 @@ impl Simulation {
         let sagas_us = sagas.and_then(|sagas| Some(sagas.lock().due_ms()? * 1_000));
         let transactions = self.coordinator.leader_state();
         let transactions_us = transactions.and_then(|state| state.lock().next_due_us());
+
         if sagas_us.is_some_and(|due_us| due_us <= self.now_us) {
             self.propose(ServiceKind::Sagas, host::batch(&[Command::Tick]));
             self.on_signals();
@@ -430,6 +445,7 @@ impl Simulation {
             self.propose_to_coordinator(Kind::Tick(0));
             self.on_signals();
         }
+
         let due_us = [sagas_us, transactions_us].into_iter().flatten().min();
         if let Some(due_us) = due_us.map(|due_us| due_us.max(self.now_us + 1_000))
             && due_us < self.next_tick_us
@@ -449,6 +465,7 @@ impl Simulation {
             if sagas.is_empty() && transactions.is_empty() {
                 return;
             }
+
             for signal in sagas {
                 let calls = match signal {
                     SagaSignal::Calls(calls) => calls,
@@ -469,6 +486,7 @@ impl Simulation {
                     }
                 }
             }
+
             for signal in transactions {
                 let effects = match signal {
                     TxSignal::Effects(effects) => effects,
@@ -524,6 +542,7 @@ impl Simulation {
             "id": details.id, "from": details.from, "other": details.second_payer, "to": details.to,
             "cents": details.cents, "half": details.cents / 2,
         });
+
         let start = Command::Start {
             id: details.id.as_str().into(),
             machine: machine.into(),
@@ -534,6 +553,7 @@ impl Simulation {
                 _ => Vars::default(),
             },
         };
+
         let response = self.propose(ServiceKind::Sagas, host::batch(&[start]));
         // Retry if the outcome is unknown. Starting with the same ID is idempotent. One in a
         // hundred starts is also repeated despite a response.
@@ -551,6 +571,7 @@ impl Simulation {
         let Some(sagas) = self.sagas.leader_state() else {
             return;
         };
+
         let is_stuck = |saga: &&Saga| {
             let recovery = saga.recovery.as_ref();
             recovery.is_some_and(|recovery| recovery.is_forward && recovery.tries >= STUCK_TRIES)
@@ -564,6 +585,7 @@ impl Simulation {
             });
             undo.collect()
         };
+
         for compensate in stuck {
             self.counts.add("sagas compensated by the operator");
             self.propose(ServiceKind::Sagas, host::batch(&[compensate]));
@@ -576,12 +598,14 @@ impl Simulation {
         if !self.is_fault_phase() {
             return;
         }
+
         let pause_us = self.random.below(4 * SECOND_US);
         self.schedule_after(pause_us, Event::Fault);
         let service = *self
             .random
             .pick(&[ServiceKind::Sagas, ServiceKind::Transactions]);
         let node = self.random.below(NODES as u64) as usize;
+
         match self.random.below(5) {
             0 => {
                 self.counts.add("snapshots");
@@ -590,6 +614,7 @@ impl Simulation {
                     ServiceKind::Transactions => self.coordinator.take_snapshot(node),
                 }
             }
+
             1 => {
                 self.counts.add("nodes crashed");
                 let was_leader = match service {
@@ -610,6 +635,7 @@ impl Simulation {
                     self.schedule_after(SECOND_US / 2, Event::Elect(service));
                 }
             }
+
             2 => self.elect_leader(service),
             3 => {
                 let entries = self.random.below(20) as usize;
@@ -618,6 +644,7 @@ impl Simulation {
                     ServiceKind::Transactions => self.coordinator.advance_follower(node, entries),
                 }
             }
+
             _ => {
                 self.counts.add("banks crashed");
                 let account = self.random.below(ACCOUNTS as u64) as usize;
@@ -634,6 +661,7 @@ fn random_transfer(random: &mut Random, number: u64) -> Transfer {
         accounts.swap_remove(index)
     };
     let (from, second_payer, to) = (draw(), draw(), draw());
+
     Transfer {
         id: format!("T{number}"),
         mode: match random.below(5) {

@@ -49,6 +49,7 @@ impl Simulation {
             timeout_ms,
         };
         let response = self.propose_to_coordinator(Kind::Begin(begin));
+
         let TransferMode::Tcc(tcc) = &mut self.transfers[transfer].mode else {
             return;
         };
@@ -71,6 +72,7 @@ impl Simulation {
         if self.maybe_crash_application(transfer) {
             return;
         }
+
         let (from, to, cents) = {
             let details = &self.transfers[transfer];
             (details.from, details.to, details.cents)
@@ -79,6 +81,7 @@ impl Simulation {
         let TransferMode::Tcc(tcc) = &self.transfers[transfer].mode else {
             return;
         };
+
         let register = Register {
             transaction: tcc.transaction,
             branch_type: BranchType::Tcc.byte().into(),
@@ -88,6 +91,7 @@ impl Simulation {
             application_data: encode_branch_data(account, cents),
         };
         let xid = tcc.xid.clone();
+
         let response = self.propose_to_coordinator(Kind::Register(register));
         let branch = response.filter(|response| response.refused.is_none());
         let key = branch.and_then(|branch| {
@@ -100,6 +104,7 @@ impl Simulation {
         if let TransferMode::Tcc(tcc) = &mut self.transfers[transfer].mode {
             tcc.branches.push((side, branch));
         }
+
         if self.maybe_crash_application(transfer) {
             return;
         }
@@ -144,6 +149,7 @@ impl Simulation {
         let TransferMode::Tcc(tcc) = &self.transfers[transfer].mode else {
             return;
         };
+
         let decision = match tcc.decision {
             Some(true) => Kind::Commit(tcc.transaction),
             _ => Kind::Rollback(tcc.transaction),
@@ -151,6 +157,7 @@ impl Simulation {
         let Some(response) = self.propose_to_coordinator(decision) else {
             return self.schedule_after(RETRY_DELAY_US, Event::Decide(transfer));
         };
+
         let status = u8::try_from(response.status).ok();
         let acknowledged_decision = status
             .and_then(GlobalStatus::from_byte)

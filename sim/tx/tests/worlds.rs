@@ -52,6 +52,7 @@ fn every_seeded_bug_is_detected() {
             };
             run_simulation(&options).violation
         });
+
         println!("{seeded_bug:?}: {violation:?}");
         assert!(violation.is_some(), "{seeded_bug:?}");
     }

@@ -139,6 +139,7 @@ impl Archive {
     pub fn with_options(options: Options) -> std::io::Result<Self> {
         let store = Arc::new(Store::new(options));
         let counts = Arc::new(Counts::default());
+
         let (jobs, job_receiver) = mpsc::channel();
         let writer = ArchiveWriter {
             store: store.clone(),
@@ -149,6 +150,7 @@ impl Archive {
         let writer = thread::Builder::new()
             .name("archive".into())
             .spawn(move || writer.run(&job_receiver))?;
+
         Ok(Self {
             store,
             jobs: Arc::new(Mutex::new(jobs)),
@@ -354,9 +356,11 @@ impl ArchiveWriter {
                 }
                 Err(RecvTimeoutError::Disconnected) => break,
             };
+
             if matches!(first, Job::Add(_)) && self.counts.waiting.load(Relaxed) < LINGER_BELOW {
                 thread::park_timeout(LINGER);
             }
+
             let mut batch = Vec::new();
             let mut needs_sync = self.sync_deadline.is_some_and(|due| due <= Instant::now());
             for job in std::iter::once(first).chain(job_receiver.try_iter().take(BATCH_MAX - 1)) {
@@ -371,11 +375,13 @@ impl ArchiveWriter {
                     }
                 }
             }
+
             self.write(batch, needs_sync);
             for done_sender in self.settle_waiters.drain(..) {
                 let _ = done_sender.send(());
             }
         }
+
         self.write(Vec::new(), true);
     }
 
@@ -384,6 +390,7 @@ impl ArchiveWriter {
         if count == 0 && !(sync && self.sync_deadline.is_some()) {
             return;
         }
+
         match self.store.write(batch, sync) {
             Ok(entries) => {
                 self.sync_deadline = if sync {
@@ -400,6 +407,7 @@ impl ArchiveWriter {
                 self.counts.lost.fetch_add(count, Relaxed);
             }
         }
+
         self.counts.waiting.fetch_sub(count, Relaxed);
     }
 }

@@ -100,6 +100,7 @@ impl Store {
         {
             return Ok(());
         }
+
         let mut database = self
             .database
             .write()
@@ -107,6 +108,7 @@ impl Store {
         if database.is_some() {
             return Ok(());
         }
+
         let opened = self.store_error(file::open_or_replace_database(&self.options))?;
         let transaction = self.begin_write(&opened)?;
         let last = {
@@ -116,6 +118,7 @@ impl Store {
             last.map_or(0, |(_, row)| row.value().0)
         };
         self.store_error(transaction.commit())?;
+
         *self
             .newest_ms
             .lock()
@@ -263,15 +266,18 @@ impl Store {
             .newest_ms
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
+
         let mut transaction = self.begin_write(database)?;
         if !sync {
             self.store_error(transaction.set_durability(Durability::None))?;
         }
+
         let retention = (self.options.retention)();
         let deletions_max = batch.len() + EXTRA_DELETIONS_MAX;
         let count = {
             let mut writer = self.store_error(RecordWriter::open(&transaction))?;
             let mut ids = self.store_error(transaction.open_table(IDS))?;
+
             for entry in batch {
                 let key = (entry.place.index, entry.place.number);
                 *newest_ms = entry.ended_ms.max(*newest_ms);
@@ -280,6 +286,7 @@ impl Store {
                 self.store_error(writer.insert(key, row))?;
                 self.store_error(ids.insert(entry.id.as_str(), key))?;
             }
+
             let mut count = self.store_error(writer.entries.len())?;
             let from_ms = newest_ms.saturating_sub(retention.keep_ms);
             for _ in 0..deletions_max {
@@ -291,9 +298,11 @@ impl Store {
                 if ended_ms >= from_ms && count <= retention.entries_max {
                     break;
                 }
+
                 let id = id.to_owned();
                 drop(first);
                 self.store_error(writer.remove(key))?;
+
                 // The ID may now refer to a later record.
                 let is_latest = self
                     .store_error(ids.get(id.as_str()))?
@@ -305,6 +314,7 @@ impl Store {
             }
             count
         };
+
         self.store_error(transaction.commit())?;
         Ok(count)
     }
@@ -319,6 +329,7 @@ impl Store {
             else {
                 return Ok(None);
             };
+
             let reader = self.store_error(RecordReader::open(&read))?;
             let record = self.store_error(reader.range(key..=key))?.next();
             Ok(self
@@ -353,11 +364,13 @@ impl Store {
             let end = before.map_or((u64::MAX, u32::MAX), |position| {
                 (position.index, position.number)
             });
+
             let mut page = Page {
                 entries: Vec::new(),
                 more: None,
             };
             let mut last = None;
+
             for (scanned, record) in self.store_error(reader.range(..end))?.rev().enumerate() {
                 if page.entries.len() == limit || scanned == SCANNED_RECORDS_MAX {
                     page.more = last;

@@ -47,10 +47,12 @@ fn records_are_found_by_id_and_listed_in_order_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("a.redb");
     let archive = open_archive(&path, LONG);
+
     archive.add(test_entry(7, 0, "a", 100));
     archive.add(test_entry(7, 1, "b", 100));
     archive.add(test_entry(9, 0, "a", 200));
     archive.settle();
+
     let check = |archive: &Archive| {
         assert_eq!(listed_ids(archive), ["a", "b", "a"]);
         let record = archive.get("a").unwrap().unwrap();
@@ -59,12 +61,14 @@ fn records_are_found_by_id_and_listed_in_order_after_a_restart() {
             (&b"a at 9.0"[..], 200)
         );
         assert_eq!(archive.get("c").unwrap(), None);
+
         let is_a = |record: Record| (record.id == "a").then_some(record);
         let page = archive.list(None, 1, is_a).unwrap();
         assert_eq!(page.entries[0].place.index, 9);
         let page = archive.list(page.more, 9, is_a).unwrap();
         assert_eq!((page.entries[0].place.index, page.more), (7, None));
     };
+
     check(&archive);
     drop(archive);
     check(&reopen_archive(&path, LONG));
@@ -103,22 +107,26 @@ fn retention_deletes_records_by_age_and_by_count() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("a.redb");
     let archive = open_archive(&path, LONG);
+
     for (index, ended_ms) in [(1, 0), (2, 999), (3, 1_000), (4, 1_001)] {
         archive.add(test_entry(index, 0, &format!("e{index}"), ended_ms));
     }
     archive.settle();
     assert_eq!(listed_ids(&archive), ["e4", "e3", "e2"]);
     assert_eq!(archive.get("e1").unwrap(), None);
+
     drop(archive);
     let fewer = Retention {
         entries_max: 2,
         ..LONG
     };
     let archive = reopen_archive(&path, fewer);
+
     archive.add(test_entry(5, 0, "e3", 1_001));
     archive.settle();
     assert_eq!(listed_ids(&archive), ["e3", "e4"]);
     assert_eq!(archive.get("e3").unwrap().unwrap().place.index, 5);
+
     // The ID now refers to a later record, which must survive the deletion of the earlier one.
     archive.add(test_entry(6, 0, "e6", 1_001));
     archive.settle();
@@ -132,18 +140,22 @@ fn a_path_that_cannot_be_opened_is_rejected_and_named() {
     let path = directory.path().join("a.redb");
     std::fs::create_dir(&path).unwrap();
     let archive = Archive::new(path.clone(), LONG).unwrap();
+
     let error = archive.open().err().unwrap().to_string();
     assert!(error.contains("a.redb"), "{error}");
+
     // Callers are not blocked, dropped records are counted, and writing resumes once the file is
     // usable.
     archive.add(test_entry(1, 0, "a", 100));
     archive.settle();
     assert_eq!((archive.status().written, archive.status().lost), (0, 1));
     assert!(archive.get("a").is_err());
+
     std::fs::remove_dir(&path).unwrap();
     archive.add(test_entry(2, 0, "b", 100));
     archive.settle();
     assert_eq!(listed_ids(&archive), ["b"]);
+
     let second_handle = Archive::new(path, LONG).unwrap();
     assert!(second_handle.open().is_err());
 }
@@ -152,13 +164,16 @@ fn a_path_that_cannot_be_opened_is_rejected_and_named() {
 fn a_flipped_bit_is_harmless_or_sets_the_file_aside() {
     let directory = tempfile::tempdir().unwrap();
     let original = open_archive(&directory.path().join("original.redb"), LONG);
+
     for index in 0..200 {
         original.add(test_entry(index, 0, &format!("id{index}"), 100));
     }
     original.settle();
+
     let records = original.read_after(None, u64::MAX, usize::MAX).unwrap();
     let path = original.path().to_owned();
     let after_crash = std::fs::read(&path).unwrap();
+
     drop(original);
     eventually("the archive to close", || {
         redb::Database::open(&path).map(drop)
@@ -175,6 +190,7 @@ fn assert_flips_are_detected(intact: &[u8], records: &[Record]) {
     let offsets = offsets.filter(|offset| {
         offset % 4_096 < 3 || offset % 997 == 0 || (*offset < 320 && offset % 16 == 0)
     });
+
     for offset in offsets {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("copy.redb");

@@ -173,6 +173,7 @@ const ABORTED: u8 = 9;
 impl Part {
     pub(crate) fn encode(&self) -> (u8, Bytes) {
         let json = |value: serde_json::Result<Vec<u8>>| Bytes::from(value.unwrap_or_default());
+
         match self {
             Self::Head(head) => (HEAD, json(serde_json::to_vec(head))),
             Self::Log(log) => (LOG, json(serde_json::to_vec(log))),
@@ -307,10 +308,12 @@ impl<W: Write> PartWriter<W> {
         let length = length.ok_or_else(|| {
             io::Error::other("a command exceeds the maximum size of a backup part")
         })?;
+
         let mut head = [kind, 0, 0, 0, 0];
         head[1..].copy_from_slice(&length.to_be_bytes());
         self.sum = crc32c::crc32c_append(self.sum, &head);
         self.sum = crc32c::crc32c_append(self.sum, &content);
+
         self.out.write_all(&head)?;
         self.out.write_all(&content)?;
         self.out.write_all(&self.sum.to_be_bytes())
@@ -357,6 +360,7 @@ impl<R: Read> PartReader<R> {
                 what: format!("part length of {length} bytes exceeds the maximum"),
             });
         }
+
         let content = self.read_exactly(length.into())?;
         self.sum = crc32c::crc32c_append(self.sum, &head);
         self.sum = crc32c::crc32c_append(self.sum, &content);
@@ -366,6 +370,7 @@ impl<R: Read> PartReader<R> {
                 to: self.offset,
             });
         }
+
         let part = Part::decode(head[0], content);
         part.map_err(|what| BackupError::Malformed { at: from, what })
     }
@@ -411,6 +416,7 @@ mod tests {
             id,
             command: command.map(Bytes::from),
         });
+
         let record = any::<(u64, u32, u64, String, Vec<u8>)>();
         let record = record.prop_map(|(index, number, ended_ms, id, value)| Record {
             place: Position { index, number },
@@ -418,6 +424,7 @@ mod tests {
             id,
             value,
         });
+
         prop_oneof![
             any::<String>().prop_map(|node| Part::Head(Head {
                 node,
@@ -477,13 +484,16 @@ mod tests {
     fn each_kind_of_invalid_input_has_its_own_error() {
         let data = encode_parts(&[Part::File("observe/1".to_owned())]);
         let read = |data: &[u8]| PartReader::begin(data).and_then(|mut reader| reader.read_part());
+
         assert!(matches!(read(b"PK\x03\x04"), Err(BackupError::Foreign)));
         let newer = read(b"DIWAN BACKUP 2\n").unwrap_err();
         assert!(newer.to_string().contains("newer release"), "{newer}");
+
         for length in NAME.len() + 2..data.len() {
             let cut = read(&data[..length]).unwrap_err();
             assert!(matches!(cut, BackupError::Cut { .. }), "{length}: {cut}");
         }
+
         for path in ["", "/etc/passwd", "a/../../b", "a//b", "a\0"] {
             let outside = read(&encode_parts(&[Part::File(path.to_owned())]));
             assert!(

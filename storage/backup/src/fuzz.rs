@@ -41,6 +41,7 @@ pub fn backup_seeds() -> Vec<Vec<u8>> {
         Part::Data(Bytes::from_static(b"data")),
         Part::End(Total::default()),
     ];
+
     let mut whole = Vec::new();
     // Writing to a `Vec` cannot fail.
     if let Ok(mut writer) = PartWriter::begin(&mut whole) {
@@ -48,6 +49,7 @@ pub fn backup_seeds() -> Vec<Vec<u8>> {
             let _ = writer.write_part(part);
         }
     }
+
     let contents = parts.iter().map(|part| {
         let (kind, content) = part.encode();
         [&[kind], &content[..]].concat()

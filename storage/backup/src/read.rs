@@ -29,17 +29,21 @@ pub(crate) fn read_backup<S: Sink>(
         at: offset,
         what: description.to_owned(),
     };
+
     let Part::Head(head) = reader.read_part()? else {
         return Err(malformed(reader.offset, "the first part is not the header").into());
     };
     let mut sink = begin(&head)?;
+
     // Index of the last entry read from the current log, and the index at which that log must end.
     let mut entries = None::<(u64, u64)>;
     let mut in_file = false;
     let mut attachments = AttachmentCheck::new(machines, head.is_self_contained);
+
     loop {
         let offset = reader.offset;
         let part = reader.read_part()?;
+
         let ends_log = matches!(part, Part::Log(_) | Part::File(_) | Part::End(_));
         if ends_log && entries.take().is_some_and(|(read, last)| read != last) {
             return Err(malformed(offset, "log entries are missing").into());
@@ -47,6 +51,7 @@ pub(crate) fn read_backup<S: Sink>(
         attachments
             .observe(&part)
             .map_err(|error| malformed(offset, &format!("a log cannot be replayed: {error}")))?;
+
         match part {
             Part::Aborted(reason) => return Err(BackupError::Aborted(reason).into()),
             Part::Log(log) => {

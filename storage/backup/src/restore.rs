@@ -148,6 +148,7 @@ impl RestoreSink {
                 named.map_err(|_| RestoreError::Node(head.node.clone()))?
             }
         };
+
         let io_error = |error| RestoreError::Io {
             path: path.to_owned(),
             error,
@@ -164,6 +165,7 @@ impl RestoreSink {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(io_error(error)),
         }
+
         let mut stopped = Stopped::begin(path, &node)?;
         stopped.begin_cluster()?;
         for leftover in ["archive", "observe"].map(|name| path.join(name)) {
@@ -171,6 +173,7 @@ impl RestoreSink {
                 fs::remove_dir_all(&leftover).map_err(io_error)?;
             }
         }
+
         Ok(Self {
             last_command: options.last_command,
             file_command: head.is_self_contained.then_some(options.file_command),
@@ -208,9 +211,11 @@ impl RestoreSink {
                 )));
             }
         }
+
         let Some(log) = self.log.take() else {
             return Ok(());
         };
+
         // A timestamp of 0 leaves the log time unchanged.
         let stamped = |command: Bytes| Envelope::write(LogTime(0), Kind::Command, &command);
         let objects = log.required_objects.iter().flatten();
@@ -220,6 +225,7 @@ impl RestoreSink {
             .map(stamped);
         let members = Payload::Configuration(Arc::new(self.members()));
         let payloads = commands.map(Payload::Data).chain([members]);
+
         let term = log.term.max(log.last.1);
         let entries = (log.last.0 + 1..)
             .zip(payloads)
@@ -247,9 +253,11 @@ impl Sink for RestoreSink {
 
     fn begin_log(&mut self, log: &Log) -> Result<(), RestoreError> {
         self.end_log()?;
+
         if log.keeps_entries {
             self.stopped.keep_entries(&log.name)?;
         }
+
         let after = LogId {
             index: log.after.0,
             term: log.after.1,
@@ -262,6 +270,7 @@ impl Sink for RestoreSink {
             let state = self.stopped.snapshot(&log.name, meta);
             self.state = Some(state.map_err(self.io_error_mapper())?);
         }
+
         self.stopped.begin_log(&log.name, log.term, after)?;
         if log.has_archive {
             let path = self.path.join("archive").join(format!("{}.redb", log.name));
@@ -271,6 +280,7 @@ impl Sink for RestoreSink {
             };
             self.archive = Some(Archive::new(path, unlimited).map_err(self.io_error_mapper())?);
         }
+
         self.log = Some(log.clone());
         Ok(())
     }
@@ -297,6 +307,7 @@ impl Sink for RestoreSink {
         let Some(archive) = &self.archive else {
             return Ok(());
         };
+
         for (number, record) in records.into_iter().enumerate() {
             archive.add(diwan_archive::Entry {
                 place: record.place,
@@ -309,6 +320,7 @@ impl Sink for RestoreSink {
                 archive.settle();
             }
         }
+
         archive.settle();
         Ok(())
     }
@@ -316,10 +328,12 @@ impl Sink for RestoreSink {
     fn begin_file(&mut self, path: &str) -> Result<(), RestoreError> {
         self.end_log()?;
         self.end_file()?;
+
         let path = self.path.join(path);
         let parent = path.parent().unwrap_or(&self.path);
         let file = fs::create_dir_all(parent).and_then(|()| File::create_new(&path));
         self.file = Some(file.map_err(self.io_error_mapper())?);
+
         // The file's name must also survive a power failure.
         for directory in parent
             .ancestors()

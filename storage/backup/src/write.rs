@@ -85,6 +85,7 @@ fn write_backup(source: &Source, out: impl Write) -> Result<Total, WriteError> {
     for log in &source.logs {
         logs.extend(source.node.copy_log(log, LEADER_TIMEOUT)?);
     }
+
     let mut writer = PartWriter::begin(out)?;
     writer.write_part(&Part::Head(source.head.clone()))?;
     let content_result = write_content(&mut writer, source, logs);
@@ -94,6 +95,8 @@ fn write_backup(source: &Source, out: impl Write) -> Result<Total, WriteError> {
         Err(error) => Part::Aborted(error.to_string()),
     };
     let finished = writer.write_part(&last_part).and_then(|()| writer.finish());
+
+    // If both steps failed, the error from writing the content is the one to report.
     let total = content_result?;
     finished?;
     Ok(total)
@@ -129,6 +132,7 @@ fn write_content(
         }
         logs_with_attachments.extend(log.keeps_entries.then_some(log));
     }
+
     for log in logs_with_attachments {
         let directory = attachment_directory(&log.group);
         let mut written_attachments = BTreeSet::new();
@@ -147,6 +151,7 @@ fn write_content(
             total.bytes += write_objects(writer, &source.head, &log.group, &objects)?;
         }
     }
+
     for (name, path) in &source.files {
         let file = match File::open(path) {
             // Retention has deleted the file in the meantime.
@@ -156,6 +161,7 @@ fn write_content(
         total.bytes += write_file(writer, name.clone(), file)?;
         total.files += 1;
     }
+
     Ok(total)
 }
 
@@ -227,6 +233,7 @@ fn for_each_chunk(
         if chunk.is_empty() {
             return Ok(bytes);
         }
+
         bytes += chunk.len() as u64;
         on_chunk(chunk)?;
     }
@@ -254,11 +261,13 @@ fn write_log(
                 .collect(),
         ),
     }))?;
+
     if let Some(mut state) = log.state.take() {
         total.bytes += for_each_chunk(&mut *state, |data| {
             writer.write_part(&Part::State(data.into()))
         })?;
     }
+
     let mut next_index = log.after.index + 1;
     while next_index <= log.last.index {
         let entries = log.entries(next_index, PART_BYTES as u64)?;
@@ -271,12 +280,14 @@ fn write_log(
             },
         });
         let entries: Vec<Entry> = entries.collect();
+
         next_index += entries.len() as u64;
         total.entries += entries.len() as u64;
         let commands = entries.iter().filter_map(|entry| entry.command.as_ref());
         total.bytes += commands.map(|command| command.len() as u64).sum::<u64>();
         writer.write_part(&Part::Entries(entries))?;
     }
+
     total.logs.push((log.group.clone(), log.last.index));
     Ok(())
 }
@@ -295,6 +306,7 @@ fn write_archive_records(
             writer.write_part(&Part::Ended(std::mem::take(batch)))
         }
     };
+
     archive.read_through(log.last.index, |record| {
         bytes += record.value.len();
         total.ended += 1;
@@ -306,6 +318,7 @@ fn write_archive_records(
         }
         Ok::<(), WriteError>(())
     })?;
+
     if let Some(file) = archive.damaged_file() {
         return Err(WriteError::ArchiveIncomplete(file));
     }

@@ -70,17 +70,20 @@ impl Block {
             .map(|command| COMMAND_PREFIX_BYTES + command.len())
             .sum();
         let mut out = BytesMut::with_capacity(EMPTY_BLOCK_BYTES + commands_bytes);
+
         out.put_slice(MAGIC);
         out.put_u8(VERSION);
         for number in [self.number, self.term, self.nonce, self.first] {
             out.put_u64(number);
         }
         out.put_u32(self.chain);
+
         out.put_u32(length_as_u32(self.commands.len()));
         for command in &self.commands {
             out.put_u32(length_as_u32(command.len()));
             out.put_slice(command);
         }
+
         let checksum = crc32c::crc32c(&out);
         out.put_u32(checksum);
         (out.freeze(), checksum)
@@ -93,6 +96,7 @@ impl Block {
     /// Fails if the bytes are not a block or are corrupt.
     pub fn read(bytes: &Bytes) -> Result<(Self, u32), BlockError> {
         let length_error = || BlockError::Length(bytes.len());
+
         if !bytes.starts_with(MAGIC) {
             return Err(BlockError::Magic);
         }
@@ -101,6 +105,7 @@ impl Block {
             Some(&other) => return Err(BlockError::Version(other)),
             None => return Err(length_error()),
         }
+
         let (covered, stored_checksum) = bytes
             .split_last_chunk::<CHECKSUM_BYTES>()
             .ok_or_else(length_error)?;
@@ -115,6 +120,7 @@ impl Block {
                 computed,
             });
         }
+
         let mut rest = bytes.slice(MAGIC.len() + 1..covered.len());
         let mut block = Self {
             number: rest.get_u64(),
@@ -124,6 +130,7 @@ impl Block {
             chain: rest.get_u32(),
             commands: Vec::new(),
         };
+
         for _ in 0..rest.get_u32() {
             let bytes = rest.try_get_u32().map_err(|_| length_error())? as usize;
             if bytes > rest.len() {
@@ -131,6 +138,7 @@ impl Block {
             }
             block.commands.push(rest.split_to(bytes));
         }
+
         if rest.is_empty() && !block.commands.is_empty() {
             Ok((block, stored_checksum))
         } else {

@@ -30,6 +30,7 @@ where
         name: format!("{prefix}-{name}"),
         send: &send,
     };
+
     check_new_log(&log("new")).await;
     check_append(&log("append"), &log("other")).await;
     check_take(&log("take")).await;
@@ -165,6 +166,7 @@ async fn run_concurrently<T>(
 ) -> (T, T) {
     let (mut left, mut right) = (pin!(left), pin!(right));
     let (mut first, mut second) = (None, None);
+
     poll_fn(|context| {
         if first.is_none()
             && let Poll::Ready(value) = left.as_mut().poll(context)
@@ -176,6 +178,7 @@ async fn run_concurrently<T>(
         {
             second = Some(value);
         }
+
         match (first.take(), second.take()) {
             (Some(left), Some(right)) => Poll::Ready((left, right)),
             (left, right) => {
@@ -199,6 +202,7 @@ where
     assert_eq!(head.snapshot, None, "a new log has no snapshot");
     assert_eq!(head.seen.next, 0, "a new log's first block is 0");
     assert_eq!(head, log.read_head().await, "Look must not change the log");
+
     assert!(
         log.read(0, 1 << 20).await.is_empty(),
         "a new log has no blocks"
@@ -208,6 +212,7 @@ where
         None,
         "a new log has no snapshot chunks"
     );
+
     assert!(
         !log.append(head.seen.term, 0, b"x").await,
         "only the owner may append"
@@ -226,6 +231,7 @@ where
 {
     let term = log.take_ownership("a").await;
     let head_before = log.read_head().await;
+
     assert!(
         !log.append(term, 1, b"one").await,
         "Append must reject a block number other than the next"
@@ -243,6 +249,7 @@ where
         log.read_head().await,
         "a rejected request must not change the log"
     );
+
     assert!(log.append(term, 0, b"zero").await);
     assert_eq!(log.read_head().await.seen.next, 1);
     assert!(
@@ -257,6 +264,7 @@ where
         !log.append(term, 2, b"two").await,
         "Append must not leave a gap"
     );
+
     assert!(log.append(term, 1, b"").await, "a block may be empty");
     assert!(
         log.append(term, 2, &[0, 255, b'\'', b'\\']).await,
@@ -266,6 +274,7 @@ where
         log.read(0, 1 << 20).await,
         [&b"zero"[..], b"", &[0, 255, b'\'', b'\\']]
     );
+
     let head = log.read_head().await;
     assert_eq!((head.seen.next, head.owner.as_deref()), (3, Some("a")));
     assert_eq!(head.seen.term, term, "Look must return the owner's term");
@@ -300,6 +309,7 @@ where
     R: Future<Output = StoreResult<Reply>>,
 {
     let initial = log.read_head().await.seen;
+
     for mismatching in [
         Seen {
             term: initial.term + 1,
@@ -332,6 +342,7 @@ where
             "Take must reject the mismatching state {mismatching:?}"
         );
     }
+
     assert_eq!(log.read_head().await.owner, None);
 
     let first_term = log
@@ -372,6 +383,7 @@ where
         "a former owner must not append"
     );
     assert!(log.append(second_term, 1, b"one").await);
+
     let seen = log.read_head().await.seen;
     let third_term = log
         .try_take(seen, "b")
@@ -402,9 +414,11 @@ where
             (None, Some(term)) => (term, "b"),
             other => panic!("exactly one of two concurrent takes must succeed: {other:?}"),
         };
+
         let head = log.read_head().await;
         assert_eq!((head.seen.term, head.owner.as_deref()), (term, Some(owner)));
     }
+
     // Race an append against a take. In either order, no block is lost and the old owner cannot
     // append after the take.
     for _ in 0..10 {
@@ -415,6 +429,7 @@ where
             *new_term.borrow_mut() = log.try_take(head.seen, "c").await;
             true
         };
+
         let (appended, _) = run_concurrently(log.append(term, next, b"x"), take).await;
         let head_after = log.read_head().await;
         assert_eq!(head_after.seen.next, next + u64::from(appended));
@@ -436,10 +451,12 @@ where
         !log.is_executed(Request::Beat { term: seen.term }).await,
         "Beat must fail without an owner"
     );
+
     let term = log.take_ownership("a").await;
     let mut beats = BTreeSet::new();
     let seen = log.read_head().await.seen;
     beats.insert(seen.beat);
+
     for _ in 0..3 {
         assert!(log.is_executed(Request::Beat { term }).await);
         let current = log.read_head().await.seen;
@@ -453,8 +470,10 @@ where
             "Beat must not change the term or the next block number"
         );
     }
+
     assert!(!log.is_executed(Request::Beat { term: term + 1 }).await);
     assert!(beats.contains(&log.read_head().await.seen.beat));
+
     assert_eq!(
         log.try_take(seen, "b").await,
         None,
@@ -474,6 +493,7 @@ where
     let first_term = log.take_ownership("a").await;
     assert!(log.append(first_term, 0, b"zero").await);
     let seen_while_owned = log.read_head().await.seen;
+
     assert!(
         !log.is_executed(Request::Resign {
             term: first_term + 1
@@ -481,6 +501,7 @@ where
         .await
     );
     assert_eq!(log.read_head().await.owner.as_deref(), Some("a"));
+
     assert!(log.is_executed(Request::Resign { term: first_term }).await);
     let head = log.read_head().await;
     assert_eq!(
@@ -488,6 +509,7 @@ where
         (None, 1),
         "Resign must clear the owner and keep the blocks"
     );
+
     for term in [first_term, head.seen.term] {
         assert!(
             !log.is_executed(Request::Resign { term }).await,
@@ -515,11 +537,13 @@ where
             "Clean must fail without an owner"
         );
     }
+
     assert_eq!(
         log.try_take(seen_while_owned, "b").await,
         None,
         "Take must fail after a Resign"
     );
+
     let second_term = log
         .try_take(head.seen, "b")
         .await
@@ -528,6 +552,7 @@ where
         second_term > first_term && second_term > head.seen.term,
         "terms must increase across a resignation"
     );
+
     assert!(!log.append(first_term, 1, b"one").await);
     assert!(log.append(second_term, 1, b"one").await);
     assert_eq!(log.read(0, 1 << 20).await, [&b"zero"[..], b"one"]);
@@ -545,8 +570,10 @@ where
             .await
     );
     assert!(log.is_executed(seal_request(stale_term, None, "one")).await);
+
     let term = log.take_ownership("b").await;
     let head = log.read_head().await;
+
     assert!(!log.append(stale_term, 1, b"one").await);
     assert!(!log.is_executed(Request::Beat { term: stale_term }).await);
     assert!(!log.is_executed(Request::Resign { term: stale_term }).await);
@@ -563,6 +590,7 @@ where
             .await
     );
     assert_eq!(log.clean_completely(stale_term, 2, 1).await, None);
+
     assert_eq!(
         head,
         log.read_head().await,
@@ -584,6 +612,7 @@ where
     for number in 0..40 {
         assert!(log.append(term, number, &block(number)).await);
     }
+
     for (from, bytes_max) in [
         (0, 1),
         (0, 0),
@@ -594,6 +623,7 @@ where
         (39, 5),
     ] {
         let blocks = log.read(from, bytes_max).await;
+
         assert!(!blocks.is_empty(), "Read must return at least one block");
         for (number, read) in (from..).zip(&blocks) {
             assert_eq!(
@@ -602,6 +632,7 @@ where
                 "Read must return consecutive blocks"
             );
         }
+
         let bytes: usize = blocks.iter().map(Bytes::len).sum();
         let last = blocks.last().map_or(0, Bytes::len);
         assert!(
@@ -609,11 +640,13 @@ where
             "Read returned {bytes} bytes for a limit of {bytes_max}"
         );
     }
+
     let mut next = 0;
     while next < 40 {
         next += log.read(next, 1000).await.len() as u64;
     }
     assert_eq!(next, 40, "repeated reads must return all blocks");
+
     assert!(log.read(40, 1 << 20).await.is_empty());
     assert!(log.read(1000, 1 << 20).await.is_empty());
 }
@@ -630,6 +663,7 @@ where
     for number in 0..5 {
         assert!(log.append(term, number, &large_value).await);
     }
+
     let blocks = log.read(0, 2 * VALUE_BYTES_MAX).await;
     assert!(
         (2..=3).contains(&blocks.len()),
@@ -637,11 +671,13 @@ where
         blocks.len()
     );
     assert!(blocks.iter().all(|block| block[..] == large_value[..]));
+
     assert_eq!(
         log.read(0, 1).await.len(),
         1,
         "Read must return one block even if it exceeds the limit"
     );
+
     assert!(
         log.is_executed(put_chunk_request(term, 1, 0, &large_value))
             .await
@@ -667,10 +703,12 @@ where
                 .await
         );
     }
+
     assert!(
         log.is_executed(put_chunk_request(term, 1, 1, b"e")).await,
         "PutPiece must overwrite a chunk with the same number"
     );
+
     for (snapshot, piece, data) in [
         (1, 0, "a"),
         (1, 1, "e"),
@@ -681,6 +719,7 @@ where
         let read = log.get_chunk(snapshot, piece).await;
         assert_eq!(read.as_deref(), Some(data.as_bytes()), "{snapshot} {piece}");
     }
+
     for (snapshot, piece) in [(1, 2), (3, 0), (2, 1), (10, 0)] {
         assert_eq!(
             log.get_chunk(snapshot, piece).await,
@@ -688,11 +727,13 @@ where
             "{snapshot} {piece}"
         );
     }
+
     assert!(
         !log.is_executed(put_chunk_request(term + 1, 1, 0, b"x"))
             .await
     );
     assert_eq!(log.get_chunk(1, 0).await.as_deref(), Some(&b"a"[..]));
+
     assert_eq!(
         log.read_head().await.snapshot,
         None,
@@ -718,8 +759,10 @@ where
     );
     assert!(!log.is_executed(seal_request(term + 1, None, "one")).await);
     assert_eq!(log.read_head().await.snapshot, None);
+
     assert!(log.is_executed(seal_request(term, None, "one")).await);
     assert_eq!(log.read_head().await.snapshot.as_deref(), Some("one"));
+
     assert!(
         !log.is_executed(seal_request(term, None, "zero")).await,
         "a delayed Seal must fail"
@@ -730,6 +773,7 @@ where
         "Seal must fail if another snapshot is current"
     );
     assert_eq!(log.read_head().await.snapshot.as_deref(), Some("one"));
+
     assert!(
         log.is_executed(seal_request(term, Some("one"), "two"))
             .await
@@ -741,6 +785,7 @@ where
         (term, Some("a")),
         "Seal must not change the term or the owner"
     );
+
     log.take_ownership("b").await;
     assert_eq!(
         log.read_head().await.snapshot.as_deref(),
@@ -770,6 +815,7 @@ where
                 .await
         );
     }
+
     assert!(log.is_executed(seal_request(term, None, "two")).await);
 
     assert_eq!(
@@ -794,6 +840,7 @@ where
         "Read from a deleted block must return nothing"
     );
     assert!(log.read(19, 1 << 20).await.is_empty());
+
     let remaining: Vec<u8> = log
         .read(20, 1 << 20)
         .await
@@ -805,6 +852,7 @@ where
         (20..30).collect::<Vec<u8>>(),
         "Clean must keep the blocks from `below` on"
     );
+
     for piece in [0, 1, 63, 64, 149] {
         assert_eq!(log.get_chunk(1, piece).await, None);
     }
@@ -818,17 +866,20 @@ where
         log.get_chunk(3, 0).await.is_some(),
         "Clean must keep a later snapshot that is being written"
     );
+
     assert_eq!(log.read_head().await.seen.next, 30);
     assert!(
         !log.append(term, 0, b"x").await,
         "Append must reject the number of a deleted block"
     );
     assert!(log.append(term, 30, b"x").await);
+
     assert_eq!(
         log.clean_completely(term, 2, 20).await,
         Some(1),
         "a repeated Clean must finish in one request"
     );
+
     assert!(log.clean_completely(term, 2, u64::MAX).await.is_some());
     assert_eq!(
         log.read_head().await.seen.next,
@@ -853,6 +904,7 @@ where
         assert!(log.read(number, usize::MAX).await.is_empty());
         assert_eq!(log.get_chunk(number, u32::MAX).await, None);
     }
+
     let largest = (i64::MAX as u64, u32::MAX);
     assert!(
         log.is_executed(put_chunk_request(term, largest.0, largest.1, b"last"))

@@ -14,6 +14,7 @@ pub fn fuzz_blocks(data: &[u8]) {
             assert_eq!(block.write(), (bytes, checksum));
         }
     }
+
     let Ok(text) = std::str::from_utf8(data) else {
         return;
     };
@@ -36,6 +37,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         commands: vec!["one".into(), Bytes::new(), "three".into()],
     };
     let bytes = block.write().0;
+
     let owner = Owner {
         nonce: 11,
         lease: std::time::Duration::from_secs(3),
@@ -48,6 +50,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         bytes: 1_500_000,
         checksum: 9,
     };
+
     vec![
         bytes.to_vec(),
         bytes[..bytes.len() - 4].to_vec(),

@@ -165,6 +165,7 @@ impl FromStr for Snapshot {
             let mut parts = text.strip_prefix("v1 ")?.split(' ');
             let id = u64::from_str_radix(parts.next()?, 16).ok()?;
             let mut value = |name: &str| parts.next()?.strip_prefix(name)?.strip_prefix('=');
+
             let snapshot = Self {
                 id,
                 position: Position {
@@ -179,6 +180,7 @@ impl FromStr for Snapshot {
             };
             parts.next().is_none().then_some(snapshot)
         };
+
         parse().ok_or_else(|| RecordError(text.to_owned(), "a snapshot record"))
     }
 }

@@ -176,6 +176,7 @@ impl EtcdAddress {
             None => (None, hosts),
             Some((user, hosts)) => (Some(self::parse_user(user)?), hosts),
         };
+
         let (mut ca, mut cert, mut key) = (None, None, None);
         for (name, value) in query_parameters(query) {
             let file = match name {
@@ -191,6 +192,7 @@ impl EtcdAddress {
             };
             *file = Some(parse_file_path(value)?);
         }
+
         let tls = if tls {
             if ca.is_none() {
                 return Err(AddressError::NoAuthority("etcds://", "ca"));
@@ -202,6 +204,7 @@ impl EtcdAddress {
         } else {
             None
         };
+
         Ok(Self {
             endpoints: hosts
                 .split(',')
@@ -221,9 +224,11 @@ impl fmt::Display for EtcdAddress {
         } else {
             "etcd://"
         })?;
+
         if let Some(user) = &self.user {
             write!(f, "{user:?}@")?;
         }
+
         for (index, (host, port)) in self.endpoints.iter().enumerate() {
             let comma = if index == 0 { "" } else { "," };
             if host.contains(':') {
@@ -232,6 +237,7 @@ impl fmt::Display for EtcdAddress {
                 write!(f, "{comma}{host}:{port}")?
             }
         }
+
         write!(f, "/{}", self.prefix)
     }
 }
@@ -239,6 +245,7 @@ impl fmt::Display for EtcdAddress {
 impl PostgresAddress {
     fn parse(rest: &str) -> Result<Self, AddressError> {
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
+
         let (mut schema, mut sslmode) = (None, None);
         let (mut ca, mut cert, mut key) = (None, None, None);
         let mut driver_query = String::new();
@@ -255,12 +262,14 @@ impl PostgresAddress {
                 }
             }
         }
+
         let mut config: tokio_postgres::Config = format!("postgres://{location}{driver_query}")
             .parse()
             .map_err(|error| AddressError::Postgres(format_error_chain(&error)))?;
         if config.get_hosts().is_empty() && config.get_hostaddrs().is_empty() {
             return Err(AddressError::NoHost);
         }
+
         // With several hosts, connect to the one that accepts writes.
         let has_several_hosts = config.get_hosts().len().max(config.get_hostaddrs().len()) > 1;
         if has_several_hosts && config.get_target_session_attrs() == TargetSessionAttrs::Any {
@@ -286,12 +295,14 @@ impl PostgresAddress {
                 return Err(AddressError::Value("sslmode", other.to_owned(), MODES));
             }
         };
+
         if check != SslCheck::Nothing && ca.is_none() {
             return Err(AddressError::NoAuthority(
                 "sslmode=verify-ca or verify-full",
                 "sslrootcert",
             ));
         }
+
         let identity = require_both_or_neither(cert, key, "sslcert", "sslkey")?;
         if ssl_mode == SslMode::Disable && (ca.is_some() || identity.is_some()) {
             return Err(AddressError::NoTls(
@@ -299,6 +310,7 @@ impl PostgresAddress {
                 "remove sslmode=disable",
             ));
         }
+
         config.ssl_mode(ssl_mode);
         Ok(Self {
             config,
@@ -326,6 +338,7 @@ impl fmt::Display for PostgresAddress {
         if let Some(user) = self.config.get_user() {
             write!(f, "{user}@")?;
         }
+
         let (hosts, ports) = (self.config.get_hosts(), self.config.get_ports());
         for (index, host) in hosts.iter().enumerate() {
             f.write_str(if index == 0 { "" } else { "," })?;
@@ -339,6 +352,7 @@ impl fmt::Display for PostgresAddress {
                 ports.get(index).or(ports.first()).unwrap_or(&5432)
             )?;
         }
+
         let name = self.config.get_dbname().unwrap_or_default();
         write!(
             f,
@@ -365,6 +379,7 @@ fn parse_endpoint(text: &str) -> Result<(String, u16), AddressError> {
     if text.is_empty() {
         return Err(AddressError::NoHost);
     }
+
     let invalid = || AddressError::Endpoint(text.to_owned());
     let (host, port) = match text.strip_prefix('[') {
         Some(v6) => {
@@ -382,6 +397,7 @@ fn parse_endpoint(text: &str) -> Result<(String, u16), AddressError> {
             (host, port)
         }
     };
+
     let port = match port.strip_prefix(':') {
         None if port.is_empty() => ETCD_PORT,
         // Accept only digits, because `parse` would also accept "+80".
@@ -390,6 +406,7 @@ fn parse_endpoint(text: &str) -> Result<(String, u16), AddressError> {
         }
         _ => return Err(invalid()),
     };
+
     Ok((host.to_owned(), port))
 }
 
@@ -418,6 +435,7 @@ fn validate_schema(schema: Option<String>) -> Result<String, AddressError> {
             .all(|c| is_valid_start(c) || c.is_ascii_digit())
         && name.len() <= SCHEMA_BYTES_MAX
         && !name.starts_with("pg_");
+
     if is_valid {
         Ok(name)
     } else {

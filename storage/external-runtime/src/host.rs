@@ -147,6 +147,7 @@ impl Host {
         let mut hosted_logs = Vec::new();
         for (log_number, log) in (0_u64..).zip(logs) {
             client.open(&log.name).await?;
+
             let mut config = Config::new(&log.name, &options.node, options.seed ^ log_number << 48);
             config.lease = options.lease;
             config.poll = options.lease / 12;
@@ -155,6 +156,7 @@ impl Host {
             config.lease_reads = options.lease_reads;
             config.snapshot_log_bytes = options.snapshot_log_bytes;
             config.snapshot_bytes_max = options.snapshot_bytes_max;
+
             let replica = Rc::new(HostedLog {
                 name: log.name,
                 client: client.for_single_log(),
@@ -176,10 +178,12 @@ impl Host {
                 stopped: Cell::new(false),
                 on_failure: Box::new(on_failure.clone()),
             });
+
             tokio::task::spawn_local(replica.clone().run());
             tokio::task::spawn_local(replica.clone().watch_store_changes());
             hosted_logs.push(replica);
         }
+
         Ok(Self { logs: hosted_logs })
     }
 
@@ -231,6 +235,7 @@ impl Host {
             log.inner.borrow_mut().log.retire(monotonic_now());
             log.wake.notify_one();
         }
+
         let all_resigned = async {
             while !self
                 .logs
@@ -241,6 +246,7 @@ impl Host {
             }
         };
         let _ = tokio::time::timeout(timeout, all_resigned).await;
+
         for log in &self.logs {
             log.stopped.set(true);
             log.wake.notify_one();
@@ -253,6 +259,7 @@ impl ExternalLog for HostedLog {
         let mut inner = self.inner.borrow_mut();
         inner.log.advance(monotonic_now());
         let result = inner.propose(&self.name, kind, data);
+
         match result {
             Ok(ticket) => {
                 inner
@@ -321,6 +328,7 @@ impl HostedState {
             .clock
             .for_entry(&self.machine, self.envelope_writer.epoch().is_some())?;
         let leader = || self.log.status().owner;
+
         let (entry, ahead) = self
             .envelope_writer
             .write(kind, data, clocks, self.machine.is_dated())
@@ -328,6 +336,7 @@ impl HostedState {
                 ProposalError::NotLeader { .. } => ProposalError::NotLeader { leader: leader() },
                 error => error,
             })?;
+
         if let Some(ahead) = ahead {
             let ahead_s = ahead as f64 / 1e6;
             tracing::warn!(
@@ -336,6 +345,7 @@ impl HostedState {
                 "this node's wall clock differs from the log time"
             );
         }
+
         let result = self.log.propose(ticket, entry);
         result
             .map(|()| ticket)
@@ -373,6 +383,7 @@ impl HostedLog {
         while !self.stopped.get() {
             self.inner.borrow_mut().log.advance(monotonic_now());
             self.process_pending_work();
+
             let deadline = match &*self.inner.borrow() {
                 HostedState { loading: true, .. } => Duration::MAX,
                 inner => inner.log.next_deadline(),
@@ -386,6 +397,7 @@ impl HostedLog {
                 () = tokio::time::sleep(delay) => {}
             }
         }
+
         // The log has stopped, so fail all pending reads and proposals.
         let mut inner = self.inner.borrow_mut();
         let reads: Vec<Read> = inner.reads.drain().map(|entry| entry.1).collect();
@@ -406,6 +418,7 @@ impl HostedLog {
             if oldest.get().0 > now {
                 return oldest.get().0;
             }
+
             let (_, done) = oldest.remove();
             drop(inner);
             done(Err(ProposalError::Unknown));
@@ -420,15 +433,18 @@ impl HostedLog {
             if inner.loading {
                 return;
             }
+
             let (requests, steps) = (inner.log.take_requests(), inner.log.take_steps());
             inner.steps.extend(steps);
             if requests.is_empty() && inner.steps.is_empty() {
                 return;
             }
+
             for (id, request) in requests {
                 inner.counts.requests.0 += 1;
                 tokio::task::spawn_local(self.clone().send_request(id, request));
             }
+
             while !inner.loading
                 && let Some(step) = inner.steps.pop_front()
             {
@@ -437,6 +453,7 @@ impl HostedLog {
                     break;
                 }
             }
+
             drop(inner);
             // Run the callbacks after releasing the borrow, because they may submit new requests.
             callbacks.into_iter().for_each(|callbacks| callbacks());
@@ -461,6 +478,7 @@ impl HostedLog {
     async fn send_request(self: Rc<Self>, id: u64, request: Request) {
         let is_append = matches!(request, Request::Append { .. });
         let reply = self.client.call(&self.name, request).await;
+
         {
             let mut inner = self.inner.borrow_mut();
             match &reply {
@@ -473,6 +491,7 @@ impl HostedLog {
             }
             inner.log.reply(id, reply, monotonic_now());
         }
+
         self.process_pending_work();
         self.wake.notify_one();
     }
@@ -493,12 +512,14 @@ impl HostedLog {
                         data,
                     })
                     .collect();
+
                 let bytes: usize = block.commands.iter().map(Bytes::len).sum();
                 let applied = &mut inner.counts.applied;
                 applied.0 += 1;
                 applied.1 += entries.len() as u64;
                 applied.2 += bytes as u64;
                 inner.counts.largest = inner.counts.largest.max(bytes as u64);
+
                 let outcomes = inner.machine.apply(&entries);
                 let outcomes = outcomes.map_err(|error| error.to_string())?;
                 for ((ticket, index), outcomes) in
@@ -561,6 +582,7 @@ impl HostedLog {
             (machine, loaded)
         };
         let loaded = tokio::task::spawn_blocking(load).await;
+
         let mut inner = self.inner.borrow_mut();
         let loaded = loaded
             .map_err(io::Error::other)
@@ -568,10 +590,12 @@ impl HostedLog {
                 inner.machine.give_back(machine);
                 loaded
             });
+
         if let Err(error) = loaded {
             let reason = format!("cannot load snapshot {:016x}: {error}", snapshot.id);
             return self.fail(&mut inner, reason);
         }
+
         let index = snapshot.position.index;
         inner.loading = false;
         inner.counts.snapshots.1 += 1;
@@ -596,6 +620,7 @@ impl HostedLog {
             Leadership::Following { leader, epoch } => Event::Following { leader, epoch },
             Leadership::Nobody => Event::NoLeader,
         };
+
         inner.machine.event(&event);
     }
 
@@ -607,10 +632,12 @@ impl HostedLog {
             current_chunk: BytesMut::new(),
             bytes_left: self.snapshot_bytes_max,
         };
+
         let written = tokio::task::spawn_blocking(move || {
             let written = writer(&mut pieces);
             written.map(|()| pieces.finish())
         });
+
         let hosted = self.clone();
         tokio::task::spawn_local(async move {
             let pieces = match written.await {
@@ -646,6 +673,7 @@ pub(crate) fn preceding_nodes<'a>(
         });
         (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
     };
+
     let own_weight = weight(node);
     members
         .iter()

@@ -39,8 +39,10 @@ impl Logs {
     ) -> Result<Self, Failure> {
         let engine = address.to_string();
         tracing::info!(engine, "using an external log store");
+
         let (tasks, mut task_receiver) = mpsc::unbounded_channel::<HostTask>();
         let (sender, receiver) = oneshot::channel();
+
         node.run(move |node| {
             // Use weak references so that this task does not keep the node alive.
             let (node, node_to_fail) = (Rc::downgrade(node), Rc::downgrade(node));
@@ -50,6 +52,7 @@ impl Logs {
                     plain: group.plain,
                     machine: group.machine,
                 });
+
                 let started = async {
                     let client = Client::connect(&address, timeout).await?;
                     let failed = move |reason| {
@@ -59,6 +62,7 @@ impl Logs {
                     };
                     Host::start(client, options, logs.collect(), failed).await
                 };
+
                 let host = match started.await {
                     Ok(host) => Rc::new(host),
                     Err(failure) => {
@@ -66,16 +70,19 @@ impl Logs {
                         return;
                     }
                 };
+
                 if let Some(node) = node.upgrade() {
                     host.set_clock(node.clock());
                     host.logs().for_each(|(name, log)| node.host(name, log));
                 }
                 let _ = sender.send(Ok(()));
+
                 while let Some(task) = task_receiver.recv().await {
                     task(&host);
                 }
             });
         });
+
         let started = receiver.await;
         started.unwrap_or_else(|_| Err(Failure::Unknown("the node has stopped".into())))?;
         Ok(Self { engine, tasks })
@@ -107,6 +114,7 @@ impl Logs {
                 }));
             }
         });
+
         let mut all_confirmed = true;
         while let Some(is_confirmed) = receiver.recv().await {
             all_confirmed &= is_confirmed;

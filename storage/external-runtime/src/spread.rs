@@ -40,6 +40,7 @@ impl Logs {
                 });
             }),
         );
+
         let (logs, node) = (self.clone(), node.clone());
         tokio::spawn(async move {
             loop {
@@ -47,6 +48,7 @@ impl Logs {
                 let Some(statuses) = logs.status().await else {
                     return;
                 };
+
                 // If the store rejects writes, for example because it is full, no other node could
                 // take over.
                 let can_hand_over = |log: &LogStatus| log.leading && !log.status.is_refused;
@@ -56,6 +58,7 @@ impl Logs {
                     else {
                         continue;
                     };
+
                     let log = log.name;
                     tracing::info!(
                         log,
@@ -79,6 +82,7 @@ async fn find_preferred_node<'a>(
 ) -> Option<&'a String> {
     let mut order: Vec<&String> = preceding_nodes(&log.name, own_name, members).collect();
     order.sort_by_key(|member| preceding_nodes(&log.name, member, members).count());
+
     for candidate in order {
         let name = Bytes::copy_from_slice(log.name.as_bytes());
         let response = node

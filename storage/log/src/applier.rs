@@ -202,6 +202,7 @@ impl Applier {
         let mut results = Vec::new();
         // Reserve one result per entry. They are filled in out of order.
         results.resize(entries.len(), Ok(Bytes::new()));
+
         let mut batch = CommandBatch::default();
         for (position, entry) in entries.iter().enumerate() {
             let Entry { index, epoch, data } = *entry;
@@ -219,6 +220,7 @@ impl Applier {
                 // provider.
                 continue;
             }
+
             let envelope =
                 Envelope::read(data).map_err(|error| ApplyError::Envelope { index, error })?;
             envelope_state.time = envelope_state.time.max(envelope.time);
@@ -231,6 +233,7 @@ impl Applier {
                     envelope.kind == Kind::RepairClock,
                 )
             });
+
             match envelope.kind {
                 Kind::Command | Kind::RepairClock => batch.push(position, None, wall, command),
                 Kind::Open => envelope_state.sessions.open(index),
@@ -251,6 +254,7 @@ impl Applier {
                 },
             }
         }
+
         self.apply_command_batch(&mut batch, &mut results)?;
         Ok(results)
     }
@@ -283,6 +287,7 @@ impl Applier {
         let Some(index) = commands.last().map(|command| command.0) else {
             return Ok(());
         };
+
         let version = self.versions().log;
         let commands: Vec<Command<'_>> = commands
             .iter()
@@ -294,6 +299,7 @@ impl Applier {
                 data,
             })
             .collect();
+
         let mut responses = Vec::with_capacity(commands.len());
         self.machine
             .apply_dated(&commands, &wall_times, &mut responses);
@@ -304,6 +310,7 @@ impl Applier {
                 answers: responses.len(),
             });
         }
+
         for ((position, once), response) in positions.into_iter().zip(responses) {
             if let (Some(once), Some(envelope_state)) = (once, &mut self.envelope_state) {
                 envelope_state.sessions.record_response(&once, &response);
@@ -317,6 +324,7 @@ impl Applier {
     pub fn snapshot(&mut self) -> SnapshotWriter {
         let envelope_state = self.envelope_state.clone();
         let write_machine = self.machine.snapshot();
+
         Box::new(move |out: &mut dyn Write| {
             if let Some(envelope_state) = envelope_state {
                 let format = envelope_state
@@ -373,14 +381,17 @@ impl Applier {
                     return Err(io::Error::new(io::ErrorKind::InvalidData, message));
                 }
             };
+
             envelope_state.time = LogTime(read_u64(snapshot)?);
             envelope_state.timeline = (format == MAGIC_DATED)
                 .then(|| WallTimeline::read(snapshot))
                 .transpose()?;
             envelope_state.sessions = Sessions::read(snapshot)?;
+
             let too_new = |error| io::Error::new(io::ErrorKind::Unsupported, error);
             self.raise_version(version).map_err(too_new)?;
         }
+
         self.machine.restore(snapshot)
     }
 

@@ -48,10 +48,14 @@ impl LeaderClock {
             Some((LogTime(last), stamped_at)) => {
                 let elapsed = monotonic.saturating_sub(stamped_at);
                 self.correction_budget += elapsed;
+
+                // The correction is limited to 1 % of the elapsed time. The remainder carries over
+                // to the next timestamp.
                 let correction_max = self.correction_budget / 100;
                 let expected = last.saturating_add(elapsed);
                 let correction = wall.abs_diff(expected).min(correction_max);
                 self.correction_budget %= 100;
+
                 if wall > expected {
                     expected.saturating_add(correction)
                 } else {
@@ -59,6 +63,7 @@ impl LeaderClock {
                 }
             }
         };
+
         let time = LogTime(time);
         self.last = Some((time, monotonic));
         let ahead = i64::try_from(i128::from(wall) - i128::from(time.0));

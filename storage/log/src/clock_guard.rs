@@ -186,9 +186,11 @@ impl ClockGuard {
                 ClockState::Outvoted
             };
         }
+
         let Some(trusted) = self.trusted_base.or_else(|| self.initial_base(now)) else {
             return ClockState::Unchecked;
         };
+
         let is_near = |base: i64| is_within(own_base, base, self.limits.jump_max);
         if is_near(trusted) || self.base_before_jump.is_some_and(is_near) {
             self.base_before_jump
@@ -197,6 +199,7 @@ impl ClockGuard {
             self.held_since = None;
             return ClockState::Trusted;
         }
+
         self.trusted_base = Some(trusted);
         let started_at = *self.held_since.get_or_insert(now.monotonic);
         let elapsed = Duration::from_micros(now.monotonic.saturating_sub(started_at));
@@ -204,6 +207,7 @@ impl ClockGuard {
             let remaining = self.limits.hold - elapsed;
             return ClockState::Held { remaining };
         }
+
         self.accept_jump(own_base);
         ClockState::Trusted
     }
@@ -338,6 +342,7 @@ mod tests {
                 read_error_and_state(&mut guard, 2, 0),
                 (0, ClockState::Trusted)
             );
+
             assert_eq!(
                 read_error_and_state(&mut guard, 10, jump),
                 (0, held_state(3_600))
@@ -346,6 +351,7 @@ mod tests {
                 read_error_and_state(&mut guard, 20, 0),
                 (0, ClockState::Trusted)
             );
+
             assert_eq!(
                 read_error_and_state(&mut guard, 30, jump),
                 (0, held_state(3_600))
@@ -358,6 +364,7 @@ mod tests {
                 read_error_and_state(&mut guard, 3_630, jump),
                 (jump, ClockState::Trusted)
             );
+
             // The return to the earlier time is a correction, but the next jump is held again.
             assert_eq!(
                 read_error_and_state(&mut guard, 4_000, 0),
@@ -367,6 +374,7 @@ mod tests {
                 read_error_and_state(&mut guard, 4_001, jump),
                 (0, held_state(3_600))
             );
+
             assert!(guard.confirm(clocks_at(4_002, jump)));
             assert_eq!(
                 read_error_and_state(&mut guard, 4_003, jump),

@@ -83,10 +83,12 @@ impl Envelope {
             Kind::Version(_) => RAISE_VERSION,
             Kind::RepairClock => REPAIR_CLOCK,
         });
+
         out.put_u64(time.0);
         if let Some(wall_ms) = wall_ms {
             out.put_u64(wall_ms);
         }
+
         match kind {
             Kind::Once(once) => {
                 out.put_u64(once.session.0);
@@ -97,6 +99,7 @@ impl Envelope {
             Kind::Version(version) => out.put_u32(version),
             Kind::Command | Kind::Open | Kind::RepairClock => {}
         }
+
         out.put_slice(data);
         out.freeze()
     }
@@ -113,10 +116,12 @@ impl Envelope {
         if !matches!(version, VERSION_UNDATED | VERSION) {
             return Err(EnvelopeError::Version(version));
         }
+
         let kind = rest.try_get_u8().map_err(|_| truncated())?;
         let mut read_u64 = || rest.try_get_u64().map_err(|_| truncated());
         let time = LogTime(read_u64()?);
         let wall_ms = (version == VERSION).then(&mut read_u64).transpose()?;
+
         let kind = match kind {
             COMMAND => Kind::Command,
             ONCE => Kind::Once(Once {
@@ -130,6 +135,7 @@ impl Envelope {
             REPAIR_CLOCK => Kind::RepairClock,
             other => return Err(EnvelopeError::Kind(other)),
         };
+
         Ok(Self {
             time,
             wall_ms,

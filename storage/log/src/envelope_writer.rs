@@ -93,10 +93,12 @@ impl EnvelopeWriter {
                 _ => Err(ProposalError::Plain),
             };
         }
+
         let Some((_, clock)) = &mut self.leadership else {
             return Err(ProposalError::NotLeader { leader: None });
         };
         let stamp = clock.stamp(now.monotonic, now.wall);
+
         // Log time stops while there is no leader, so it is expected to lag at the start of an
         // epoch. Report only a wall clock that is behind, or one that jumps during the epoch.
         let is_first = std::mem::take(&mut self.is_first);
@@ -108,6 +110,7 @@ impl EnvelopeWriter {
         if is_first || should_report {
             self.ahead = stamp.ahead;
         }
+
         let entry = Envelope::write_dated(
             stamp.time,
             is_dated.then_some(now.wall / 1_000),

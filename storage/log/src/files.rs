@@ -40,11 +40,15 @@ pub fn file_head(name: &str, bytes: u64) -> Vec<u8> {
 /// Fails if reading fails or the header is invalid.
 pub fn next_file(snapshot: &mut dyn Read) -> io::Result<Option<(String, u64)>> {
     let mut length = [0; 4];
+
+    // The first byte is read separately, to distinguish the end of the snapshot from a truncated
+    // header.
     if snapshot.read(&mut length[..1])? == 0 {
         return Ok(None);
     }
     snapshot.read_exact(&mut length[1..])?;
     let length = u32::from_be_bytes(length);
+
     let invalid_name = || {
         io::Error::new(
             io::ErrorKind::InvalidData,
@@ -54,6 +58,7 @@ pub fn next_file(snapshot: &mut dyn Read) -> io::Result<Option<(String, u64)>> {
     if length > NAME_BYTES_MAX {
         return Err(invalid_name());
     }
+
     let mut name = vec![0; length as usize];
     snapshot.read_exact(&mut name)?;
     let mut bytes = [0; 8];

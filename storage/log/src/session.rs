@@ -162,15 +162,19 @@ impl Sessions {
         } = *once;
         let entry = self.by_id.get_mut(&id.0);
         let state = Arc::make_mut(entry.ok_or(ProposalError::NoSession(id))?);
+
         self.by_last_use.remove(&state.last_used_index);
         self.by_last_use.insert(index, id.0);
         state.last_used_index = index;
+
+        // The client no longer needs the responses below `settled`, so they are discarded.
         state.settled = state.settled.max(settled);
         let unsettled_responses = state.responses.split_off(&state.settled);
         let discarded = std::mem::replace(&mut state.responses, unsettled_responses);
         let discarded: usize = discarded.values().flatten().map(Bytes::len).sum();
         state.bytes -= discarded;
         self.bytes -= discarded;
+
         match state.responses.get(&sequence) {
             _ if sequence < state.settled => Err(ProposalError::Settled { sequence }),
             Some(Some(response)) => Ok(CommandStatus::Answered(response.clone())),
@@ -193,6 +197,7 @@ impl Sessions {
             // The session was evicted in the meantime.
             return;
         };
+
         let state = Arc::make_mut(session);
         if let Some(slot) = state.responses.get_mut(&once.sequence) {
             // Copy the response so that a small slice does not keep a large buffer alive.
@@ -200,6 +205,7 @@ impl Sessions {
             state.bytes += response.len();
             self.bytes += response.len();
         }
+
         self.evict_over_limit();
     }
 
@@ -218,6 +224,7 @@ impl Sessions {
     pub(crate) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut sorted: Vec<_> = self.by_id.iter().collect();
         sorted.sort_unstable_by_key(|(id, _)| **id);
+
         out.write_all(&length_as_u32(sorted.len()).to_be_bytes())?;
         for (id, session) in sorted {
             for number in [*id, session.last_used_index, session.settled] {
@@ -231,6 +238,7 @@ impl Sessions {
                 out.write_all(response)?;
             }
         }
+
         Ok(())
     }
 
@@ -238,6 +246,7 @@ impl Sessions {
         let invalid =
             |message: &str| io::Error::new(io::ErrorKind::InvalidData, message.to_owned());
         let mut sessions = Self::default();
+
         for _ in 0..read_u32(input)? {
             let id = read_u64(input)?;
             let mut session = SessionState {
@@ -245,6 +254,7 @@ impl Sessions {
                 settled: read_u64(input)?,
                 ..SessionState::default()
             };
+
             for _ in 0..read_u32(input)? {
                 let sequence = read_u64(input)?;
                 let length = read_u32(input)? as usize;
@@ -253,6 +263,7 @@ impl Sessions {
                 if response.len() != length {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
+
                 session.bytes += length;
                 session.responses.insert(sequence, Some(response.into()));
                 if session.responses.len() > RESPONSES_MAX {
@@ -261,6 +272,7 @@ impl Sessions {
                     ));
                 }
             }
+
             sessions.bytes += session.bytes;
             let last_used_index = session.last_used_index;
             if sessions.by_last_use.insert(last_used_index, id).is_some()
@@ -272,6 +284,7 @@ impl Sessions {
                 return Err(invalid("invalid snapshot: too many sessions"));
             }
         }
+
         Ok(sessions)
     }
 }

@@ -77,6 +77,7 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
         let (hash, index) = self.locate_key(&key);
         let bucket = Arc::make_mut(&mut self.buckets[index]);
         let state = &self.hasher;
+
         match bucket.entry(
             hash,
             |(stored_key, _)| *stored_key == key,
@@ -126,11 +127,13 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
     /// Adds a bucket by splitting an existing one.
     fn split_bucket(&mut self) {
         let count = self.buckets.len() + 1;
+
         // The bucket to split has the new bucket's index without its highest bit.
         let split_index = (count - 1) ^ (1 << (count - 1).ilog2());
         let old_bucket = std::mem::take(&mut self.buckets[split_index]);
         let (mut kept, mut moved) = (Bucket::new(), Bucket::new());
         let entries = Arc::unwrap_or_clone(old_bucket);
+
         for (key, value) in entries {
             let hash = self.hasher.hash_one(&key);
             let bucket = if bucket_index(hash, count) == split_index {
@@ -140,6 +143,7 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
             };
             bucket.insert_unique(hash, (key, value), |(key, _)| self.hasher.hash_one(key));
         }
+
         self.buckets[split_index] = Arc::new(kept);
         self.buckets.push(Arc::new(moved));
     }

@@ -104,6 +104,7 @@ mod tests {
         let mut timeline = WallTimeline::default();
         let (log_ms, wall_ms) = (NOON_MS + YEAR_MS, NOON_MS);
         timeline.advance(log_time_at(log_ms), log_ms + 500, false);
+
         assert_eq!(
             timeline.advance(log_time_at(log_ms), wall_ms, false).ms,
             log_ms + 500
@@ -112,6 +113,7 @@ mod tests {
             timeline.future_ms(log_time_at(log_ms), wall_ms),
             Some(YEAR_MS + 500)
         );
+
         assert_eq!(
             timeline.advance(log_time_at(log_ms), wall_ms, true).ms,
             wall_ms

@@ -44,6 +44,7 @@ impl StateMachine for RecordingMachine {
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
         let mut bytes = Vec::new();
         snapshot.read_to_end(&mut bytes)?;
+
         let mut commands = Vec::new();
         let mut rest = bytes.as_slice();
         while let Some((head, after)) = rest.split_first_chunk::<9>() {
@@ -52,6 +53,7 @@ impl StateMachine for RecordingMachine {
             commands.push((time, Bytes::copy_from_slice(data)));
             rest = after;
         }
+
         *self.0.lock().unwrap() = commands;
         Ok(())
     }
@@ -106,6 +108,7 @@ fn any_log() -> impl Strategy<Value = Vec<Bytes>> {
         let mut log = Vec::new();
         let mut sessions: Vec<(Sequences, Vec<u64>)> = Vec::new();
         let (mut clock, mut monotonic, mut offset) = (LeaderClock::begin(LogTime(0), 0), 0, 0);
+
         for (action, client, wait, skew) in steps {
             monotonic += wait;
             let time = |clock: &mut LeaderClock, offset: i64| {
@@ -116,6 +119,7 @@ fn any_log() -> impl Strategy<Value = Vec<Bytes>> {
             let mut append =
                 |time, kind, data: &str| log.push(Envelope::write(time, kind, data.as_bytes()));
             let session_count = sessions.len();
+
             match (action, sessions.get_mut(client)) {
                 (0, _) => {
                     // A new leader takes over, possibly with a stale log time.
@@ -156,6 +160,7 @@ fn any_log() -> impl Strategy<Value = Vec<Bytes>> {
                 _ => append(time(&mut clock, offset), Kind::Command, "plain"),
             }
         }
+
         log
     })
 }
@@ -228,6 +233,7 @@ fn settled_or_sessionless_commands_are_rejected_and_not_applied() {
         envelope_of(Kind::Close(SessionId(1))),
         envelope_of(once_kind(1, 2, 1)),
     ];
+
     let results = replica.apply(&log, 0).unwrap();
     assert_eq!(results[1], Ok("1".into()));
     assert_eq!(results[2], Ok("2".into()));
@@ -260,10 +266,12 @@ fn least_recently_used_session_is_evicted() {
         envelope_of(once_kind(2, 0, 0)),
         envelope_of(once_kind(1, 1, 0)),
     ]);
+
     let results = replica.apply(&log, 0).unwrap();
     assert_eq!(replica.applier.sessions(), 65_536);
     assert_eq!(results[65_538], Err(ProposalError::NoSession(SessionId(2))));
     assert_eq!(results[65_539], Ok("2".into()));
+
     let restored = Replica::from_snapshot(&replica.snapshot());
     assert_eq!(restored.applier.sessions(), 65_536);
 }
@@ -306,6 +314,7 @@ impl StateMachine for VersionedMachine {
 #[test]
 fn log_version_only_rises_and_stops_an_older_binary() {
     let applier_for = |version| Applier::new(Box::new(VersionedMachine(version)), false);
+
     let apply = |applier: &mut Applier, kinds: &[Kind]| -> Result<Vec<Bytes>, ApplyError> {
         let log: Vec<Bytes> = kinds.iter().copied().map(envelope_of).collect();
         let entries = (1..).zip(&log).map(|(index, data)| Entry {
@@ -316,6 +325,7 @@ fn log_version_only_rises_and_stops_an_older_binary() {
         let results = applier.apply(&entries.collect::<Vec<_>>())?;
         Ok(results.into_iter().map(Result::unwrap).collect())
     };
+
     let raised = [
         Kind::Command,
         Kind::Version(3),
@@ -356,10 +366,12 @@ fn truncated_or_foreign_snapshots_are_rejected() {
         )
         .unwrap();
     let snapshot = replica.snapshot();
+
     for length in 0..snapshot.len() - 10 {
         let mut other = Replica::new();
         assert!(other.applier.restore(&mut &snapshot[..length]).is_err());
     }
+
     let mut plain = Applier::new(Box::new(RecordingMachine::default()), true);
     let mut bytes = Vec::new();
     plain.snapshot()(&mut bytes).unwrap();

@@ -57,6 +57,7 @@ impl Bucket {
                 retry_timeout: Duration::from_secs(10),
                 ..RetryConfig::default()
             });
+
         if let Some(endpoint) = &location.endpoint {
             builder =
                 builder.with_config(object_store::aws::AmazonS3ConfigKey::S3Endpoint, endpoint);
@@ -67,13 +68,16 @@ impl Bucket {
         if let Some(is_virtual_hosted) = location.is_virtual_hosted {
             builder = builder.with_virtual_hosted_style_request(is_virtual_hosted);
         }
+
         let store = builder.build().map_err(io::Error::other)?;
+
         let (stop_sender, stop_receiver) = oneshot::channel();
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         // This thread drives the sockets and timers. Each caller polls its own request.
         let thread = std::thread::Builder::new().name("diwan-objects".to_owned());
         thread.spawn(move || runtime.block_on(stop_receiver))?;
+
         Ok(Self(Arc::new(BucketState {
             location,
             store,
@@ -105,10 +109,12 @@ impl Bucket {
         let named_error = |kind, reason: &dyn std::fmt::Display| {
             io::Error::new(kind, format!("{}: {reason}", self.0.location.join(name)))
         };
+
         let Ok(_permit) = self.0.in_flight.try_acquire() else {
             let reason = "too many requests are waiting for the store";
             return Err(named_error(io::ErrorKind::ResourceBusy, &reason));
         };
+
         self.0
             .runtime
             .block_on(operation)

@@ -69,12 +69,14 @@ impl FromStr for Location {
         if !Self::is_url(text) {
             return Err(LocationError::Scheme);
         }
+
         let (rest, options) = text[5..].split_once('?').unwrap_or((&text[5..], ""));
         let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
         if bucket.is_empty() || !bucket.bytes().all(is_plain) {
             return Err(LocationError::Bucket);
         }
+
         let path = object_store::path::Path::parse(path).map_err(|_| LocationError::Path)?;
         let mut location = Self {
             bucket: bucket.to_owned(),
@@ -83,6 +85,7 @@ impl FromStr for Location {
             region: None,
             is_virtual_hosted: None,
         };
+
         for (name, value) in form_urlencoded::parse(options.as_bytes()) {
             match (&*name, &*value) {
                 ("endpoint", url) if url.contains("://") && Origin::parse(url).is_ok() => {
@@ -96,6 +99,7 @@ impl FromStr for Location {
                 _ => return Err(LocationError::Option(name.into_owned())),
             }
         }
+
         Ok(location)
     }
 }

@@ -104,6 +104,7 @@ impl Upload {
         if self.multipart.is_some() && !self.buffer.is_empty() {
             self.send_part()?;
         }
+
         let (bucket, name) = (&self.bucket, &self.name);
         if let Some(multipart) = &mut self.multipart {
             bucket.run_blocking(name, multipart.complete())?;
@@ -117,6 +118,7 @@ impl Upload {
                     .put(&bucket.object_path(name)?, content.into()),
             )?;
         }
+
         Ok(())
     }
 }

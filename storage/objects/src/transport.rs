@@ -39,10 +39,12 @@ impl HttpService for HttpTransport {
         let url = Origin::parse(&head.uri.to_string());
         let (origin, path) =
             url.map_err(|error| HttpError::new(HttpErrorKind::InvalidRequest, error))?;
+
         let mut request = http::Request::builder().method(head.method).uri(path);
         if let Some(headers) = request.headers_mut() {
             *headers = head.headers;
         }
+
         let body = body.collect().await?.to_bytes();
         match self.0.send(&origin, request, body, LIMITS).await {
             Ok(response) => Ok(response.map(Into::into)),

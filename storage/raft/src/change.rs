@@ -75,6 +75,7 @@ impl Raft {
         let knows_commit = self.has_committed_own_term();
         let current = self.configuration().clone();
         let now = self.now;
+
         let Some(leader) = &mut self.leader else {
             return Err(ChangeError::NotLeader);
         };
@@ -83,9 +84,11 @@ impl Raft {
         if leader.change.is_some() || current.is_joint() || !knows_commit {
             return Err(ChangeError::Busy);
         }
+
         if target.is_empty() {
             return Err(ChangeError::Invalid("the configuration has no voter"));
         }
+
         let has_duplicate = |peers: &[PeerId]| {
             peers
                 .iter()
@@ -106,11 +109,13 @@ impl Raft {
                 "a member cannot be both a voter and a learner",
             ));
         }
+
         let target = target.stable();
         if target == current {
             self.out.events.push(Event::ChangeEnded(Ok(())));
             return Ok(());
         }
+
         self.counters.changes += 1;
         let new_voters = target
             .peers
@@ -124,6 +129,7 @@ impl Raft {
             .cloned()
             .collect();
         let recipients = target.joint_with(&current).members();
+
         leader.change = Some(MembershipChange {
             stage: ChangeStage::CatchingUp,
             request: Some(ChangeRequest {
@@ -134,6 +140,7 @@ impl Raft {
             }),
             recipients,
         });
+
         self.sync_progress();
         self.advance_change();
         Ok(())
@@ -147,6 +154,7 @@ impl Raft {
             self.config.catch_up_margin,
             self.config.election_timeout * 2,
         );
+
         let Some(leader) = &self.leader else { return };
         let Some(MembershipChange {
             stage: ChangeStage::CatchingUp,
@@ -156,6 +164,7 @@ impl Raft {
         else {
             return;
         };
+
         let mut lagging = request.new_voters.iter().filter(|peer| {
             leader.match_index(peer) + margin < last || leader.match_index(peer) == 0
         });
@@ -164,6 +173,7 @@ impl Raft {
         let learners_responded = request.new_learners.iter().all(|peer| {
             leader.acked_token(peer) != Token(0) || now.since(request.started_at) >= timeout
         });
+
         if (learners_responded || !CONFLICT_CHECKS_ENABLED) && lagging.clone().next().is_none() {
             let target = request.target.clone();
             let joint = if bug!(self, SkipJoint) {
@@ -175,6 +185,7 @@ impl Raft {
             self.enter_stage(ChangeStage::Joint(index));
             return;
         }
+
         // A joining member may take arbitrarily long as long as it responds. Abort only if it is
         // unresponsive.
         let is_unresponsive = |peer: &PeerId| {
@@ -185,6 +196,7 @@ impl Raft {
                 .map_or(Time(0), |progress| progress.last_response_at);
             now.since(last_response_at.max(request.started_at)) >= timeout
         };
+
         if let Some(unresponsive) = lagging.find(|peer| is_unresponsive(peer)).cloned() {
             self.end_change(Err(ChangeError::CatchUp(unresponsive)));
         }
@@ -235,6 +247,7 @@ impl Raft {
             .as_ref()
             .and_then(|leader| leader.change.as_ref())
             .map(|change| change.stage);
+
         match stage {
             Some(ChangeStage::Joint(index)) if commit >= index => {
                 // The joint configuration is committed, so the old voters alone can no longer elect

@@ -145,7 +145,9 @@ impl fmt::Display for Configuration {
             }
             Ok(())
         };
+
         write_members(&self.peers, &self.learners)?;
+
         if self.is_joint() {
             write!(f, "|")?;
             let mut separator = "";

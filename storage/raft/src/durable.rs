@@ -58,10 +58,12 @@ impl Raft {
         } else {
             None
         };
+
         let has_hard_state = disk.hard_state_dirty || disk.has_background_change;
         if !has_hard_state && append.is_none() && disk.reset.is_none() && disk.compact.is_none() {
             return None;
         }
+
         let sequence = disk.next_sequence;
         disk.next_sequence += 1;
         let hard_state = has_hard_state.then(|| self.hard_state.clone());
@@ -72,8 +74,10 @@ impl Raft {
             disk.has_background_change = false;
             disk.hard_state_sequence = sequence;
         }
+
         disk.first_unwritten = last + 1;
         disk.writes.push_back((sequence, last));
+
         Some(Write {
             sequence,
             hard_state,
@@ -89,6 +93,7 @@ impl Raft {
             sequence < self.disk.next_sequence,
             "write {sequence} was never requested"
         );
+
         while let Some((_, last)) = self
             .disk
             .writes
@@ -96,6 +101,7 @@ impl Raft {
         {
             self.disk.stable = self.disk.stable.max(last);
         }
+
         while let Some((_, message)) = self
             .disk
             .awaiting_write
@@ -103,8 +109,10 @@ impl Raft {
         {
             self.out.messages.push(message);
         }
+
         self.hard_state_persisted(sequence);
         self.release_acknowledgements();
+
         match self.leader {
             Some(_) => self.advance_commit(),
             None => self.advance_follower_commit(),
@@ -119,6 +127,7 @@ impl Raft {
             sequence < self.disk.next_sequence,
             "write {sequence} was never requested"
         );
+
         let disk = &mut self.disk;
         disk.hard_state_durable = disk.hard_state_durable.max(sequence);
         while let Some((_, message)) = disk
@@ -127,6 +136,7 @@ impl Raft {
         {
             self.out.messages.push(message);
         }
+
         if self.disk.hard_state_durable >= self.disk.hard_state_sequence
             && !self.disk.hard_state_dirty
         {
@@ -158,6 +168,7 @@ impl Raft {
             "committed entry {} would be lost by truncating the log after {last}",
             self.commit
         );
+
         self.log.truncate_after(last);
         let disk = &mut self.disk;
         disk.stable = disk.stable.min(last);
@@ -167,6 +178,7 @@ impl Raft {
         for (_, last_written) in &mut disk.writes {
             *last_written = (*last_written).min(last);
         }
+
         self.on_configuration_change();
     }
 
@@ -174,10 +186,12 @@ impl Raft {
     pub(crate) fn reset_log(&mut self, last: LogId, configuration: Configuration) {
         let stale = bug!(self, StaleAfterSnapshot) && self.log.configuration_index() > self.commit;
         let stale = stale.then(|| self.configuration().clone());
+
         self.log.reset(last, configuration);
         if let Some(stale) = stale {
             self.log.override_configuration(stale);
         }
+
         let disk = &mut self.disk;
         disk.reset = Some(last);
         disk.compact = None;
@@ -187,6 +201,7 @@ impl Raft {
         disk.writes
             .iter_mut()
             .for_each(|(_, last_written)| *last_written = 0);
+
         self.on_configuration_change();
     }
 
@@ -236,6 +251,7 @@ impl Raft {
         } else {
             self.disk.stable
         };
+
         while let Some((_, message)) = self
             .disk
             .acknowledgements

@@ -14,6 +14,7 @@ impl Raft {
         if self.leader_id.take().is_some() {
             self.emit_role_change();
         }
+
         // A member that may lack committed entries must not become the leader.
         let has_all_commits =
             self.contradicted_at.is_none() && !self.lacks_acknowledged_entries(self.last_id());
@@ -27,6 +28,7 @@ impl Raft {
             }
             return;
         }
+
         self.start_pre_vote();
     }
 
@@ -68,9 +70,11 @@ impl Raft {
             Priority::Off => return true,
             Priority::Level(level) => level,
         };
+
         if own_priority >= self.target_priority {
             return true;
         }
+
         self.priority_rounds += 1;
         if self.priority_rounds > 1 {
             let decay = self
@@ -81,6 +85,7 @@ impl Raft {
             self.target_priority = self.target_priority.saturating_sub(decay).max(1);
             self.priority_rounds = 0;
         }
+
         self.priority_rounds == 0 && own_priority >= self.target_priority
     }
 
@@ -116,9 +121,11 @@ impl Raft {
         let term = self.hard_state.term + 1;
         self.enter_term(term, Some(self.config.id.clone()));
         self.become_candidate(Role::Candidate);
+
         if bug!(self, VoteRequestBeforePersist) {
             self.count_own_vote();
         }
+
         self.send_vote_requests(VoteRequest {
             term,
             last: self.last_id(),
@@ -157,6 +164,7 @@ impl Raft {
         if self.hard_state.displaced_by.is_some() {
             return;
         }
+
         let members = self.configuration();
         let has_voted = |peer: &PeerId| self.votes.contains(peer);
         let needs_all = self.config.begins_with_all
@@ -165,6 +173,7 @@ impl Raft {
         if !members.is_majority(has_voted) || needs_all && !members.peers.iter().all(has_voted) {
             return;
         }
+
         match self.role {
             Role::PreCandidate => self.campaign(false),
             Role::Candidate => self.become_leader(),
@@ -196,15 +205,18 @@ impl Raft {
             raft.out.respond(from, token, body);
             Ok(())
         };
+
         if self.is_blank() && request.last.index > 0 {
             let _ = respond(self, false);
             return Err(StepError::Blank(from.clone()));
         }
+
         let (term, last) = (self.hard_state.term, self.last_id());
         // Election restriction: every committed entry is on a majority, so a candidate whose log is
         // at least as up to date as a majority's has all of them.
         let is_log_up_to_date =
             request.last >= last && !self.lacks_acknowledged_entries(request.last);
+
         if request.pre_vote {
             // An unknown candidate with a newer log may be a member according to entries that this
             // member lacks. JRaft rejects such a pre-vote. A group whose members each lack the
@@ -215,20 +227,24 @@ impl Raft {
             // bootstrap.
             let is_bootstrapping =
                 self.config.blank_abstains && last.index == 0 && self.configuration().is_empty();
+
             if !self.configuration().contains(from) && !has_newer_log && !is_bootstrapping {
                 let _ = respond(self, false);
                 return Err(StepError::NotMember(from.clone()));
             }
+
             let granted = !self.has_live_leader()
                 && self.now >= self.abstain_until
                 && request.term >= term
                 && is_log_up_to_date;
             return respond(self, granted);
         }
+
         if request.term < term {
             self.counters.stale_terms += 1;
             return respond(self, false);
         }
+
         // A lease is valid only while no majority can vote. Only the leader may end it early,
         // through a transfer.
         let is_lease_active = self.config.lease_reads
@@ -238,7 +254,9 @@ impl Raft {
         if is_lease_active {
             return respond(self, false);
         }
+
         self.observe_term(request.term);
+
         // One vote per term. Repeating it for the same candidate is safe and covers a lost
         // response.
         let is_vote_available = self
@@ -256,6 +274,7 @@ impl Raft {
                 self.set_hard_state(request.term, Some(from.clone()));
             }
         }
+
         respond(self, granted)
     }
 
@@ -273,6 +292,7 @@ impl Raft {
         else {
             return Err(StepError::NoRequest(from.clone()));
         };
+
         self.vote_tokens.swap_remove(position);
         if term > self.hard_state.term {
             // A voter with a higher term has rejected the request. A blank member does not adopt
@@ -282,6 +302,7 @@ impl Raft {
             }
             return Ok(());
         }
+
         if granted {
             invariant!(
                 matches!(self.role, Role::Candidate | Role::PreCandidate),
@@ -290,6 +311,7 @@ impl Raft {
             self.votes.push(from.clone());
             self.count_votes();
         }
+
         Ok(())
     }
 
@@ -303,12 +325,14 @@ impl Raft {
         if !self.is_blank() {
             self.observe_term(term);
         }
+
         let will_campaign = term == self.hard_state.term
             && !self.lacks_acknowledged_entries(self.last_id())
             && self.role == Role::Follower
             && self.can_campaign()
             && self.fetch.is_none();
         let term = self.hard_state.term + u64::from(will_campaign);
+
         self.out.respond(
             from,
             token,
@@ -317,6 +341,7 @@ impl Raft {
                 success: will_campaign,
             },
         );
+
         if will_campaign {
             self.campaign(true);
         }

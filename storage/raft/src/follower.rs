@@ -84,6 +84,7 @@ impl Raft {
             self.counters.stale_terms += 1;
             return Ok(false);
         }
+
         if let Some(leader) = self
             .leader_id
             .as_ref()
@@ -99,6 +100,7 @@ impl Raft {
                 .respond_with_error(from, token, code, two_leaders.to_string());
             return Err(two_leaders);
         }
+
         if term > self.hard_state.term || self.role != Role::Follower || self.leader_id.is_none() {
             self.become_follower(term, Some(from.clone()));
         }
@@ -124,11 +126,13 @@ impl Raft {
                 what: reason,
             });
         }
+
         self.reject_other_group(from, token)?;
         if !self.accept_leader(from, sender, token, request.term)? {
             self.send_append_response(from, token, false, None);
             return Ok(());
         }
+
         self.record_leader_commit(request.prev, request.committed);
         if self.fetch.is_some() && !request.entries.is_empty() {
             self.out.respond_with_error(
@@ -139,6 +143,7 @@ impl Raft {
             );
             return Ok(());
         }
+
         let matched = request.prev.index + request.entries.len() as u64;
         let compacted = self.log.compacted().index;
         // Entries before the start of this log are committed, so they match the leader's.
@@ -156,15 +161,18 @@ impl Raft {
             self.send_append_response(from, token, false, Some(hint));
             return Ok(());
         }
+
         if self.disk.full && !request.entries.is_empty() && matched > self.stable() {
             self.out
                 .respond_with_error(from, token, ErrorCode::Busy, DISK_FULL_MESSAGE);
             return Ok(());
         }
+
         if let Err(index) = self.append_missing_entries(&request) {
             return self.handle_committed_conflict(from, token, index);
         }
         self.check_caught_up(&request);
+
         // The leader's commit index applies only to the prefix known to match. Later entries in
         // this log may be stale ones from an earlier term.
         let commit_limit = if crate::bug!(self, CommitBeyondMatch) {
@@ -174,6 +182,7 @@ impl Raft {
         };
         self.commit_allowed = self.commit_allowed.max(commit_limit);
         self.advance_follower_commit();
+
         let last_index = request.entries.is_empty().then(|| self.log.last_index());
         let quiesced = self.quiesce_if_requested(&request);
         let response = AppendResponse {
@@ -182,6 +191,7 @@ impl Raft {
             last_index,
             quiesced,
         };
+
         // The leader counts a success towards the quorum, so it must wait until the entries are
         // durable.
         self.acknowledge_when_stable(matched, from, token, Body::AppendResponse(response));
@@ -217,6 +227,7 @@ impl Raft {
         let Some(first_missing) = first_missing else {
             return Ok(());
         };
+
         let index = request.entries[first_missing].id.index;
         if index <= self.commit {
             return Err(index);
@@ -224,6 +235,7 @@ impl Raft {
         if index <= self.log.last_index() {
             self.truncate_after(index - 1);
         }
+
         let mut changes_configuration = false;
         for entry in &request.entries[first_missing..] {
             changes_configuration |= matches!(entry.payload, crate::Payload::Configuration(_));
@@ -232,6 +244,7 @@ impl Raft {
         if changes_configuration {
             self.on_configuration_change();
         }
+
         Ok(())
     }
 
@@ -258,11 +271,13 @@ impl Raft {
                 what: "invalid snapshot metadata",
             });
         }
+
         self.reject_other_group(from, token)?;
         let accepted = self.accept_leader(from, sender, token, request.term)?;
         if accepted {
             self.record_leader_commit(meta.last, meta.last.index);
         }
+
         // The snapshot is not needed if this member has already committed all of its entries.
         if !accepted || meta.last.index <= self.commit {
             let (term, success) = (self.hard_state.term, accepted);
@@ -270,6 +285,7 @@ impl Raft {
                 .respond(from, token, Body::InstallResponse { term, success });
             return Ok(());
         }
+
         if self.fetch.is_some() {
             self.out.respond_with_error(
                 from,
@@ -279,6 +295,7 @@ impl Raft {
             );
             return Ok(());
         }
+
         self.fetch = Some((token, from.clone(), meta.last));
         self.out.fetch = Some(Fetch {
             token,
@@ -314,6 +331,7 @@ impl Raft {
         {
             return false;
         }
+
         if self.delivered_index() >= last.index {
             self.fetch = None;
             self.out.respond(
@@ -326,6 +344,7 @@ impl Raft {
             );
             return false;
         }
+
         self.pause_apply(true);
         true
     }
@@ -335,6 +354,7 @@ impl Raft {
         let Some((_, from, last)) = self.fetch.take_if(|(pending, ..)| *pending == token) else {
             return;
         };
+
         crate::invariant!(
             last == meta.last,
             "the installed snapshot differs from the offered one"
@@ -343,6 +363,7 @@ impl Raft {
             last.index > self.applied_index(),
             "a snapshot must not move the state machine backwards"
         );
+
         self.counters.snapshots_installed += 1;
         // If the log contains the snapshot's last entry, the entries after it are still valid.
         // Otherwise the log is behind or conflicts, and it is discarded.
@@ -351,8 +372,10 @@ impl Raft {
         } else {
             self.reset_log(last, meta.configuration)
         }
+
         self.advance_to_snapshot(last.index);
         self.reset_election_deadline();
+
         let body = Body::InstallResponse {
             term: self.hard_state.term,
             success: true,
@@ -382,6 +405,7 @@ fn validate_append_request(
     if request.prev.term > request.term || (request.prev.index == 0) != (request.prev.term == 0) {
         return Err("invalid previous log ID");
     }
+
     let mut previous = request.prev;
     for entry in &request.entries {
         if entry.id.index != previous.index + 1 {
@@ -395,5 +419,6 @@ fn validate_append_request(
         }
         previous = entry.id;
     }
+
     Ok(())
 }

@@ -26,6 +26,7 @@ pub fn fuzz_member(data: &[u8]) {
         if input.0.is_empty() {
             return;
         }
+
         let committed = member.raft.committed();
         member.run_step(&mut input);
         member.process_ready();
@@ -145,6 +146,7 @@ struct SimulatedMember {
 impl SimulatedMember {
     fn new() -> Self {
         let members = Configuration::of(vec![peer_id(1), peer_id(2), peer_id(3)]);
+
         let mut config = Config::new(peer_id(1), members);
         config.cache_bytes_max = 200;
         config.message_entries_max = 3;
@@ -152,6 +154,7 @@ impl SimulatedMember {
         config.uncommitted_bytes_max = 2000;
         config.lease_reads = true;
         config.catch_up_margin = 2;
+
         Self {
             raft: Raft::new(config, Start::default(), Time(0)),
             now: Time(0),
@@ -250,6 +253,7 @@ impl SimulatedMember {
     fn deliver_append_request(&mut self, input: &mut FuzzInput<'_>) {
         let (term, prev) = (input.next_term(&self.raft), input.next_log_id(&self.raft));
         let count = input.next_byte() % 8;
+
         let mut index = prev.index;
         let mut entries = Vec::new();
         for _ in 0..count {
@@ -263,12 +267,14 @@ impl SimulatedMember {
                 },
                 index,
             };
+
             let payload = input.next_payload();
             // The wire decoder rejects configurations without voters, so the core never sees them.
             if !matches!(&payload, Payload::Configuration(members) if members.is_empty()) {
                 entries.push(Entry { id, payload });
             }
         }
+
         let request = AppendRequest {
             term,
             prev,
@@ -286,9 +292,11 @@ impl SimulatedMember {
         let Some(position) = self.sent.len().checked_sub(1 + distance) else {
             return;
         };
+
         let sent = self.sent[position].clone();
         let flag = input.next_byte() & 7 != 0;
         let (term, index) = (input.next_term(&self.raft), input.next_number());
+
         let body = match input.next_byte() % 16 {
             0 => Body::Error {
                 code: ErrorCode::Busy,
@@ -320,6 +328,7 @@ impl SimulatedMember {
                 },
             },
         };
+
         let _ = self.raft.step(&sent.to, sent.token, body);
     }
 
@@ -327,11 +336,13 @@ impl SimulatedMember {
         let Some(fetch) = self.fetch.take() else {
             return;
         };
+
         if !is_success {
             return self
                 .raft
                 .snapshot_failed(fetch.token, "simulated fetch failure");
         }
+
         if self.raft.begin_install(fetch.token) {
             let meta = fetch.request.meta;
             self.committed.clear();
@@ -347,20 +358,24 @@ impl SimulatedMember {
             if ready.is_empty() {
                 return;
             }
+
             self.sent.extend(ready.messages);
             while self.sent.len() > 64 {
                 self.sent.pop_front();
             }
+
             for event in &ready.events {
                 if let Event::Leading { index, .. } = event {
                     assert!(*index <= self.raft.committed());
                 }
             }
+
             if let Some(last) = ready.apply.last() {
                 let index = last.id.index;
                 self.committed.extend(ready.apply);
                 self.raft.applied(index);
             }
+
             for entry in &self.committed {
                 let term = self.raft.term_at(entry.id.index);
                 assert!(
@@ -368,6 +383,7 @@ impl SimulatedMember {
                     "a committed entry was replaced"
                 );
             }
+
             if let Some(write) = ready.write {
                 if self.is_disk_stalled {
                     self.delayed_writes.push(write)
@@ -375,11 +391,13 @@ impl SimulatedMember {
                     self.persist(write)
                 }
             }
+
             for read in ready.read_back {
                 let entries = self.entries.range(read.low..=read.high);
                 let entries = entries.map(|(_, entry)| entry.clone()).collect();
                 self.raft.entries_read(&read.purpose, entries);
             }
+
             for peer in &ready.offers {
                 let applied = self.raft.applied_index();
                 match self.raft.snapshot_meta(applied) {
@@ -387,6 +405,7 @@ impl SimulatedMember {
                     None => self.raft.snapshot_refused(peer),
                 }
             }
+
             self.fetch = ready.fetch.or(self.fetch.take());
         }
         panic!("the member never became idle");
@@ -396,15 +415,18 @@ impl SimulatedMember {
         if write.reset.is_some() {
             self.entries.clear();
         }
+
         if let Some(first) = write.append.first() {
             self.entries.split_off(&first.id.index);
         }
         let append = write.append.into_iter();
         self.entries
             .extend(append.map(|entry| (entry.id.index, entry)));
+
         if let Some(compact) = write.compact {
             self.entries = self.entries.split_off(&(compact.index + 1));
         }
+
         self.raft.persisted(write.sequence);
     }
 }
@@ -419,6 +441,7 @@ mod tests {
         for seed in seeds() {
             fuzz_member(&seed);
         }
+
         for seed in 0..20_000 {
             let mut random = Random::new(seed);
             let length = random.next() % 400;

@@ -101,6 +101,7 @@ impl Raft {
     ) -> Result<(), StepError> {
         let sender = sender.filter(|_| self.identity().is_some());
         self.observe_identity(from, sender);
+
         if self.is_from_other_cluster(sender.unwrap_or_default(), &body) {
             self.counters.other_groups += 1;
             let error = StepError::OwnLog { from: from.clone() };
@@ -113,12 +114,14 @@ impl Raft {
             }
             return Err(error);
         }
+
         if self.hard_state.displaced_by.is_some() && body.is_request() {
             let message = "this member has stopped because of a conflict with an older cluster";
             self.out
                 .respond_with_error(from, token, ErrorCode::Busy, message);
             return Ok(());
         }
+
         if let (Body::AppendResponse(response), Some(leader)) = (&body, &mut self.leader)
             && response.success
             && response.term == self.hard_state.term
@@ -126,6 +129,7 @@ impl Raft {
         {
             progress.identity = sender;
         }
+
         self.dispatch(from, sender.unwrap_or_default(), token, body)
     }
 
@@ -135,6 +139,7 @@ impl Raft {
         let Some(own_id) = self.hard_state.identity.final_id() else {
             return;
         };
+
         let other_id = sender
             .and_then(Identity::final_id)
             .filter(|id| *id != own_id);
@@ -142,6 +147,7 @@ impl Raft {
             self.foreign_members.remove(from);
             return;
         };
+
         self.foreign_members.insert(from.clone(), other_id);
         if other_id < own_id && self.hard_state.displaced_by.is_none() {
             self.hard_state.displaced_by = Some(other_id);
@@ -159,6 +165,7 @@ impl Raft {
         {
             return false;
         }
+
         let (own_is_final, sender_is_final) = (
             own_identity.final_id().is_some(),
             sender.final_id().is_some(),
@@ -209,6 +216,7 @@ impl Raft {
         if self.identity() != Some(Identity::Unassigned) || self.disk.full {
             return;
         }
+
         let handed_out = self.delivered_index();
         let (Some(leader), Some(new_id)) = (&mut self.leader, self.config.new_cluster_id) else {
             return;
@@ -220,6 +228,7 @@ impl Raft {
         {
             return;
         }
+
         let reported_identities = || leader.peers.iter().map(|progress| progress.identity);
         if let Some(id) = reported_identities().flatten().find_map(Identity::final_id) {
             self.set_identity(Identity::Final(id));

@@ -103,6 +103,7 @@ impl LeaderState {
                 .min(peer.times_out_at(config))
                 .min(peer.retries_at())
         });
+
         let transfer = self
             .transfer
             .as_ref()
@@ -139,9 +140,11 @@ impl Raft {
         self.role = Role::Leader;
         self.end_recovery();
         self.create_provisional_identity();
+
         if let Some(marker) = self.reset_marker.take() {
             self.append(Payload::Data(marker));
         }
+
         self.leader_id = Some(self.config.id.clone());
         self.votes.clear();
         self.vote_tokens.clear();
@@ -157,6 +160,7 @@ impl Raft {
             uncommitted: std::collections::VecDeque::new(),
         }));
         self.emit_role_change();
+
         // As in JRaft, the first entry of a term is the current configuration. Committing it also
         // commits the entries of earlier terms, and it persists a configuration that manual
         // recovery set in memory.
@@ -197,6 +201,7 @@ impl Raft {
         let Some(leader) = &self.leader else {
             return Err(ProposeError::NotLeader(self.leader_id.clone()));
         };
+
         // New entries would keep the target of the transfer from catching up.
         if leader.transfer.is_some() {
             return Err(ProposeError::Transferring);
@@ -204,10 +209,12 @@ impl Raft {
         if self.disk.full {
             return Err(ProposeError::DiskFull);
         }
+
         let (bytes, limit) = (data.len(), self.config.entry_bytes_max);
         if bytes > limit {
             return Err(ProposeError::TooLarge { bytes, limit });
         }
+
         let payload = Payload::Data(data);
         let weight = payload.weight();
         if leader.uncommitted_bytes > 0
@@ -215,12 +222,14 @@ impl Raft {
         {
             return Err(ProposeError::Busy);
         }
+
         self.wake();
         let id = self.append(payload);
         if let Some(leader) = &mut self.leader {
             leader.uncommitted_bytes += weight;
             leader.uncommitted.push_back((id.index, weight));
         }
+
         Ok(id)
     }
 
@@ -241,6 +250,7 @@ impl Raft {
         self.start_reads();
         let read_from = self.reads.round_first_token();
         let view = view!(self);
+
         let Some(leader) = &mut self.leader else {
             return;
         };
@@ -249,6 +259,7 @@ impl Raft {
             if sent || progress.has_heartbeat_in_flight(&view) {
                 continue;
             }
+
             // Send an extra heartbeat so that neither a commit notification nor a read confirmation
             // waits for the regular one.
             let notifies_commit = progress.is_commit_notice_due(&view);
@@ -262,12 +273,15 @@ impl Raft {
     pub(crate) fn advance_leader(&mut self) {
         let (now, configuration) = (self.now, self.log.configuration().clone());
         let own_id = self.config.id.clone();
+
         self.assign_identity();
         self.advance_quiescence();
+
         let view = view!(self);
         let Some(leader) = &mut self.leader else {
             return;
         };
+
         for progress in &mut leader.peers {
             if now >= progress.times_out_at(&self.config) {
                 progress.enter_probe_state(now + self.config.heartbeat_interval, false);
@@ -276,9 +290,11 @@ impl Raft {
                 progress.send_heartbeat(&view, &mut self.out);
             }
         }
+
         if let Some(transfer) = leader.transfer.take_if(|transfer| now >= transfer.deadline) {
             self.out.events.push(Event::TransferFailed(transfer.target));
         }
+
         // A leader that cannot hear a majority steps down. Otherwise its heartbeats could keep the
         // followers from electing a working leader.
         let majority_heard_at = configuration.majority_value(|peer| {
@@ -290,6 +306,7 @@ impl Raft {
                     .map_or(Time(0), |progress| progress.last_response_at)
             }
         });
+
         self.advance_change();
         self.transfer_if_disk_full();
         self.step_down_without_majority(majority_heard_at.unwrap_or(now));
@@ -307,6 +324,7 @@ impl Raft {
             self.observe_term(response.term);
             return Ok(());
         }
+
         let no_request = || StepError::NoRequest(from.clone());
         let progress = self
             .leader
@@ -318,12 +336,14 @@ impl Raft {
         let inflight = heartbeat
             .or_else(|| progress.take_inflight(token))
             .ok_or_else(no_request)?;
+
         if response.term < term {
             // A correct member adopts the request's term before responding, so ignore this
             // response.
             self.counters.stale_terms += 1;
             return Ok(());
         }
+
         progress.record_response(inflight, self.now);
         match (response.success, response.last_index) {
             (true, last_index) if is_heartbeat => {
@@ -342,6 +362,7 @@ impl Raft {
                 }
             }
         }
+
         self.advance_after_response(from);
         Ok(())
     }
@@ -358,6 +379,7 @@ impl Raft {
     /// Advances the commit index to the highest entry that is durable on a majority.
     pub(crate) fn advance_commit(&mut self) {
         let Some(leader) = &self.leader else { return };
+
         // The leader writes to its disk in parallel with replication, so it counts only its own
         // durable entries.
         let own_index = if bug!(self, CountOwnUnsynced) {
@@ -375,6 +397,7 @@ impl Raft {
         let Some(mut majority_index) = majority_index else {
             return;
         };
+
         if bug!(self, CommitWithoutQuorum) {
             let peers = &self.log.configuration().peers;
             let peer = &peers[(peers.len() - 1) / 2];
@@ -385,6 +408,7 @@ impl Raft {
             };
             majority_index = majority_index.max(unsorted);
         }
+
         // Figure 8 of the Raft paper: an entry of an earlier term can be overwritten even after
         // reaching a majority. It commits only indirectly, through an entry of the current term.
         let is_own_term = self.log.term_at(majority_index) == Some(self.hard_state.term)
@@ -392,11 +416,13 @@ impl Raft {
         if majority_index <= self.commit || !is_own_term {
             return;
         }
+
         invariant!(
             majority_index <= self.log.last_index(),
             "the commit index is beyond the end of the log"
         );
         self.commit = majority_index;
+
         let Some(leader) = &mut self.leader else {
             return;
         };
@@ -406,6 +432,7 @@ impl Raft {
         {
             leader.uncommitted_bytes -= weight;
         }
+
         if !leader.has_reported_leading && majority_index >= leader.first_index {
             leader.has_reported_leading = true;
             self.out.events.push(Event::Leading {
@@ -414,6 +441,7 @@ impl Raft {
             });
             self.finalize_identity();
         }
+
         self.advance_change_after_commit();
     }
 
@@ -435,6 +463,7 @@ impl Raft {
         else {
             return Time(0);
         };
+
         // Measure the lease from the send time. A follower restarts its election timer only when
         // the request arrives, which is later.
         let majority_sent_at = self.log.configuration().majority_value(|peer| {
@@ -459,9 +488,11 @@ impl Raft {
             self.now,
             self.log.last_index().max(1),
         );
+
         let Some(leader) = &mut self.leader else {
             return;
         };
+
         let mut recipients = configuration.members();
         if let Some(change) = &leader.change {
             recipients.extend(
@@ -472,6 +503,7 @@ impl Raft {
                     .cloned(),
             );
         }
+
         leader
             .peers
             .retain(|progress| recipients.contains(&progress.peer));
@@ -503,6 +535,7 @@ impl Raft {
         else {
             return;
         };
+
         if progress.state == ReplicationState::Snapshot && progress.install.is_none() {
             self.counters.snapshots_offered += 1;
             let last = meta.last;
@@ -538,6 +571,7 @@ impl Raft {
             self.observe_term(term);
             return Ok(());
         }
+
         let retry_at = self.now + self.config.heartbeat_interval;
         let no_request = || StepError::NoRequest(from.clone());
         let progress = self
@@ -549,12 +583,14 @@ impl Raft {
             .install
             .take_if(|(pending, ..)| *pending == token)
             .ok_or_else(no_request)?;
+
         progress.last_response_at = self.now;
         if success && term == self.hard_state.term {
             progress.handle_snapshot_installed(last.index)
         } else {
             progress.enter_probe_state(retry_at, false)
         }
+
         self.advance_after_response(from);
         Ok(())
     }
@@ -571,6 +607,7 @@ impl Raft {
         let is_voter = self.configuration().peers.contains(peer);
         let deadline = self.now + self.config.election_timeout;
         let is_self = *peer == self.config.id;
+
         let Some(leader) = &mut self.leader else {
             return Err(ChangeError::NotLeader);
         };
@@ -580,6 +617,7 @@ impl Raft {
         if leader.transfer.is_some() || leader.change.is_some() {
             return Err(ChangeError::Busy);
         }
+
         if !is_self {
             self.counters.transfers += 1;
             leader.transfer = Some(LeadershipTransfer {
@@ -589,6 +627,7 @@ impl Raft {
             });
             self.advance_transfer(peer);
         }
+
         Ok(())
     }
 
@@ -636,6 +675,7 @@ impl Raft {
         let Some(transfer) = &mut leader.transfer else {
             return;
         };
+
         let is_caught_up = leader
             .peers
             .iter()

@@ -41,12 +41,14 @@ impl RaftLog {
             .into_iter()
             .map(|(index, configuration)| (index, Arc::new(configuration)))
             .collect();
+
         if configurations
             .front()
             .is_none_or(|(index, _)| *index > state.compacted.index)
         {
             configurations.push_front((0, Arc::new(initial)));
         }
+
         Self {
             compacted: state.compacted,
             last: state.last.max(state.compacted.index),
@@ -162,6 +164,7 @@ impl RaftLog {
             self.last + 1,
             "an appended entry must follow the last one"
         );
+
         if self
             .terms
             .back()
@@ -173,6 +176,7 @@ impl RaftLog {
             self.configurations
                 .push_back((entry.id.index, configuration.clone()));
         }
+
         self.last = entry.id.index;
         self.cache_bytes += entry.weight();
         self.cache.push_back(entry);
@@ -184,6 +188,7 @@ impl RaftLog {
             last >= self.compacted.index,
             "cannot truncate entries covered by a snapshot"
         );
+
         while self.last > last {
             if let Some(entry) = self.cache.pop_back() {
                 self.cache_bytes -= entry.weight();
@@ -191,6 +196,7 @@ impl RaftLog {
             self.last -= 1;
         }
         self.shrink_cache();
+
         while self.terms.back().is_some_and(|(first, _)| *first > last) {
             self.terms.pop_back();
         }
@@ -205,6 +211,7 @@ impl RaftLog {
         let term = self
             .term_at(index)
             .filter(|_| index > self.compacted.index)?;
+
         while self
             .terms
             .get(1)
@@ -217,6 +224,7 @@ impl RaftLog {
         } else if let Some((first, _)) = self.terms.front_mut() {
             *first = (*first).max(index + 1);
         }
+
         while self
             .configurations
             .get(1)
@@ -224,6 +232,7 @@ impl RaftLog {
         {
             self.configurations.pop_front();
         }
+
         self.compacted = LogId { term, index };
         while self
             .cache
@@ -304,12 +313,14 @@ impl RaftLog {
         if low < first || low > self.last {
             return (low > self.last).then(Vec::new);
         }
+
         let mut bytes = 0;
         let skip = usize::try_from(low - first).unwrap_or(usize::MAX);
         let count = usize::try_from(high + 1 - low)
             .unwrap_or(usize::MAX)
             .min(count_max);
         let mut entries = Vec::with_capacity(count.min(self.cache.len() - skip));
+
         for entry in self.cache.range(skip..).take(count) {
             bytes += entry.weight();
             if bytes > bytes_max && !entries.is_empty() {
@@ -317,6 +328,7 @@ impl RaftLog {
             }
             entries.push(entry.clone());
         }
+
         Some(entries)
     }
 }
@@ -330,18 +342,21 @@ mod tests {
             term: compacted.0,
             index: compacted.1,
         };
+
         let state = LogState {
             compacted,
             last: compacted.index,
             ..LogState::default()
         };
         let mut log = RaftLog::new(state, Configuration::default());
+
         for (index, term) in (compacted.index + 1..).zip(terms) {
             log.append(Entry {
                 id: LogId { term: *term, index },
                 payload: Payload::NoOp,
             });
         }
+
         log
     }
 
@@ -355,17 +370,21 @@ mod tests {
                 .map(|entries| entries.len()),
             Some(1)
         );
+
         assert_eq!(
             (0..=6).map(|index| log.term_at(index)).collect::<Vec<_>>(),
             [Some(0), Some(1), Some(1), Some(2), Some(2), Some(5), None]
         );
+
         log.truncate_after(3);
         assert_eq!(log.last_id(), LogId { term: 2, index: 3 });
+
         assert_eq!(log.compact(2), Some(LogId { term: 1, index: 2 }));
         assert_eq!(
             (log.term_at(1), log.term_at(2), log.term_at(3)),
             (None, Some(1), Some(2))
         );
+
         assert_eq!(log.compact(3), Some(LogId { term: 2, index: 3 }));
         assert_eq!(
             (log.term_at(3), log.last_id()),
@@ -379,6 +398,7 @@ mod tests {
         let memory_before = log.cache_memory();
         log.trim_cache(9_000, 200 << 10);
         assert!(log.cache_memory() <= 200 << 10 && memory_before > 1 << 20);
+
         let kept = log.cache.len() as u64;
         assert_eq!(
             log.cached_entries(10_001 - kept, 10_000, 1, 999)
@@ -386,6 +406,7 @@ mod tests {
             Some(1)
         );
         assert_eq!(log.cached_entries(10_000 - kept, 10_000, 1, 999), None);
+
         // Entries after the given index are kept regardless of the memory limit.
         log.trim_cache(9_990, 0);
         assert_eq!(log.cache.len(), 10);

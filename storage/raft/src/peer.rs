@@ -93,6 +93,7 @@ fn parse_peer_id(text: &str) -> Option<PeerId> {
     if text.len() > NAME_BYTES_MAX || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
         return None;
     }
+
     // An IPv6 address contains colons, so it is enclosed in brackets.
     let (host, rest) = match text.strip_prefix('[') {
         Some(inner) => {
@@ -101,6 +102,7 @@ fn parse_peer_id(text: &str) -> Option<PeerId> {
         }
         None => text.split_once(':')?,
     };
+
     let mut parts = rest.split(':');
     let port = parts.next()?.parse().ok()?;
     let index = match parts.next() {
@@ -115,6 +117,7 @@ fn parse_peer_id(text: &str) -> Option<PeerId> {
             level => Priority::Level(level.unsigned_abs()),
         },
     };
+
     let is_valid = !host.is_empty() && parts.next().is_none();
     is_valid.then(|| PeerId::with(host, port, index, priority))
 }
@@ -180,7 +183,9 @@ mod tests {
         ] {
             assert_eq!(text.parse::<PeerId>().unwrap().to_string(), text);
         }
+
         assert_eq!("h:1:0:-1".parse::<PeerId>().unwrap().to_string(), "h:1");
+
         for text in [
             "",
             "a",

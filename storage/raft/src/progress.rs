@@ -121,6 +121,7 @@ impl Progress {
                         && !self.is_reading_back
                 }
             };
+
             if !can_send || !self.send_next(view, out) {
                 return sent;
             }
@@ -135,6 +136,7 @@ impl Progress {
             out.offers.push(self.peer.clone());
             return false;
         };
+
         let entries = if self.state == ReplicationState::Replicate || self.probe_carries_entries {
             let config = view.config;
             let last = view.log.last_index();
@@ -144,6 +146,7 @@ impl Progress {
                 config.message_entries_max,
                 config.message_bytes_max,
             );
+
             let Some(entries) = cached else {
                 let high = view
                     .stable
@@ -162,6 +165,7 @@ impl Progress {
         } else {
             Vec::new()
         };
+
         self.send_append_request(view, out, prev_term, entries);
         true
     }
@@ -179,6 +183,7 @@ impl Progress {
         };
         let count = entries.len() as u64;
         let bytes = entries.iter().map(Entry::weight).sum();
+
         let request = AppendRequest {
             term: view.term,
             prev,
@@ -188,6 +193,7 @@ impl Progress {
             quiesce: false,
         };
         let token = out.send_request(&self.peer, Body::AppendRequest(request));
+
         self.last_sent = token;
         self.inflight.push_back(Inflight {
             token,
@@ -199,6 +205,7 @@ impl Progress {
         self.inflight_bytes += bytes;
         self.commit_sent = self.commit_sent.max(view.commit.min(prev.index + count));
         self.commit_notice_due = Time::NEVER;
+
         if self.state == ReplicationState::Replicate {
             self.next += count;
         }
@@ -214,6 +221,7 @@ impl Progress {
     ) {
         self.is_reading_back = false;
         entries.truncate(view.config.message_entries_max);
+
         let starts_at_next = entries
             .first()
             .is_some_and(|entry| entry.id.index == self.next);
@@ -223,6 +231,7 @@ impl Progress {
             ReplicationState::Probe => self.inflight.is_empty() && self.probe_carries_entries,
             ReplicationState::Snapshot => false,
         };
+
         if let Some(prev_term) = view.log.term_at(self.next - 1)
             && starts_at_next
             && is_still_in_log
@@ -242,6 +251,7 @@ impl Progress {
             },
             None => LogId::default(),
         };
+
         let request = AppendRequest {
             term: view.term,
             prev,
@@ -251,6 +261,7 @@ impl Progress {
             quiesce: view.quiesce,
         };
         let token = out.send_request(&self.peer, Body::AppendRequest(request));
+
         self.last_sent = token;
         self.heartbeat = Some(Inflight {
             token,
@@ -259,6 +270,7 @@ impl Progress {
             bytes: 0,
             sent_at: view.now,
         });
+
         self.heartbeat_due = view.now + view.config.heartbeat_interval;
         self.commit_sent = self.commit_sent.max(view.commit.min(prev.index));
         self.commit_notice_due = Time::NEVER;
@@ -355,6 +367,7 @@ impl Progress {
             self.matched = 0;
             self.commit_sent = 0;
         }
+
         // JRaft followers report the end of their log even if the conflict is much earlier. Go back
         // exponentially rather than one entry at a time.
         let after_hint = (hint + 1).min(inflight.prev);
@@ -368,6 +381,7 @@ impl Progress {
         } else {
             1
         };
+
         // Send probes without entries until one succeeds.
         self.state = ReplicationState::Probe;
         self.next = next.max(self.matched + 1);
@@ -386,6 +400,7 @@ impl Progress {
                 )
                 .max(self.matched + 1);
         }
+
         self.state = ReplicationState::Probe;
         self.retry_at = retry_at;
         self.probe_carries_entries = carries_entries;
@@ -411,6 +426,7 @@ impl Progress {
         let Some(oldest) = self.inflight.front() else {
             return;
         };
+
         let is_overdue = oldest.token < heartbeat.token && now.since(oldest.sent_at) > interval * 2;
         let is_missing = last_index.is_some_and(|last| last < oldest.prev + oldest.count);
         if is_overdue && (is_missing || self.state == ReplicationState::Probe) {

@@ -50,6 +50,7 @@ impl Raft {
         if !std::mem::take(&mut self.quiescence.quiesced) {
             return;
         }
+
         let now = self.now;
         match &mut self.leader {
             Some(leader) => {
@@ -73,11 +74,13 @@ impl Raft {
             self.quiescence.asking_since = None;
             return;
         }
+
         let now = self.now;
         let idle_since = *self.quiescence.idle_since.get_or_insert(now);
         if now.since(idle_since) < self.config.quiesce_after {
             return;
         }
+
         let asking_since = *self.quiescence.asking_since.get_or_insert(now);
         let all_quiesced = self.leader.as_ref().is_some_and(|leader| {
             let mut peers = leader.peers.iter();

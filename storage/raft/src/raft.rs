@@ -178,6 +178,7 @@ impl Raft {
         // matches nothing. The shift prevents overflow.
         let next_token = random.next() >> 2;
         let log = RaftLog::new(start.log, config.initial.clone());
+
         // Before the restart, this member may have extended a leader's lease. It has forgotten
         // when, so it waits a full election timeout before voting.
         let abstain_until = if config.lease_reads && !log.configuration().is_empty() {
@@ -185,11 +186,13 @@ impl Raft {
         } else {
             now
         };
+
         let compacted = log.compacted().index;
         let last = log.last_index();
         // The commit index is not stored. Compacted entries are known to be committed, and the
         // leader reports the rest.
         let commit = compacted;
+
         let disk = DiskState {
             stable: last,
             next_sequence: 1,
@@ -202,6 +205,7 @@ impl Raft {
             ..ApplyState::default()
         };
         let catching_up = config.blank_abstains.then(LogId::default);
+
         let mut raft = Self {
             now,
             random,
@@ -237,9 +241,11 @@ impl Raft {
             apply,
             config,
         };
+
         if let Some(snapshot) = start.snapshot {
             raft.start_from_snapshot(snapshot);
         }
+
         raft.target_priority = raft.log.configuration().priority_max();
         // The only voter of a group can campaign immediately. Other members send their first
         // pre-vote early. If a leader exists, its followers reject it, so nothing is disrupted.
@@ -254,10 +260,12 @@ impl Raft {
             last,
             configuration,
         } = snapshot;
+
         invariant!(
             last.index >= self.log.compacted().index,
             "the log is compacted beyond the snapshot"
         );
+
         // The member crashed after storing a fetched snapshot but before resetting its log.
         if !self.log.contains_id(last) {
             self.reset_log(last, configuration);
@@ -317,6 +325,7 @@ impl Raft {
         if !keeps_quiescence {
             self.wake();
         }
+
         let result = match body {
             Body::VoteRequest(request) => self.on_vote_request(from, token, &request),
             Body::VoteResponse { term, granted } => {
@@ -341,6 +350,7 @@ impl Raft {
             }
             Body::Error { code, .. } => self.on_error(from, token, code),
         };
+
         match &result {
             Ok(()) => {}
             Err(StepError::NoRequest(_)) => self.counters.answers_without_request += 1,
@@ -368,11 +378,13 @@ impl Raft {
         if code == OWN_LOG {
             self.handle_join_rejection(from);
         }
+
         if let Some(leader) = &mut self.leader
             && leader.handle_request_failure(from, token, self.now + self.config.heartbeat_interval)
         {
             return Ok(());
         }
+
         if let Some(position) = self
             .vote_tokens
             .iter()
@@ -381,6 +393,7 @@ impl Raft {
             self.vote_tokens.swap_remove(position);
             return Ok(());
         }
+
         self.on_read_index_response(from, token, None)
     }
 
@@ -439,6 +452,7 @@ impl Raft {
         self.replicate_to_followers();
         let write = self.take_write();
         let mut messages = std::mem::take(&mut self.out.messages);
+
         // Hold back messages until the term and vote are durable. Otherwise a restart could make
         // this member vote twice in one term. Pre-vote requests promise nothing and may leave
         // early.
@@ -463,6 +477,7 @@ impl Raft {
                     .map(|message| (required_sequence, message)),
             );
         }
+
         let after_write = std::mem::take(&mut self.disk.after_write);
         match &write {
             Some(write) => self.disk.awaiting_write.extend(
@@ -472,14 +487,17 @@ impl Raft {
             ),
             None => messages.extend(after_write),
         }
+
         // A snapshot must not reach the disk before the identity and the recovery mark do.
         let is_durable = self.disk.hard_state_durable >= self.disk.hard_state_sequence;
         let fetch = self.out.fetch.take_if(|_| is_durable);
+
         let apply = self.take_committed_entries();
         self.log.evict(
             self.disk.stable.min(self.apply.applied),
             self.config.cache_bytes_max,
         );
+
         Ready {
             write,
             messages,
@@ -496,6 +514,7 @@ impl Raft {
         if self.apply.paused {
             return Vec::new();
         }
+
         let (low, high) = (
             self.apply.delivered + 1,
             self.commit.min(self.log.last_index()),
@@ -524,6 +543,7 @@ impl Raft {
                 }
             }
         }
+
         for entry in &entries {
             invariant!(
                 entry.id.index == self.apply.delivered + 1,
@@ -541,6 +561,7 @@ impl Raft {
                 Payload::NoOp | Payload::Data(_) => {}
             }
         }
+
         entries
     }
 
@@ -641,6 +662,7 @@ impl Raft {
         if term > self.hard_state.term {
             self.enter_term(term, None);
         }
+
         self.wake();
         self.end_leadership();
         self.votes.clear();

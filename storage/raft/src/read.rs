@@ -92,6 +92,7 @@ impl Raft {
             origin,
             started_at: self.now,
         };
+
         if self.contradicted_at.is_some() {
             self.complete_read(read, Err(ReadError::NotConfirmed));
         } else if self.reads.len() >= self.config.reads_max {
@@ -112,6 +113,7 @@ impl Raft {
                 .respond_with_error(from, token, ErrorCode::NotPermitted, "not a member");
             return Err(StepError::NotMember(from.clone()));
         }
+
         if self.leader.is_none() {
             self.out
                 .respond_with_error(from, token, ErrorCode::NotPermitted, "not the leader");
@@ -130,6 +132,7 @@ impl Raft {
                 progress.skip_commit_delay();
             }
         }
+
         Ok(())
     }
 
@@ -146,6 +149,7 @@ impl Raft {
         else {
             return Err(StepError::NoRequest(from.clone()));
         };
+
         for read in forwarded.reads {
             self.complete_read(read, index.ok_or(ReadError::NotConfirmed));
         }
@@ -158,6 +162,7 @@ impl Raft {
         if self.reads.waiting.is_empty() {
             return;
         }
+
         // A follower asks the leader for the index. A new leader first commits an entry of its own
         // term, because its commit index may be stale until then.
         if self.leader.is_none() {
@@ -169,6 +174,7 @@ impl Raft {
                 index: self.commit,
                 reads,
             });
+
             let holds_lease = self.config.lease_reads && self.now < self.lease_until();
             if holds_lease || bug!(self, ReadWithoutQuorum) {
                 self.complete_round();
@@ -186,17 +192,20 @@ impl Raft {
         else {
             return;
         };
+
         let (local, remote): (Vec<_>, Vec<_>) = self
             .reads
             .waiting
             .drain(..)
             .partition(|read| matches!(read.origin, ReadOrigin::Local(_)));
+
         for read in remote {
             self.complete_read(read, Err(ReadError::NoLeader));
         }
         if local.is_empty() {
             return;
         }
+
         // A JRaft leader requires at least one context but ignores its content.
         let token = self.out.send_request(
             &leader,
@@ -217,6 +226,7 @@ impl Raft {
         let (Some(round), Some(leader)) = (&self.reads.round, &self.leader) else {
             return;
         };
+
         let (own_id, first_token) = (&self.config.id, round.first_token);
         if self
             .log
@@ -242,6 +252,7 @@ impl Raft {
             Some(_) => Err(ReadError::NotConfirmed),
             None => index,
         };
+
         match (read.origin, index) {
             (ReadOrigin::Local(context), index) => {
                 self.out.reads.push(ReadReady { context, index })
@@ -280,6 +291,7 @@ impl Raft {
         let (now, timeout) = (self.now, read_timeout(&self.config));
         let is_expired = |read: &mut PendingRead| now.since(read.started_at) >= timeout;
         let mut expired: Vec<PendingRead> = self.reads.waiting.extract_if(.., is_expired).collect();
+
         if let Some(forwarded) = self
             .reads
             .forwarded
@@ -287,6 +299,7 @@ impl Raft {
         {
             expired.extend(forwarded.reads);
         }
+
         for read in expired {
             let error = if self.leader_id.is_none() {
                 ReadError::NoLeader

@@ -30,10 +30,12 @@ impl Raft {
         let Some(known_commit) = &mut self.catching_up else {
             return;
         };
+
         known_commit.index = known_commit.index.max(committed);
         if leader_entry.index <= committed {
             known_commit.term = known_commit.term.max(leader_entry.term);
         }
+
         // A new leader may not know the commit index yet, but any entry of its term comes after all
         // committed entries. Within its term, its first request to an empty member starts after
         // everything that the member has acknowledged.
@@ -58,6 +60,7 @@ impl Raft {
         if self.last_id().term == request.term && self.log.last_index() >= request.committed {
             self.catching_up = None;
         }
+
         // Remove the stored marker only once the entries are also durable.
         if let Some(target) = self.hard_state.recovering_to
             && self.log.term_at(self.stable()) == Some(request.term)
@@ -97,12 +100,14 @@ impl Raft {
         if configuration.is_empty() {
             return Err(ChangeError::Invalid("the configuration has no voter"));
         }
+
         self.log.override_configuration(configuration.stable());
         self.reset_marker = marker;
         self.end_recovery();
         self.hard_state.displaced_by = None;
         self.is_electable = true;
         self.foreign_members.clear();
+
         self.become_follower(self.hard_state.term + 1, None);
         self.on_configuration_change();
         Ok(())

@@ -21,11 +21,13 @@ fn scenario_files_produce_their_expected_output() {
         .collect();
     paths.sort();
     assert!(paths.len() >= 10, "the scenarios are not there");
+
     let mut mismatches = Vec::new();
     for path in paths {
         let text = std::fs::read_to_string(&path).unwrap();
         let mut world = TestCluster::default();
         let mut output = String::new();
+
         for line in text
             .lines()
             .filter(|line| line.starts_with(['#', '>']) || line.is_empty())
@@ -35,6 +37,7 @@ fn scenario_files_produce_their_expected_output() {
                 output.push_str(&world.run_command(command));
             }
         }
+
         assert_eq!(world.violation, None, "{}", path.display());
         if std::env::var_os("UPDATE").is_some() {
             std::fs::write(&path, &output).unwrap();
@@ -42,6 +45,7 @@ fn scenario_files_produce_their_expected_output() {
             mismatches.push(format!("{}:\n{output}", path.display()));
         }
     }
+
     assert!(
         mismatches.is_empty(),
         "not as written:\n{}",

@@ -69,16 +69,19 @@ const GROUP: &str = "counter";
 /// and sequence number, it can be retried safely until the outcome is known.
 async fn handle_add(node: NodeHandle, once: Option<Once>, delta: i64) -> (StatusCode, String) {
     let (sender, receiver) = oneshot::channel();
+
     node.run(move |node| {
         let command = Bytes::copy_from_slice(&delta.to_be_bytes());
         let done = move |result| {
             let _ = sender.send(result);
         };
+
         match once {
             Some(once) => node.propose_once(GROUP, once, command, done),
             None => node.propose(GROUP, command, done),
         }
     });
+
     to_http_response(receiver.await, |committed| {
         String::from_utf8_lossy(&committed.answer).into_owned()
     })
@@ -142,6 +145,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let arguments = Arguments::parse();
     let counter = Counter::default();
     let machine = counter.clone();
+
     let group = GroupOptions::new(GROUP, Configuration::of(arguments.peers), move || {
         Box::new(machine)
     });
@@ -149,6 +153,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let listener = TcpListener::bind(("127.0.0.1", arguments.http)).await?;
     let [adding, opening, once, reading] = std::array::from_fn(|_| node.clone());
+
     let router = Router::new()
         .route(
             "/add/{delta}",
@@ -171,6 +176,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             ),
         )
         .route("/", get(move || handle_read(reading, counter)));
+
     tokio::select! {
         served = async { axum::serve(listener, router).await } => served?,
         stopped = tokio::signal::ctrl_c() => stopped?,

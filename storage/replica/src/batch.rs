@@ -79,12 +79,14 @@ pub fn append_item(batch: &mut Vec<u8>, token: Token, group: GroupId, message: &
     let Some(class_number) = CLASSES.iter().position(|name| *name == class) else {
         return false;
     };
+
     let start = batch.len();
     batch.push(class_number as u8);
     batch.extend_from_slice(&token.0.to_le_bytes());
     batch.extend_from_slice(&group.0.to_le_bytes());
     batch.extend_from_slice(&[0; 4]);
     message.encode(batch);
+
     let Ok(bytes) = u32::try_from(batch.len() - start - HEADER_BYTES) else {
         batch.truncate(start);
         return false;
@@ -117,6 +119,7 @@ fn decode_item(batch: &[u8], offset: &mut usize) -> Result<BatchItem, BatchError
     let Some((head, rest)) = batch[start..].split_first_chunk::<HEADER_BYTES>() else {
         return Err(truncated);
     };
+
     let read_u64_at = |position: usize| {
         let mut bytes = [0; 8];
         bytes.copy_from_slice(&head[position..position + 8]);
@@ -127,6 +130,7 @@ fn decode_item(batch: &[u8], offset: &mut usize) -> Result<BatchItem, BatchError
     if rest.len() < bytes {
         return Err(truncated);
     }
+
     let class_number = usize::from(head[0]);
     let Some(class) = CLASSES.get(class_number) else {
         return Err(BatchError::Class {
@@ -134,12 +138,14 @@ fn decode_item(batch: &[u8], offset: &mut usize) -> Result<BatchItem, BatchError
             class: head[0],
         });
     };
+
     let content = Bytes::copy_from_slice(&rest[..bytes]);
     let message =
         Message::decode(class.as_bytes(), content).map_err(|error| BatchError::Message {
             offset: start,
             error,
         })?;
+
     *offset = start + HEADER_BYTES + bytes;
     Ok(BatchItem {
         is_request: class_number < REQUEST_CLASS_COUNT,
@@ -165,12 +171,14 @@ mod tests {
             read_only_options: None,
             cluster: None,
         };
+
         let response = TimeoutNowResponse {
             term: 7,
             success: true,
             error_response: None,
             cluster: None,
         };
+
         vec![
             (Token(1), GroupId(u64::MAX), Message::ReadIndexRequest(read)),
             (

@@ -108,6 +108,7 @@ impl Budget {
         if self.total.cache_bytes <= limit {
             return None;
         }
+
         // Small caches are left alone, and the remaining space is divided equally among the larger
         // ones.
         let (mut bytes_left, mut groups_left) = (limit - limit / 8, self.groups.len());
@@ -118,6 +119,7 @@ impl Budget {
             let smaller = smaller.filter(|bytes| (previous_share..level).contains(bytes));
             let (count, bytes) =
                 smaller.fold((0, 0), |(count, sum), bytes| (count + 1, sum + bytes));
+
             share = level;
             if count == 0 {
                 break;
@@ -125,6 +127,7 @@ impl Budget {
             bytes_left -= bytes;
             groups_left -= count;
         }
+
         let oversized = self.groups.iter().enumerate();
         let oversized = oversized.filter(|(_, usage)| usage.cache_bytes > share);
         Some((share, oversized.map(|(index, _)| index).collect()))
@@ -142,6 +145,7 @@ mod tests {
             cache_bytes_max,
             ..Limits::default()
         };
+
         let mut budget = Budget::new(limits, caches.len());
         for (index, cache_bytes) in caches.iter().enumerate() {
             let usage = Held {
@@ -174,6 +178,7 @@ mod tests {
             ..Limits::default()
         };
         let mut budget = Budget::new(limits, 2);
+
         let set = |budget: &mut Budget, index, log_entries| {
             let usage = Held {
                 log_entries,
@@ -182,6 +187,7 @@ mod tests {
             budget.set_usage(index, usage);
             budget.longest_log()
         };
+
         assert_eq!(set(&mut budget, 0, 60), None);
         assert_eq!(set(&mut budget, 1, 100), None);
         assert_eq!(set(&mut budget, 1, 101), Some(1));
@@ -199,11 +205,13 @@ mod tests {
             ..Limits::default()
         };
         let mut budget = Budget::new(limits, 2);
+
         let usage = |uncommitted_bytes, proposals| Held {
             uncommitted_bytes,
             proposals,
             ..Held::default()
         };
+
         assert!(
             budget.has_capacity(1000),
             "a single command is always accepted"
@@ -212,6 +220,7 @@ mod tests {
         budget.set_usage(1, usage(50, 1));
         assert_eq!(budget.total(), usage(90, 2));
         assert!(budget.has_capacity(10) && !budget.has_capacity(11));
+
         budget.set_usage(1, usage(0, 2));
         assert!(!budget.has_capacity(10));
         budget.set_usage(0, usage(0, 0));

@@ -16,10 +16,12 @@ use crate::wire::{
 /// and as WAL entries. The input is the class name, a zero byte and the content.
 pub fn fuzz_messages(data: &[u8]) {
     diwan_jraft::fuzz::fuzz_messages(data);
+
     let end = data.iter().position(|byte| *byte == 0);
     let (class, content) = data.split_at(end.unwrap_or(data.len()));
     let content = Bytes::copy_from_slice(content.get(1..).unwrap_or(&[]));
     check_wal_entry_round_trip(content.clone());
+
     let Ok(message) = Message::decode(class, content) else {
         return;
     };
@@ -30,12 +32,14 @@ pub fn fuzz_messages(data: &[u8]) {
         Message::ReadIndexResponse(_) => RequestKind::ReadIndex,
         _ => RequestKind::Append,
     };
+
     if let Ok(body) = decode_response(message.clone()) {
         assert_eq!(
             decode_response(encode_response(body.clone(), kind)),
             Ok(body)
         );
     }
+
     if let Ok(read) = decode_request(message) {
         if let Body::AppendRequest(append) = &read.body {
             for entry in &append.entries {
@@ -43,6 +47,7 @@ pub fn fuzz_messages(data: &[u8]) {
                 assert_eq!(entry_from_disk(entry.id, kind, data).as_ref(), Ok(entry));
             }
         }
+
         let encoded = encode_request(&read.group, &read.from, &read.to, read.body.clone());
         let encoded = encoded.expect("a decoded request must be encodable");
         assert_eq!(decode_request(encoded), Ok(read));
@@ -56,10 +61,12 @@ pub fn fuzz_hello(data: &[u8]) {
     let mut listener = hello::Listener::default();
     listener.handle_request(token.as_ref(), "a:1", [1; 32], data);
     assert!(!listener.is_authenticated());
+
     let Ok(message) = hello::Message::decode(data) else {
         return;
     };
     assert_eq!(message.encode(), data);
+
     if let Some(token) = token {
         let mut dialer = hello::Dialer::new(token, "a:1", [1; 32]);
         assert!(!matches!(dialer.handle_response(&message), Ok(None)));
@@ -101,6 +108,7 @@ pub fn fuzz_batch(data: &[u8]) {
 pub fn batch_seeds(messages: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let mut combined = Vec::new();
     let mut seeds = Vec::new();
+
     for (number, message) in (0_u64..).zip(messages) {
         let Some(end) = message.iter().position(|byte| *byte == 0) else {
             continue;
@@ -109,12 +117,14 @@ pub fn batch_seeds(messages: &[Vec<u8>]) -> Vec<Vec<u8>> {
         let Ok(message) = Message::decode(&message[..end], content) else {
             continue;
         };
+
         let mut single = Vec::new();
         if batch::append_item(&mut single, Token(number), GroupId(!number), &message) {
             combined.extend_from_slice(&single);
             seeds.push(single);
         }
     }
+
     seeds.push(combined);
     seeds
 }
@@ -158,6 +168,7 @@ mod tests {
                 }))
             });
         let data = prop::collection::vec(any::<u8>(), 0..50);
+
         prop_oneof![
             Just(Payload::NoOp),
             any::<[u8; 16]>()

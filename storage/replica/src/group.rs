@@ -114,12 +114,15 @@ impl Group {
         for proposal in newest_first.take_while(|proposal| proposal.proposed_at == Time::NEVER) {
             proposal.proposed_at = now;
         }
+
         self.raft.advance(now);
+
         while now >= self.proposal_deadline()
             && let Some((_, proposal)) = self.proposals.pop_first()
         {
             self.outcomes.push((proposal.ticket, Outcome::Unknown));
         }
+
         if now >= self.unknown_at {
             self.unknown_at = Time::NEVER;
             if self.raft.role() != Role::Leader {
@@ -233,11 +236,13 @@ impl Group {
                 self.unknown_at = self.unknown_at.min(now + unknown_after);
             }
         }
+
         let apply = ready
             .apply
             .into_iter()
             .map(|entry| self.match_proposal(entry))
             .collect();
+
         for read in ready.reads {
             match read.index {
                 Ok(index) if index > self.raft.applied_index() => {
@@ -248,6 +253,7 @@ impl Group {
                     .push((read.context, outcome.map(|_| ()))),
             }
         }
+
         GroupReady {
             write: ready.write,
             messages: ready.messages,

@@ -26,6 +26,7 @@ pub fn companion_group_id(group: GroupId) -> GroupId {
 pub(crate) fn write_hard_state(batch: &mut Batch, group: GroupId, state: &HardState) {
     let vote = state.vote.as_ref().map(PeerId::to_string);
     batch.set_hard_state(group, state.term, vote.unwrap_or_default().as_bytes());
+
     let identity = match state.identity {
         Identity::Unassigned => None,
         Identity::Provisional(id) => Some((PROVISIONAL_ID, id.to_bytes())),
@@ -36,6 +37,7 @@ pub(crate) fn write_hard_state(batch: &mut Batch, group: GroupId, state: &HardSt
         let number = u128::from(last.term) << 64 | u128::from(last.index);
         (RECOVERING_TO, number.to_be_bytes())
     });
+
     let mut fields = Vec::new();
     for (tag, data) in [identity, displaced_by, recovering_to].iter().flatten() {
         fields.push(*tag);
@@ -49,14 +51,17 @@ pub(crate) fn read_hard_state(
     group: GroupId,
 ) -> Result<HardState, StoreError> {
     let record = |group| groups.get(&group)?.hard_state.as_ref();
+
     let mut state = HardState::default();
     if let Some(main_record) = record(group) {
         state.term = main_record.term;
         state.vote = parse_vote(&main_record.vote)?;
     }
+
     let Some(companion_record) = record(companion_group_id(group)) else {
         return Ok(state);
     };
+
     for [tag, data @ ..] in companion_record.vote.as_chunks::<17>().0 {
         let (id, number) = (ClusterId::from_bytes(*data), u128::from_be_bytes(*data));
         match *tag {
@@ -75,6 +80,7 @@ pub(crate) fn read_hard_state(
             _ => {}
         }
     }
+
     Ok(state)
 }
 

@@ -188,6 +188,7 @@ impl Message {
     /// matches no node.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION];
+
         match self {
             Self::Hello { nonce, to } => {
                 let name = &to.as_bytes()[..to.floor_char_boundary(255)];
@@ -215,6 +216,7 @@ impl Message {
                 out.extend([5, index.unwrap_or_default() as u8]);
             }
         }
+
         out
     }
 
@@ -228,6 +230,7 @@ impl Message {
         if version != Some(VERSION) {
             return Err(HelloError::Version(version));
         }
+
         let body = content.get(2..).unwrap_or(&[]);
         Ok(match kind {
             Some(1) => {
@@ -238,6 +241,7 @@ impl Message {
                     let bytes = body.len();
                     return Err(HelloError::Length { bytes, wanted });
                 }
+
                 let name = std::str::from_utf8(&body[33..]).map_err(|error| HelloError::Name {
                     offset: 35 + error.valid_up_to(),
                 })?;
@@ -396,6 +400,7 @@ impl Listener {
     ) -> Result<Message, RejectionReason> {
         let token = token.ok_or(RejectionReason::NoToken)?;
         let message = Message::decode(content).map_err(|_| RejectionReason::NotUnderstood)?;
+
         match (message, &*self) {
             (Message::Hello { to, .. }, Self::Silent) if !to.is_empty() && to != name => {
                 Err(RejectionReason::OtherNode)
@@ -413,6 +418,7 @@ impl Listener {
                     .chain(token.alternative.as_deref())
                     .find(|token| transcript.verify_proof(token, DIALER_LABEL, &proof))
                     .ok_or(RejectionReason::OtherToken)?;
+
                 let response = Message::Accepted(transcript.sign(token, LISTENER_LABEL));
                 *self = Self::Proved;
                 Ok(response)
@@ -443,6 +449,7 @@ mod tests {
     ) -> (Result<(), HelloFailure>, bool) {
         let mut listener = Listener::default();
         let mut request = dialer.hello();
+
         loop {
             let response =
                 listener.handle_request(listener_token, NAME, [2; 32], &request.encode());
@@ -460,6 +467,7 @@ mod tests {
         let other_token = cluster_token(b"0123456789abcdeg");
         let dial = |token: &ClusterToken, to| Dialer::new(token.clone(), to, [1; 32]);
         let rejected = |reason| (Err(HelloFailure::Refused(reason)), false);
+
         for (dialer, listener, expected) in [
             (dial(&own_token, NAME), Some(&own_token), (Ok(()), true)),
             (dial(&own_token, ""), Some(&own_token), (Ok(()), true)),
@@ -539,6 +547,7 @@ mod tests {
     fn dialer_rejects_its_own_messages_reflected_back() {
         let own_token = cluster_token(SECRET);
         let mut dialer = Dialer::new(own_token, NAME, [1; 32]);
+
         assert_eq!(
             dialer.handle_response(&dialer.hello()),
             Err(HelloFailure::Unexpected)

@@ -45,6 +45,7 @@ mod tests {
             Identity::Provisional(id),
             Identity::Final(id),
         ];
+
         for identity in identities.map(Some).into_iter().chain([None]) {
             let mut message = Message::RequestVoteResponse(RequestVoteResponse::default());
             attach(&mut message, identity);

@@ -70,6 +70,7 @@ impl<K: Ord + Clone> Liveness<K> {
     pub fn advance(&mut self, now: Time) -> (Vec<K>, Vec<K>) {
         let (interval, timeout) = (self.interval(), self.timeout);
         let (mut to_ping, mut unresponsive) = (Vec::new(), Vec::new());
+
         for (node, watched) in &mut self.nodes {
             if watched.is_responsive && now.since(watched.last_response_at) >= timeout {
                 watched.is_responsive = false;
@@ -80,6 +81,7 @@ impl<K: Ord + Clone> Liveness<K> {
                 to_ping.push(node.clone());
             }
         }
+
         (to_ping, unresponsive)
     }
 
@@ -113,9 +115,11 @@ impl<K: Ord + Clone> Liveness<K> {
         let Some(watched) = self.nodes.get_mut(node) else {
             return false;
         };
+
         if incarnation.is_none() {
             watched.next_ping_at = watched.next_ping_at.max(now + interval * FOREIGN_INTERVALS);
         }
+
         watched.last_response_at = watched.last_response_at.max(sent_at);
         let was_responsive = watched.is_responsive;
         let is_same_incarnation = watched.incarnation == incarnation;
@@ -139,31 +143,37 @@ mod tests {
     fn node_is_responsive_until_it_times_out_or_restarts() {
         let mut liveness = Liveness::new(Duration::from_millis(1000));
         liveness.set_tracked_nodes(["b"], at_ms(0));
+
         assert_eq!(liveness.advance(at_ms(0)), (vec!["b"], vec![]));
         assert!(!liveness.record_response(&"b", Some(7), at_ms(0), at_ms(1)));
         assert!(
             !liveness.is_responsive(&"b"),
             "one answer only names the incarnation"
         );
+
         assert_eq!(liveness.advance(at_ms(250)), (vec!["b"], vec![]));
         assert!(liveness.record_response(&"b", Some(7), at_ms(250), at_ms(251)));
         assert!(liveness.is_responsive(&"b"));
+
         assert_eq!(liveness.next_deadline(), at_ms(500));
         liveness.advance(at_ms(500));
         assert!(
             !liveness.record_response(&"b", Some(7), at_ms(500), at_ms(501)),
             "nothing new"
         );
+
         // The node restarted, so its quiescent groups must wake up.
         liveness.advance(at_ms(750));
         assert!(liveness.record_response(&"b", Some(8), at_ms(750), at_ms(751)));
         assert!(!liveness.is_responsive(&"b"));
         liveness.advance(at_ms(1000));
         assert!(liveness.record_response(&"b", Some(8), at_ms(1000), at_ms(1001)));
+
         // An unresponsive node is reported only once.
         liveness.advance(at_ms(1250));
         assert_eq!(liveness.advance(at_ms(2000)), (vec!["b"], vec!["b"]));
         assert_eq!(liveness.advance(at_ms(2100)), (vec![], vec![]));
+
         // A response to an old ping does not show that the node is alive now.
         assert!(!liveness.record_response(&"b", Some(8), at_ms(1100), at_ms(2200)));
         assert!(!liveness.is_responsive(&"b"));

@@ -69,6 +69,7 @@ impl WriteQueue {
     /// Fails if the log fails, after which the node must stop. A full disk is not an error.
     pub fn flush<D: Directory>(&mut self, wal: &mut Wal<D>) -> Result<FlushOutcome, Error> {
         let mut flushed = FlushOutcome::default();
+
         // Stay in the full state until the reserve is restored, even if the queue is empty.
         // Rejecting a command is better than keeping it waiting.
         self.full &= !wal.has_reserve();
@@ -82,6 +83,7 @@ impl WriteQueue {
                 store::add_to_batch(&mut self.batch, *group, write);
                 count += 1;
             }
+
             let bytes = self.batch.bytes();
             match wal.write(&mut self.batch) {
                 Ok(_) => {}
@@ -92,11 +94,13 @@ impl WriteQueue {
                 }
                 Err(error) => return Err(error),
             }
+
             flushed.bytes += bytes;
             for (group, write) in self.pending.drain(..count) {
                 flushed.groups.insert(group, write.sequence);
             }
         }
+
         // A write that was split is not complete while one of its parts is still queued.
         for (group, write) in &self.pending {
             if flushed.groups.get(group) == Some(&write.sequence) {
@@ -126,10 +130,12 @@ impl WriteQueue {
         flushed: &mut FlushOutcome,
     ) -> Result<(), Error> {
         self.drop_entries_superseded_by_reset();
+
         let mut waiting = BTreeMap::<GroupId, WaitingWrites>::new();
         let mut written_whole = Vec::new();
         self.batch.clear();
         self.batch.allow_reserve();
+
         for (group, write) in &self.pending {
             let is_whole = fits_in_reserve(&write.append) && !waiting.contains_key(group);
             written_whole.push(is_whole);
@@ -137,6 +143,7 @@ impl WriteQueue {
                 store::add_to_batch(&mut self.batch, *group, write);
                 continue;
             }
+
             let waiting = waiting.entry(*group).or_default();
             waiting.newest_sequence = write.sequence;
             waiting.has_reset |= write.reset.is_some();
@@ -151,9 +158,11 @@ impl WriteQueue {
             };
             store::add_to_batch(&mut self.batch, *group, &small_write);
         }
+
         if self.batch.is_empty() {
             return Ok(());
         }
+
         let bytes = self.batch.bytes();
         match wal.write(&mut self.batch) {
             Ok(_) => {}
@@ -162,6 +171,7 @@ impl WriteQueue {
             Err(error) => return Err(error),
         }
         flushed.bytes += bytes;
+
         for ((group, mut write), written_whole) in std::mem::take(&mut self.pending)
             .into_iter()
             .zip(written_whole)
@@ -180,6 +190,7 @@ impl WriteQueue {
             }
             self.pending.push_back((group, write));
         }
+
         let newest = waiting
             .into_iter()
             .map(|(group, waiting)| (group, waiting.newest_sequence));
@@ -212,6 +223,7 @@ fn split_write(mut write: Write, bytes_max: u64) -> Vec<Write> {
     let entries = std::mem::take(&mut write.append);
     let compact = write.compact.take();
     let sequence = write.sequence;
+
     let mut parts = Vec::new();
     let mut bytes = 0;
     for entry in entries {
@@ -229,6 +241,7 @@ fn split_write(mut write: Write, bytes_max: u64) -> Vec<Write> {
         bytes += entry.weight() as u64;
         write.append.push(entry);
     }
+
     write.compact = compact;
     parts.push(write);
     parts
@@ -257,6 +270,7 @@ mod tests {
             append: (1..=10).map(entry).collect(),
             compact: Some(LogId { term: 1, index: 3 }),
         };
+
         let parts = split_write(write.clone(), 2500);
         let entries: Vec<Entry> = parts.iter().flat_map(|part| part.append.clone()).collect();
         assert_eq!(entries, write.append);
@@ -267,6 +281,7 @@ mod tests {
                 .collect::<Vec<_>>(),
             [3, 3, 3, 1]
         );
+
         assert_eq!(parts[0].hard_state, Some(hard_state));
         assert!(parts[1..].iter().all(|part| part.hard_state.is_none()));
         assert!(parts[..3].iter().all(|part| part.compact.is_none()));

@@ -41,13 +41,16 @@ pub fn add_to_batch(batch: &mut Batch, group: GroupId, write: &Write) {
     if let Some(state) = &write.hard_state {
         hard_state::write_hard_state(batch, group, state);
     }
+
     if let Some(reset) = write.reset {
         batch.reset(group, reset.index, reset.term);
     }
+
     if let Some(first) = write.append.first() {
         let entries: Vec<diwan_wal::Entry> = write.append.iter().map(to_wal_entry).collect();
         batch.append(group, first.id.index, &entries);
     }
+
     if let Some(compact) = write.compact {
         batch.compact(group, compact.index, compact.term);
     }
@@ -116,6 +119,7 @@ pub fn build_start_state<F: File>(
             ..Start::default()
         });
     };
+
     let compacted = LogId {
         term: recovered.compacted.term,
         index: recovered.compacted.index,
@@ -127,12 +131,14 @@ pub fn build_start_state<F: File>(
             snapshot: snapshot_index,
         });
     }
+
     let hard_state = hard_state::read_hard_state(groups, group)?;
     let last = recovered.last.index;
     let mut configurations: Vec<(u64, Configuration)> = snapshot
         .iter()
         .map(|snapshot| (snapshot.last.index, snapshot.configuration.clone()))
         .collect();
+
     // Skip entries that the snapshot covers, because it has its own configuration.
     let mut next_index = compacted.index.max(snapshot_index) + 1;
     while next_index <= last {
@@ -140,6 +146,7 @@ pub fn build_start_state<F: File>(
         let Some(end) = entries.last().map(|entry| entry.index) else {
             break;
         };
+
         for entry in entries
             .into_iter()
             .filter(|entry| entry.kind == CONFIGURATION_KIND)
@@ -152,8 +159,10 @@ pub fn build_start_state<F: File>(
                 configurations.push((id.index, Configuration::clone(&configuration)));
             }
         }
+
         next_index = end + 1;
     }
+
     configurations.sort_by_key(|(index, _)| *index);
     let log = LogState {
         compacted,

@@ -41,6 +41,7 @@ impl Throttle {
         let Some(rate) = self.bytes_per_second else {
             return Ok(wanted);
         };
+
         let micros = u64::try_from(now.since(self.refilled_at).as_micros()).unwrap_or(u64::MAX);
         let accrued = u128::from(micros) * u128::from(rate) / 1_000_000;
         if accrued > 0 {
@@ -53,6 +54,7 @@ impl Throttle {
                 .saturating_add(accrued)
                 .min(self.burst_bytes());
         }
+
         let granted = wanted.min(self.burst_bytes());
         if granted > self.available_bytes {
             let missing = u128::from(granted - self.available_bytes) * 1_000_000;
@@ -61,6 +63,7 @@ impl Throttle {
                 u64::try_from(micros).unwrap_or(u64::MAX),
             ));
         }
+
         self.available_bytes -= granted;
         Ok(granted)
     }

@@ -150,6 +150,7 @@ pub fn encode_request(group: &str, from: &PeerId, to: &PeerId, body: Body) -> Op
             transfer: vote.transfer.then_some(true),
             cluster: None,
         }),
+
         Body::AppendRequest(append) => {
             let (entries, data) = encode_entries(&append.entries);
             // JRaft distinguishes a probe from a heartbeat by the presence of an empty data field.
@@ -168,6 +169,7 @@ pub fn encode_request(group: &str, from: &PeerId, to: &PeerId, body: Body) -> Op
                 cluster: None,
             })
         }
+
         Body::InstallRequest(install) => {
             Message::InstallSnapshotRequest(jraft::InstallSnapshotRequest {
                 group_id,
@@ -179,6 +181,7 @@ pub fn encode_request(group: &str, from: &PeerId, to: &PeerId, body: Body) -> Op
                 cluster: None,
             })
         }
+
         Body::TimeoutNowRequest { term } => Message::TimeoutNowRequest(jraft::TimeoutNowRequest {
             group_id,
             server_id,
@@ -186,6 +189,7 @@ pub fn encode_request(group: &str, from: &PeerId, to: &PeerId, body: Body) -> Op
             term: to_signed(term),
             cluster: None,
         }),
+
         Body::ReadIndexRequest { contexts } => Message::ReadIndexRequest(jraft::ReadIndexRequest {
             group_id,
             server_id,
@@ -194,6 +198,7 @@ pub fn encode_request(group: &str, from: &PeerId, to: &PeerId, body: Body) -> Op
             read_only_options: None,
             cluster: None,
         }),
+
         _ => return None,
     })
 }
@@ -238,6 +243,7 @@ pub fn decode_request(mut message: Message) -> Result<Request, WireError> {
                 Body::VoteRequest(body),
             )
         }
+
         Message::AppendEntriesRequest(append) => {
             let prev = LogId {
                 term: non_negative("prev_log_term", append.prev_log_term)?,
@@ -263,6 +269,7 @@ pub fn decode_request(mut message: Message) -> Result<Request, WireError> {
                 Body::AppendRequest(body),
             )
         }
+
         Message::InstallSnapshotRequest(install) => {
             let meta = snapshot_meta_from_jraft(&install.meta.unwrap_or_default())?;
             let body = InstallRequest {
@@ -277,6 +284,7 @@ pub fn decode_request(mut message: Message) -> Result<Request, WireError> {
                 Body::InstallRequest(body),
             )
         }
+
         Message::TimeoutNowRequest(timeout_now) => {
             let body = Body::TimeoutNowRequest {
                 term: non_negative("term", timeout_now.term)?,
@@ -288,6 +296,7 @@ pub fn decode_request(mut message: Message) -> Result<Request, WireError> {
                 body,
             )
         }
+
         Message::ReadIndexRequest(read) => {
             let to = read.peer_id.unwrap_or_else(|| read.server_id.clone());
             (
@@ -299,8 +308,10 @@ pub fn decode_request(mut message: Message) -> Result<Request, WireError> {
                 },
             )
         }
+
         other => return Err(WireError::Unexpected(other.class())),
     };
+
     Ok(Request {
         group,
         from: from.parse()?,
@@ -321,6 +332,7 @@ pub fn encode_response(body: Body, kind: RequestKind) -> Message {
                 cluster: None,
             })
         }
+
         Body::AppendResponse(response) => {
             Message::AppendEntriesResponse(jraft::AppendEntriesResponse {
                 term: to_signed(response.term),
@@ -331,6 +343,7 @@ pub fn encode_response(body: Body, kind: RequestKind) -> Message {
                 cluster: None,
             })
         }
+
         Body::InstallResponse { term, success } => {
             Message::InstallSnapshotResponse(jraft::InstallSnapshotResponse {
                 term: to_signed(term),
@@ -339,6 +352,7 @@ pub fn encode_response(body: Body, kind: RequestKind) -> Message {
                 cluster: None,
             })
         }
+
         Body::TimeoutNowResponse { term, success } => {
             Message::TimeoutNowResponse(jraft::TimeoutNowResponse {
                 term: to_signed(term),
@@ -347,6 +361,7 @@ pub fn encode_response(body: Body, kind: RequestKind) -> Message {
                 cluster: None,
             })
         }
+
         Body::ReadIndexResponse { index, success } => {
             Message::ReadIndexResponse(jraft::ReadIndexResponse {
                 index: to_signed(index),
@@ -355,6 +370,7 @@ pub fn encode_response(body: Body, kind: RequestKind) -> Message {
                 cluster: None,
             })
         }
+
         Body::Error { code, message } => encode_error_response(code, message, kind),
         request => encode_error_response(
             ErrorCode::Internal,
@@ -374,6 +390,7 @@ pub fn encode_error_response(code: ErrorCode, message: String, kind: RequestKind
         error_code: code.number(),
         error_message: Some(message),
     });
+
     match kind {
         RequestKind::Vote => Message::RequestVoteResponse(jraft::RequestVoteResponse {
             error_response,
@@ -412,6 +429,7 @@ pub fn decode_response(message: Message) -> Result<Body, WireError> {
                 granted: vote.granted,
             },
         ),
+
         Message::AppendEntriesResponse(append) => {
             let last_index = append
                 .last_log_index
@@ -425,6 +443,7 @@ pub fn decode_response(message: Message) -> Result<Body, WireError> {
             };
             (append.error_response, Body::AppendResponse(body))
         }
+
         Message::InstallSnapshotResponse(install) => {
             let body = Body::InstallResponse {
                 term: non_negative("term", install.term)?,
@@ -432,6 +451,7 @@ pub fn decode_response(message: Message) -> Result<Body, WireError> {
             };
             (install.error_response, body)
         }
+
         Message::TimeoutNowResponse(timeout_now) => {
             let body = Body::TimeoutNowResponse {
                 term: non_negative("term", timeout_now.term)?,
@@ -439,6 +459,7 @@ pub fn decode_response(message: Message) -> Result<Body, WireError> {
             };
             (timeout_now.error_response, body)
         }
+
         Message::ReadIndexResponse(read) => {
             let body = Body::ReadIndexResponse {
                 index: non_negative("index", read.index)?,
@@ -446,6 +467,7 @@ pub fn decode_response(message: Message) -> Result<Body, WireError> {
             };
             (read.error_response, body)
         }
+
         Message::ErrorResponse(error) => (
             Some(error),
             Body::Error {
@@ -455,6 +477,7 @@ pub fn decode_response(message: Message) -> Result<Body, WireError> {
         ),
         other => return Err(WireError::Unexpected(other.class())),
     };
+
     Ok(match error {
         Some(error) => Body::Error {
             code: ErrorCode::of(error.error_code),
@@ -478,6 +501,7 @@ fn encode_entries(entries: &[Entry]) -> (Vec<EntryMeta>, Bytes) {
     if let [entry] = entries {
         return (metas, entry_data(entry));
     }
+
     let length: i64 = metas.iter().filter_map(|meta| meta.data_len).sum();
     let mut blob = BytesMut::with_capacity(usize::try_from(length).unwrap_or(0));
     for entry in entries {
@@ -496,6 +520,7 @@ pub fn entry_meta(entry: &Entry) -> EntryMeta {
         data_len: Some(0),
         ..EntryMeta::default()
     };
+
     match &entry.payload {
         Payload::NoOp => EntryMeta {
             kind: EntryType::NoOp.into(),
@@ -540,6 +565,7 @@ fn decode_entries(
         if length > data.len() {
             return Err(invalid_entry("the data length exceeds the request's data"));
         }
+
         let entry_bytes = data.split_to(length);
         // Always verify a checksum that is present. JRaft does so only if configured:
         // sofa-jraft:jraft-core/.../core/NodeImpl.java, handleAppendEntriesRequest.
@@ -557,6 +583,7 @@ fn decode_entries(
                 });
             }
         }
+
         let payload = decode_payload(&meta, entry_bytes).map_err(|error| match error {
             PayloadError::Wire(error) => error,
             PayloadError::What(reason) => invalid_entry(reason),
@@ -569,6 +596,7 @@ fn decode_entries(
             payload,
         });
     }
+
     if data.is_empty() {
         Ok(entries)
     } else {
@@ -594,6 +622,7 @@ fn decode_payload(meta: &EntryMeta, data: Bytes) -> Result<Payload, PayloadError
                 &meta.old_learners,
             );
             let configuration = configuration.map_err(PayloadError::Wire)?;
+
             if configuration.is_empty() {
                 return Err(PayloadError::What("the configuration has no voters"));
             }
@@ -651,6 +680,7 @@ pub fn snapshot_meta_from_jraft(meta: &jraft::SnapshotMeta) -> Result<SnapshotMe
         &meta.old_peers,
         &meta.old_learners,
     )?;
+
     Ok(SnapshotMeta {
         last: LogId { term, index },
         configuration,
@@ -681,6 +711,7 @@ pub fn entry_from_disk(id: LogId, kind: u8, data: Bytes) -> Result<Entry, WireEr
         index: id.index,
         what: reason,
     };
+
     let meta = if kind == EntryType::Configuration as u8 {
         EntryMeta::decode(data.clone()).map_err(|_| invalid_entry("corrupt configuration"))?
     } else {
@@ -689,6 +720,7 @@ pub fn entry_from_disk(id: LogId, kind: u8, data: Bytes) -> Result<Entry, WireEr
             ..EntryMeta::default()
         }
     };
+
     let payload = decode_payload(&meta, data).map_err(|error| match error {
         PayloadError::Wire(error) => error,
         PayloadError::What(reason) => invalid_entry(reason),

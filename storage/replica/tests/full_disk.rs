@@ -40,6 +40,7 @@ impl GroupModel {
                 ..HardState::default()
             }
         });
+
         let first = self.last + 1;
         let entries_max = if random.chance(1, 20) { 60 } else { 4 };
         self.last += random.below(entries_max);
@@ -48,6 +49,7 @@ impl GroupModel {
             payload: Payload::Data(vec![index as u8; random.below(6000) as usize].into()),
         });
         let append = append.collect();
+
         let compact =
             (random.chance(1, 40) && self.durable_last_index() > self.compacted).then(|| {
                 self.compacted = self.durable_last_index();
@@ -56,6 +58,7 @@ impl GroupModel {
                     index: self.compacted,
                 }
             });
+
         self.writes.insert(self.sequence, (self.term, self.last));
         Write {
             sequence: self.sequence,
@@ -76,6 +79,7 @@ fn run_simulation(seed: u64) -> (u64, u64) {
     let mut queue = WriteQueue::new(16 << 10);
     let mut groups = vec![GroupModel::default(); 3];
     let (mut full_steps, mut early_hard_states) = (0, 0);
+
     for step in 0..600 {
         match random.below(60) {
             0 => disk.set_capacity(Some(disk.used_bytes() + random.below(300_000))),
@@ -85,7 +89,9 @@ fn run_simulation(seed: u64) -> (u64, u64) {
                 queue.push(GroupId(index as u64), groups[index].next_write(&mut random));
             }
         }
+
         let flushed = queue.flush(&mut wal).unwrap();
+
         // Crash before the sync, so only part of the flushed data may survive.
         if random.chance(1, 60) {
             disk = disk.crash();
@@ -96,6 +102,7 @@ fn run_simulation(seed: u64) -> (u64, u64) {
                     .and_then(|state| state.hard_state.as_ref())
                     .map_or(0, |state| state.term);
                 let last = recovered.map_or(0, |state| state.last.index);
+
                 let last_durable = group
                     .writes
                     .get(&group.durable_hard_state.max(group.durable));
@@ -108,6 +115,7 @@ fn run_simulation(seed: u64) -> (u64, u64) {
                     last >= group.durable_last_index(),
                     "seed {seed}, step {step}: {last}"
                 );
+
                 // The restarted group continues from the recovered state.
                 *group = GroupModel {
                     term,
@@ -117,13 +125,16 @@ fn run_simulation(seed: u64) -> (u64, u64) {
                     ..GroupModel::default()
                 };
             }
+
             wal = reopened;
             queue = WriteQueue::new(16 << 10);
             continue;
         }
+
         wal.sync().unwrap();
         wal.maintain(128 << 10).unwrap();
         full_steps += u64::from(queue.is_disk_full());
+
         for (id, sequence) in flushed.groups {
             groups[id.0 as usize].durable = sequence;
         }
@@ -132,6 +143,7 @@ fn run_simulation(seed: u64) -> (u64, u64) {
             early_hard_states += 1;
         }
     }
+
     disk.set_capacity(None);
     for _ in 0..3 {
         wal.maintain(1 << 20).unwrap();
@@ -141,6 +153,7 @@ fn run_simulation(seed: u64) -> (u64, u64) {
             groups[id.0 as usize].durable = sequence;
         }
     }
+
     assert!(
         groups.iter().all(|group| group.durable == group.sequence),
         "seed {seed}"

@@ -96,13 +96,16 @@ impl Node {
         let Some(filter) = &self.admission.filter else {
             return Trust::Operator;
         };
+
         let ip = ip.to_canonical();
         if ip.is_loopback() || self.admission.admits(Caller::Untokened(ip), None) {
             return Trust::Operator;
         }
+
         if filter.allowed.borrow().contains(&ip) {
             return Trust::Member;
         }
+
         let members = self.member_nodes();
         let (resolved, reported) = (filter.resolved.borrow(), filter.reported.borrow());
         let has_address = |node: &PeerId| match peers::literal_address(node) {
@@ -113,6 +116,7 @@ impl Node {
         };
         let is_joining =
             || filter.first_leader.get() == Some(ip) && !members.contains(&node_of(&self.id));
+
         if members.iter().chain(reported.keys()).any(has_address) {
             filter.allowed.borrow_mut().insert(ip);
             Trust::Member
@@ -130,18 +134,21 @@ pub(crate) async fn refresh_address_filter(weak_node: Weak<Node>, filter: Rc<Add
     while let Some(node) = weak_node.upgrade() {
         let has_rejected = filter.has_rejected.take();
         let mut tasks = JoinSet::new();
+
         if has_rejected || refreshed_at.is_none_or(|time| time.elapsed() >= REFRESH_INTERVAL) {
             refreshed_at = Some(Instant::now());
             let mut nodes = node.member_nodes();
             if nodes.contains(&node_of(&node.id)) {
                 filter.first_leader.take();
             }
+
             let mut reported = filter.reported.borrow_mut();
             reported.retain(|_, time| time.elapsed() < REPORT_LIFETIME);
             nodes.extend(reported.keys().cloned());
             let mut resolved = filter.resolved.borrow_mut();
             resolved.retain(|name, _| nodes.contains(name));
             filter.allowed.borrow_mut().clear();
+
             for member in nodes {
                 if has_rejected && member != node_of(&node.id) {
                     let response = node.call(&member, MEMBERS_CLASS, &[], REQUEST_TIMEOUT);
@@ -157,6 +164,8 @@ pub(crate) async fn refresh_address_filter(weak_node: Weak<Node>, filter: Rc<Add
                 }
             }
         }
+
+        // The node must be able to stop while this task waits, so no strong reference is held.
         drop(node);
         tasks.join_all().await;
         tokio::time::sleep(POLL_INTERVAL).await;

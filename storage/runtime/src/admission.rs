@@ -227,12 +227,15 @@ mod tests {
         let address = |text: &str| text.parse::<JraftAddress>().unwrap();
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let socket = |text: &str| text.parse::<SocketAddr>().unwrap();
+
         assert!(address("10.0.0.5").may_connect(ip("::ffff:10.0.0.5")));
         assert!(address("10.0.0.5:8081").may_connect(ip("10.0.0.5")));
         assert!(!address("10.0.0.5").may_connect(ip("10.0.0.6")));
+
         assert!(address("10.0.0.5").listens_at(socket("10.0.0.5:1")));
         assert!(address("[::1]:8081").listens_at(socket("[::1]:8081")));
         assert!(!address("10.0.0.5:8081").listens_at(socket("10.0.0.5:8082")));
+
         for invalid in ["", "host", "host:1", "10.0.0.5:", "10.0.0.0/8"] {
             assert!(invalid.parse::<JraftAddress>().is_err(), "{invalid}");
         }
@@ -243,6 +246,7 @@ mod tests {
         let admission = Admission::new(None, vec![vec![], vec!["10.0.0.5".parse().unwrap()]]);
         let listed = Caller::Untokened("10.0.0.5".parse().unwrap());
         let unlisted = Caller::Untokened("10.0.0.6".parse().unwrap());
+
         for (caller, group_index, admitted) in [
             (listed, Some(0), false),
             (listed, Some(1), true),

@@ -63,6 +63,7 @@ pub(crate) fn list_sizes(group_directory: &Path) -> io::Result<AttachmentSizes> 
             Err(error) if error.kind() == io::ErrorKind::NotFound => break,
             entries => entries?,
         };
+
         for entry in entries {
             let entry = entry?;
             let name = entry.file_name().into_string().unwrap_or_default();
@@ -73,6 +74,7 @@ pub(crate) fn list_sizes(group_directory: &Path) -> io::Result<AttachmentSizes> 
             }
         }
     }
+
     Ok(sizes)
 }
 
@@ -152,9 +154,11 @@ impl Node {
                 .get(&attachment_path(&transfer.directory, name))
                 .is_none()
         });
+
         let mut offered = self.download_attachment_list(&transfer).await?;
         let mut missing: Vec<String> = offered.keys().cloned().collect();
         missing.retain(|name| !local.contains_key(name));
+
         while let Some(name) = missing.pop() {
             let Some(&size) = offered.get(&name) else {
                 continue;
@@ -185,6 +189,7 @@ impl Node {
                 Err(error) => return Err(error),
             }
         }
+
         Ok(())
     }
 
@@ -204,6 +209,7 @@ impl Node {
                 Err(FetchError::Refused { code, .. }) if code == NO_SUCH_FILE => Bytes::new(),
                 page => page?.0,
             };
+
             for line in String::from_utf8_lossy(&page).lines() {
                 let (name, size) = parse_size_and_name(line)?;
                 sizes.insert(name.to_owned(), size);
@@ -226,6 +232,7 @@ impl Node {
         let file = self
             .run_file_io(move || DataFile::create_at(&path))
             .await??;
+
         let (request, from) = (format!("{FILE_PREFIX}{size}/{name}"), transfer.from);
         let download = self.download_file(
             transfer.group_index,
@@ -236,6 +243,7 @@ impl Node {
             bytes_before,
         );
         let (checksum, _) = download.await?;
+
         // Any bytes that are followed by their own checksum have this checksum.
         let intact = crc32c::crc32c(&0u32.to_le_bytes());
         if checksum != intact {
@@ -246,6 +254,7 @@ impl Node {
             );
             return Err(FetchError::Checksum { wanted, found });
         }
+
         let (directory, name) = (transfer.directory.join(DIRECTORY), name.to_owned());
         let move_into_place = move || {
             create_durably(&directory)?;

@@ -69,6 +69,7 @@ pub(crate) fn describe_change(message: &Message) -> Option<String> {
         Message::SnapshotRequest(request) => ("snapshot", &request.group_id, String::new()),
         _ => return None,
     };
+
     Some(
         format!("{name} --group {group} {peers}")
             .trim_end()
@@ -119,6 +120,7 @@ impl Node {
                 error_message: Some(reason),
             })),
         };
+
         match plan_cli_request(self, message) {
             Ok(CliAction::Answer(message)) => finish(Ok(message)),
             Ok(CliAction::Change(group_index, target, make_response)) => {
@@ -179,6 +181,7 @@ fn require_leadership(node: &Node, group: &str) -> Result<(usize, Configuration)
             hosted.group.raft().leader().cloned(),
         )
     });
+
     if role != Role::Leader {
         let leader = leader.map_or_else(|| "unknown".to_owned(), |leader| leader.to_string());
         return Err(Rejection(
@@ -186,6 +189,7 @@ fn require_leadership(node: &Node, group: &str) -> Result<(usize, Configuration)
             format!("this node is not the leader of {group} (leader: {leader})"),
         ));
     }
+
     Ok((group_index, group_configuration(node, group_index)))
 }
 
@@ -214,10 +218,12 @@ fn plan_cli_request(node: &Rc<Node>, message: Message) -> Result<CliAction, Reje
             if !peers.contains(&peer) {
                 peers.push(peer);
             }
+
             let make_response: MakeResponse =
                 |old, new| Message::AddPeerResponse(peers_response(old, new));
             CliAction::Change(group_index, with_peers(&current, peers), make_response)
         }
+
         Message::RemovePeerRequest(request) => {
             let (group_index, current) = require_leadership(node, &request.group_id)?;
             let peer: PeerId = request.peer_id.parse()?;
@@ -227,10 +233,12 @@ fn plan_cli_request(node: &Rc<Node>, message: Message) -> Result<CliAction, Reje
                 .filter(|member| **member != peer)
                 .cloned()
                 .collect();
+
             let make_response: MakeResponse =
                 |old, new| Message::RemovePeerResponse(peers_response(old, new));
             CliAction::Change(group_index, with_peers(&current, peers), make_response)
         }
+
         Message::ChangePeersRequest(request) => {
             let (group_index, current) = require_leadership(node, &request.group_id)?;
             let peers = parse_peer_ids(&request.new_peers)?;
@@ -238,6 +246,7 @@ fn plan_cli_request(node: &Rc<Node>, message: Message) -> Result<CliAction, Reje
                 |old, new| Message::ChangePeersResponse(peers_response(old, new));
             CliAction::Change(group_index, with_peers(&current, peers), make_response)
         }
+
         Message::AddLearnersRequest(request) => {
             let (group_index, current) = require_leadership(node, &request.group_id)?;
             CliAction::Change(
@@ -246,6 +255,7 @@ fn plan_cli_request(node: &Rc<Node>, message: Message) -> Result<CliAction, Reje
                 learners_response,
             )
         }
+
         Message::RemoveLearnersRequest(request) => {
             let (group_index, current) = require_leadership(node, &request.group_id)?;
             CliAction::Change(
@@ -254,6 +264,7 @@ fn plan_cli_request(node: &Rc<Node>, message: Message) -> Result<CliAction, Reje
                 learners_response,
             )
         }
+
         Message::ResetLearnersRequest(request) => {
             let (group_index, current) = require_leadership(node, &request.group_id)?;
             let target = with_learners(
@@ -263,6 +274,7 @@ fn plan_cli_request(node: &Rc<Node>, message: Message) -> Result<CliAction, Reje
             );
             CliAction::Change(group_index, target, learners_response)
         }
+
         Message::ResetPeerRequest(request) => {
             let group_index = require_group_index(node, &request.group_id)?;
             let peers = parse_peer_ids(&request.new_peers)?;
@@ -271,6 +283,7 @@ fn plan_cli_request(node: &Rc<Node>, message: Message) -> Result<CliAction, Reje
                 ?peers,
                 "membership was reset manually"
             );
+
             node.with_group(group_index, |hosted| {
                 let marker = (hosted.after_reset)(&hosted.name).map(|command| {
                     // Without a time, the entry leaves the log's time unchanged.
@@ -279,8 +292,10 @@ fn plan_cli_request(node: &Rc<Node>, message: Message) -> Result<CliAction, Reje
                 let raft = hosted.group.raft_mut();
                 raft.reset_peers_with_marker(Configuration::of(peers), marker)
             })?;
+
             CliAction::Answer(success_response())
         }
+
         Message::TransferLeaderRequest(request) => {
             let (group_index, current) = require_leadership(node, &request.group_id)?;
             let target = match request.peer_id.as_deref().filter(|peer| !peer.is_empty()) {
@@ -295,11 +310,13 @@ fn plan_cli_request(node: &Rc<Node>, message: Message) -> Result<CliAction, Reje
                         )
                     })?,
             };
+
             node.with_group(group_index, |hosted| {
                 hosted.group.raft_mut().transfer_leader(&target)
             })?;
             CliAction::Answer(success_response())
         }
+
         Message::SnapshotRequest(request) => {
             CliAction::Snapshot(require_group_index(node, &request.group_id)?)
         }
@@ -313,11 +330,13 @@ fn plan_cli_request(node: &Rc<Node>, message: Message) -> Result<CliAction, Reje
                     format!("{} has no leader now", request.group_id),
                 )
             })?;
+
             CliAction::Answer(Message::GetLeaderResponse(jraft::GetLeaderResponse {
                 leader_id: leader.to_string(),
                 error_response: None,
             }))
         }
+
         Message::GetPeersRequest(request) => {
             let (group_index, current) = require_leadership(node, &request.group_id)?;
             let listed_names = |peers: &[PeerId]| {
@@ -333,12 +352,14 @@ fn plan_cli_request(node: &Rc<Node>, message: Message) -> Result<CliAction, Reje
                     peer_names(peers)
                 }
             };
+
             CliAction::Answer(Message::GetPeersResponse(jraft::GetPeersResponse {
                 peers: listed_names(&current.peers),
                 learners: listed_names(&current.learners),
                 error_response: None,
             }))
         }
+
         other => {
             return Err(Rejection(
                 ErrorCode::Invalid,

@@ -97,10 +97,12 @@ impl CliClient {
             Ok(call) => peers::await_response(call).await,
             Err(error) => Err(error),
         };
+
         let response = response.map_err(|error| CliError::NoAnswer {
             peer: peer.clone(),
             what: error.to_string(),
         })?;
+
         match error_in_response(&response) {
             Some(error) => Err(CliError::Refused {
                 peer: peer.clone(),
@@ -142,11 +144,13 @@ impl CliClient {
     pub async fn leader(&mut self, group: &str, members: &[PeerId]) -> Result<PeerId, CliError> {
         let mut responses = Vec::new();
         let mut is_transient = false;
+
         for member in members {
             let request = Message::GetLeaderRequest(GetLeaderRequest {
                 group_id: group.to_owned(),
                 peer_id: Some(member.to_string()),
             });
+
             match self.ask(member, &request).await {
                 Ok(Message::GetLeaderResponse(response)) => match response.leader_id.parse() {
                     Ok(leader) => return Ok(leader),
@@ -171,6 +175,7 @@ impl CliClient {
                 }
             }
         }
+
         Err(CliError::NoLeader {
             group: group.to_owned(),
             answers: responses.join("; "),

@@ -74,17 +74,20 @@ pub(crate) async fn run_clock_exchange(weak_node: Weak<Node>) {
         for peer in node.update_clock_peers() {
             tokio::task::spawn_local(node.poll_clock(peer));
         }
+
         let reading = node.clock.read();
         if std::mem::discriminant(&reading.state) != std::mem::discriminant(&last_state) {
             node.report_clock_state(reading, last_state);
         }
         last_state = reading.state;
+
         outvoted_rounds += 1;
         if reading.state != ClockState::Outvoted {
             outvoted_rounds = 0;
         } else if outvoted_rounds >= ROUNDS_BEFORE_HAND_OVER {
             node.hand_over_to_correct_clock();
         }
+
         drop(node);
         let is_checked = reading.state != ClockState::Unchecked;
         tokio::time::sleep(if is_checked {
@@ -115,18 +118,21 @@ impl Node {
     pub fn log_clocks(&self) -> Vec<LogClock> {
         let now_ms = self.clock.now_ms();
         let mut logs = Vec::new();
+
         self.for_each_group(|hosted| {
             logs.extend(hosted.machine.is_dated().then(|| LogClock {
                 log: hosted.name.clone(),
                 future_ms: hosted.machine.future_ms(now_ms),
             }));
         });
+
         for (log, external_log) in self.external_logs.borrow().iter() {
             logs.extend(external_log.is_dated().then(|| LogClock {
                 log: log.clone(),
                 future_ms: external_log.future_ms(now_ms),
             }));
         }
+
         logs.sort_by(|a, b| a.log.cmp(&b.log));
         logs
     }
@@ -159,6 +165,7 @@ impl Node {
                     .map(node_of),
             );
         });
+
         let external_logs = self.external_logs.borrow();
         let members = external_logs
             .values()
@@ -176,12 +183,14 @@ impl Node {
     fn poll_clock(&self, peer: PeerId) -> impl Future<Output = ()> + use<> {
         let (node_clock, sent_at) = (self.clock.clone(), clock::now());
         let response = self.call(&peer, CLOCK_CLASS, &[], REQUEST_TIMEOUT);
+
         async move {
             let wall_us = match response.await {
                 Ok(bytes) => bytes.as_ref().try_into().ok().map(u64::from_be_bytes),
                 Err(PeerError::Status(_)) => None,
                 Err(_) => return,
             };
+
             node_clock.with_guard(|guard, now| {
                 guard.record(
                     &peer.to_string(),
@@ -209,6 +218,7 @@ impl Node {
             }
             ClockState::Trusted | ClockState::Unchecked => {}
         }
+
         let path = self.shared.directory().path().join(HOLD_FILE);
         let store = move || store_hold(&path, reading);
         self.run_on_worker(&self.file_worker, store, |_, stored| {
@@ -225,6 +235,7 @@ impl Node {
             let node = node_of(peer).to_string();
             errors.iter().find(|(name, _)| *name == node)?.1
         };
+
         for group_index in 0..self.group_count() {
             self.with_group(group_index, |hosted| {
                 let status = hosted.group.raft().status();
@@ -235,12 +246,14 @@ impl Node {
                 let successor = successors
                     .filter_map(|follower| Some((error_us(&follower.peer)?.abs(), &follower.peer)))
                     .min();
+
                 if let (Role::Leader, Some((_, successor))) = (status.role, successor) {
                     // A transfer or a membership change may be in progress. The next round retries.
                     let _ = hosted.group.raft_mut().transfer_leader(successor);
                 }
             });
         }
+
         for external_log in self.external_logs.borrow().values() {
             external_log.hand_over();
         }

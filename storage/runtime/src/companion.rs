@@ -122,6 +122,7 @@ impl StartingCompanion {
             what: "cannot start the thread for retained entries".to_owned(),
             error,
         })?;
+
         let companion = Some(Companion::new(&seed));
         let (sender, loaded) = std_mpsc::channel();
         workers.spawn(0, async move || match Node::new(seed) {
@@ -131,6 +132,7 @@ impl StartingCompanion {
             }
             Err(error) => drop(sender.send(Err(error))),
         });
+
         Ok(Self {
             workers,
             companion,

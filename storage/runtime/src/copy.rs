@@ -150,6 +150,7 @@ impl LogCopy {
         if from > self.last.index {
             return Ok(Vec::new());
         }
+
         let io_error = |error| CopyError::Io(self.group.clone(), error);
         let started = Instant::now();
         loop {
@@ -158,6 +159,7 @@ impl LogCopy {
             if entries.first().is_some_and(|first| first.id.index == from) {
                 return Ok(entries);
             }
+
             if started.elapsed() > DISK_TIMEOUT {
                 let message = format!(
                     "entry {from} is no longer available because a snapshot replaced the log; try again"
@@ -190,6 +192,7 @@ impl NodeHandle {
     /// cannot be opened.
     pub fn copy_log(&self, group: &str, timeout: Duration) -> Result<Option<LogCopy>, CopyError> {
         let (host, started) = (self.of(group), Instant::now());
+
         loop {
             let (sender, receiver) = mpsc::channel();
             let name = group.to_owned();
@@ -202,6 +205,7 @@ impl NodeHandle {
                     let _ = sender.send(result.map(drop).map_err(|_| CopyError::NoLeader(name)));
                 }),
             });
+
             match receiver.recv().map_err(|_| CopyError::Stopped)? {
                 Err(CopyError::NoLeader(_)) if started.elapsed() < timeout => {
                     std::thread::sleep(RETRY_DELAY);
@@ -209,6 +213,7 @@ impl NodeHandle {
                 }
                 result => result?,
             }
+
             let (sender, receiver) = mpsc::channel();
             let name = group.to_owned();
             host.run(move |node| drop(sender.send(node.begin_copy(&name))));
@@ -231,6 +236,7 @@ impl Node {
         let Some(group_index) = self.group_index_of(group) else {
             return Ok(None);
         };
+
         let (reader, tasks) = (self.wal_reader_of(group_index), self.task_sender());
         self.with_group(group_index, |hosted| {
             let raft = hosted.group.raft();
@@ -238,9 +244,11 @@ impl Node {
             let Some(applied) = applied.filter(|_| !hosted.snapshots.is_loading) else {
                 return Err(io::ErrorKind::NotFound.into());
             };
+
             let compacted_index = raft.status().compacted.index;
             let required_files = hosted.required_files().into_iter().collect();
             let required_objects = hosted.machine.required_objects();
+
             let snapshots = &mut hosted.snapshots;
             let offered = snapshots.offered().map(|meta| meta.last);
             // If the state refers to log entries, use the snapshot only if the log starts after it.
@@ -250,6 +258,7 @@ impl Node {
             let state =
                 offered.map(|last| snapshot::open_verified_state(&snapshots.directory, last.index));
             let state = state.transpose()?;
+
             snapshots.open_copies += 1;
             Ok(Some(LogCopy {
                 group: hosted.name.clone(),

@@ -104,6 +104,7 @@ impl DialOptions {
         if self.jraft.iter().any(|address| address.listens_at(addr)) {
             return None;
         }
+
         let target_name = if self.names_node { node } else { "" }.to_owned();
         let tasks = tasks.clone();
         Some(std::sync::Arc::new(move || {
@@ -151,6 +152,7 @@ impl TokenHandshake {
         let dialer = self.dialer.as_mut();
         let dialer = dialer
             .ok_or_else(|| handshake_error(&"the system's random number generator failed"))?;
+
         let next_message = match response {
             None => Some(dialer.hello()),
             Some(response) => match response.head.kind {
@@ -166,9 +168,11 @@ impl TokenHandshake {
                     .map_err(|error| handshake_error(&error))?,
             },
         };
+
         let Some(message) = next_message else {
             return Ok(None);
         };
+
         let mut frame = Vec::new();
         let mut writer = FrameWriter::begin(
             &mut frame,

@@ -179,11 +179,13 @@ impl DataDirectory {
             let path = path.to_owned();
             move |error| DirectoryError::Io { path, error }
         };
+
         if !path.is_dir() {
             create_durably(path).map_err(io_error_at(path))?;
             // Restrict access, because logs contain secrets.
             fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(io_error_at(path))?;
         }
+
         let lock_path = path.join("lock");
         let identity_path = path.join("node");
         let log_path = path.join("wal");
@@ -199,9 +201,11 @@ impl DataDirectory {
                     || (name == "wal" && is_empty_directory(&log_path));
                 is_leftover || name == OF_FILE_SYSTEM
             });
+
         if !has_identity && !is_unused {
             return Err(DirectoryError::Foreign(path.to_owned()));
         }
+
         let lock = File::options()
             .create(true)
             .truncate(false)
@@ -217,6 +221,7 @@ impl DataDirectory {
                 },
             }
         })?;
+
         if has_identity {
             let text = read_identity(&identity_path)?;
             let mut lines = text.lines();
@@ -224,6 +229,7 @@ impl DataDirectory {
                 lines.next().unwrap_or_default(),
                 lines.next().unwrap_or_default(),
             );
+
             if version != format!("diwan {LAYOUT_VERSION}") {
                 return Err(DirectoryError::Version {
                     path: path.to_owned(),
@@ -238,6 +244,7 @@ impl DataDirectory {
                     wanted,
                 });
             }
+
             let stage = match lines.next() {
                 Some(LOG_CREATED_LINE) => LogStage::Begun,
                 Some(COPYING_LINE) => LogStage::Copying,
@@ -248,11 +255,13 @@ impl DataDirectory {
             let cluster = rest
                 .iter()
                 .find_map(|line| line.strip_prefix(CLUSTER_PREFIX));
+
             let is_log_missing =
                 !log_path.exists() || stage == LogStage::Begun && is_empty_directory(&log_path);
             if is_log_missing && stage != LogStage::Copying {
                 return Err(DirectoryError::LogGone(path.to_owned()));
             }
+
             Ok(Self {
                 path: path.to_owned(),
                 node: node.to_owned(),
@@ -350,6 +359,7 @@ impl DataDirectory {
     /// Returns the content of the `node` file.
     pub(crate) fn identity_text(&self) -> String {
         let mut lines = vec![format!("diwan {LAYOUT_VERSION}"), self.node.clone()];
+
         match self.stage {
             LogStage::New => {}
             LogStage::Begun => lines.push(LOG_CREATED_LINE.to_owned()),
@@ -380,6 +390,7 @@ impl DataDirectory {
             fs::rename(&temporary, &path)?;
             File::open(&self.path)?.sync_all()
         };
+
         write().map_err(|error| DirectoryError::Io {
             path: path.clone(),
             error,
@@ -430,12 +441,14 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("data");
         drop(DataDirectory::lock(&path, "a:1").unwrap());
+
         // The first start was interrupted before the log had any files.
         let mut directory = DataDirectory::lock(&path, "a:1").unwrap();
         fs::write(path.join("wal/1"), "").unwrap();
         directory.mark_log_created().unwrap();
         drop(directory);
         drop(DataDirectory::lock(&path, "a:1").unwrap());
+
         for damage in [
             |file: &Path| fs::remove_file(file),
             |file: &Path| fs::remove_dir(file.parent().unwrap()),
@@ -457,17 +470,20 @@ mod tests {
             DataDirectory::lock(&path, "a:1"),
             Err(DirectoryError::Locked(_))
         ));
+
         drop(locked);
         assert!(matches!(
             DataDirectory::lock(&path, "a:2"),
             Err(DirectoryError::OtherNode { .. })
         ));
         drop(DataDirectory::lock(&path, "a:1").unwrap());
+
         fs::write(path.join("node"), "diwan 9\na:1\n").unwrap();
         assert!(matches!(
             DataDirectory::lock(&path, "a:1"),
             Err(DirectoryError::Version { .. })
         ));
+
         fs::remove_file(path.join("node")).unwrap();
         fs::write(path.join("precious"), "").unwrap();
         assert!(matches!(

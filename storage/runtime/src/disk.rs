@@ -89,6 +89,7 @@ impl DiskThread {
         notify: impl Fn(DiskEvent) + Send + 'static,
     ) -> io::Result<Self> {
         marker.advance(wal.durable_position().segment);
+
         let (jobs, job_receiver) = mpsc::channel();
         let batch_bytes = BATCH_BYTES.min(u64::from(segment_bytes) / 4);
         let thread = thread::Builder::new()
@@ -101,6 +102,7 @@ impl DiskThread {
                     notify(DiskEvent::Failed(error));
                 }
             })?;
+
         Ok(Self {
             jobs: Some(jobs),
             thread: Some(thread),
@@ -138,6 +140,7 @@ fn run_disk_thread(
     let mut next_stats_at = Instant::now();
     let mut next_batch_at = Instant::now();
     let mut average_duration = Duration::ZERO;
+
     loop {
         let was_full = queue.is_disk_full();
         let first_job = if was_full {
@@ -148,6 +151,8 @@ fn run_disk_thread(
         if first_job == Err(RecvTimeoutError::Disconnected) {
             return Ok(());
         }
+
+        // Under load, this pause lets more writes accumulate, so that one sync covers them all.
         thread::sleep(next_batch_at.saturating_duration_since(Instant::now()));
         let batch_started = Instant::now();
         let (mut jobs, mut writes) = (0, 0);
@@ -158,10 +163,12 @@ fn run_disk_thread(
                 queue.push(group, write);
             }
         }
+
         let flushed = queue.flush(&mut wal)?;
         let sync_started = Instant::now();
         marker.advance(wal.sync()?.segment);
         let now = Instant::now();
+
         average_duration =
             (7 * average_duration + (now - batch_started).min(BATCH_DURATION_MAX)) / 8;
         next_batch_at = if jobs >= BUSY_JOBS_MIN {
@@ -169,6 +176,7 @@ fn run_disk_thread(
         } else {
             now
         };
+
         let written = flushed.bytes;
         let is_stats_due = now >= next_stats_at;
         if is_stats_due {
@@ -184,9 +192,11 @@ fn run_disk_thread(
             synced,
             wal: is_stats_due.then(|| wal.stats()),
         });
+
         if queue.is_disk_full() != was_full {
             notify(DiskEvent::Full(!was_full));
         }
+
         wal.maintain(MAINTENANCE_BYTES.max(2 * written))?;
     }
 }

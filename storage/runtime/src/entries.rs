@@ -62,11 +62,13 @@ impl EntryReader {
         {
             self.damage.report(&damage);
         }
+
         let entries = entries.map_err(io::Error::other)?;
         let Some(Payload::Data(data)) = entries.into_iter().next().map(|entry| entry.payload)
         else {
             return Ok(None);
         };
+
         let envelope = Envelope::read(&data).map_err(io::Error::other)?;
         Ok(Some((envelope.time, envelope.data)))
     }

@@ -44,6 +44,7 @@ impl Node {
             hosted.group.raft_mut().snapshot_refused(peer);
             return self.take_snapshot(group_index, hosted);
         };
+
         let reader = self.next_reader.get();
         self.next_reader.set(reader + 1);
         let path = snapshot::snapshot_path(&hosted.snapshots.directory, meta.last.index);
@@ -56,6 +57,7 @@ impl Node {
         self.snapshot_readers
             .borrow_mut()
             .insert(reader, snapshot_reader);
+
         tracing::info!(group = hosted.name, %peer, index = meta.last.index, "snapshot offered");
         let uri = format!("remote://{}:{}/{reader}", self.id.host(), self.id.port());
         hosted.group.raft_mut().offer_snapshot(peer, meta, uri);
@@ -71,6 +73,7 @@ impl Node {
         let started = Instant::now();
         let downloaded = self.download_snapshot(group_index, &fetch).await;
         self.with_group(group_index, |hosted| hosted.snapshots.fetched_bytes = 0);
+
         match downloaded {
             Ok((meta, bytes)) => {
                 if let Err(error) = self.install_snapshot(group_index, &fetch, &meta).await {
@@ -115,6 +118,7 @@ impl Node {
                 .run_file_io(move || std::fs::remove_dir_all(temporary))
                 .await?;
         }
+
         downloaded
     }
 
@@ -124,6 +128,7 @@ impl Node {
         fetch: &Fetch,
     ) -> Result<(SnapshotMeta, u64), FetchError> {
         let (from, reader) = parse_snapshot_uri(&fetch.request.uri)?;
+
         let mut list = Vec::new();
         loop {
             let offset = list.len() as i64;
@@ -139,11 +144,13 @@ impl Node {
                 break;
             }
         }
+
         let files = SnapshotFiles::read(list.into())?;
         let meta = wire::snapshot_meta_from_jraft(&files.meta.unwrap_or_default())?;
         if meta.last != fetch.request.meta.last {
             return Err(FetchError::OtherSnapshot);
         }
+
         let (directory, has_files, keeps_entries) = self.with_group(group_index, |hosted| {
             let snapshots = &hosted.snapshots;
             (
@@ -157,6 +164,7 @@ impl Node {
             let names = files.files.into_iter().map(|file| file.name);
             return Err(FetchError::OtherFiles(names.collect()));
         }
+
         let index = meta.last.index;
         let parent = directory.clone();
         let temporary = self
@@ -169,6 +177,7 @@ impl Node {
                 Ok::<_, io::Error>(temporary)
             })
             .await??;
+
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for file in files.files {
             let (target_directory, name) = (temporary.clone(), file.name.clone());
@@ -184,6 +193,7 @@ impl Node {
                 self.download_file(group_index, &from, reader, &file.name, data, bytes);
             let (checksum, downloaded) = downloaded.await?;
             bytes += downloaded;
+
             let found = snapshot::format_checksum(checksum);
             if let Some(wanted) = snapshot::listed_checksum(&file).filter(|wanted| *wanted != found)
             {
@@ -201,6 +211,7 @@ impl Node {
                 snapshot::list_entry(&file.name, checksum)
             });
         }
+
         if keeps_entries {
             let transfer = AttachmentTransfer {
                 group_index,
@@ -212,6 +223,7 @@ impl Node {
             self.download_missing_attachments(transfer, &mut bytes)
                 .await?;
         }
+
         let final_meta = meta.clone();
         self.run_file_io(move || {
             snapshot::commit_snapshot(&directory, &final_meta, entries, SnapshotSource::Fetched)
@@ -244,6 +256,7 @@ impl Node {
                     continue;
                 }
             };
+
             let (chunk, eof) = self
                 .request_chunk(from, reader, name, offset, count)
                 .await?;
@@ -251,6 +264,7 @@ impl Node {
             self.with_group(group_index, |hosted| {
                 hosted.snapshots.fetched_bytes = bytes_before + offset.unsigned_abs();
             });
+
             data = self
                 .run_file_io(move || data.write_all(&chunk).map(|()| data))
                 .await??;
@@ -276,6 +290,7 @@ impl Node {
             offset,
             read_partly: Some(true),
         });
+
         let mut attempt = 0;
         let mut waited = Duration::ZERO;
         loop {
@@ -299,6 +314,7 @@ impl Node {
                 Ok(other) => FetchError::Unexpected(other.class()),
                 Err(error) => FetchError::Peer(error),
             };
+
             attempt += u32::from(!matches!(error, FetchError::Throttled(_)));
             if attempt > RETRIES_MAX {
                 return Err(error);
@@ -325,6 +341,7 @@ impl Node {
         let Some((mut machine, directory)) = lent else {
             return Ok(());
         };
+
         let index = meta.last.index;
         let load = move || {
             let data = snapshot::open_state(&directory, index);
@@ -334,14 +351,17 @@ impl Node {
         let (machine, loaded, bytes) = self
             .run_on_worker_and_wait(&self.snapshot_worker, load)
             .await?;
+
         self.with_group(group_index, |hosted| {
             hosted.machine.give_back(machine);
             loaded?;
+
             hosted.snapshots.is_loading = false;
             hosted.snapshots.newest = Some(meta.clone());
             hosted.snapshots.older.clear();
             hosted.snapshots.newest_bytes = bytes;
             hosted.snapshots.log_bytes = 0;
+
             hosted.group.snapshot_installed(fetch.token, meta.clone());
             hosted.machine.event(&LogEvent::Restored { index });
             // The installed snapshot also satisfies snapshot requests made in the meantime.

@@ -140,6 +140,7 @@ impl NodeHandle {
     pub async fn stop(&self) {
         let started = Instant::now();
         let handed_over = self.ask_each(|node| node.hand_over_all()).await;
+
         // Keep running for a limited time, because the other members may need this node's vote.
         for (thread, mut groups) in self
             .thread_handles()
@@ -152,6 +153,7 @@ impl NodeHandle {
                 groups = leaderless.await.unwrap_or_default();
             }
         }
+
         let server = self
             .server
             .lock()
@@ -160,7 +162,9 @@ impl NodeHandle {
         if let Some(server) = server {
             server.stop(Duration::from_secs(1)).await;
         }
+
         self.ask_each(|node| node.stop()).await;
+
         // The channel closes when the node is dropped. A file read in progress may delay that.
         let mut failed = self.failed.clone();
         let node_dropped = async { while failed.changed().await.is_ok() {} };

@@ -71,12 +71,14 @@ impl NodeHandler {
         let Some(nonce) = dial::generate_nonce() else {
             return incoming.responder.send_status(Status::Error);
         };
+
         let response = self.handshake.borrow_mut().handle_request(
             node.admission.token.as_ref(),
             &peers::node_of(&node.id).to_string(),
             nonce,
             incoming.frame.content,
         );
+
         let class = hello::CLASS.as_bytes();
         let sent = incoming.responder.send(Status::Success, class, |writer| {
             writer.content().extend_from_slice(&response.encode());
@@ -84,6 +86,7 @@ impl NodeHandler {
         if let Err(error) = sent {
             tracing::warn!(%error, "the handshake response does not fit in a frame");
         }
+
         if let hello::Message::Refused(reason) = response {
             let connection = incoming.responder.connection();
             node.admission
@@ -128,19 +131,23 @@ impl NodeHandler {
 impl Handler for NodeHandler {
     fn request(&self, mut incoming: Incoming<'_>) {
         let Some(node) = &self.node else { return };
+
         let class = incoming.frame.class;
         if class == hello::CLASS.as_bytes() {
             return self.handle_handshake(node, incoming);
         }
+
         let caller = self.caller_status(node, &incoming.responder);
         if class == NAME_CLASS.as_bytes() && matches!(caller, Caller::Member) {
             return service::respond_text(incoming.responder, &node.id.to_string());
         }
+
         let ip = incoming.responder.connection().remote().ip();
         let trust = node.trust_of_address(ip);
         if !is_request_allowed(node, trust, ip, class) {
             return self.reject_address(node, incoming, NOT_A_MEMBER);
         }
+
         if class == batch::CLASS.as_bytes() {
             if !node.admission.admits(caller, None) {
                 return self.reject_unauthenticated(node, &mut incoming.responder);
@@ -153,6 +160,7 @@ impl Handler for NodeHandler {
                 traffic::decode_batch(incoming.frame.content),
             );
         }
+
         if class.starts_with(b"diwan.") {
             return match caller {
                 Caller::Member => {
@@ -161,6 +169,7 @@ impl Handler for NodeHandler {
                 Caller::Untokened(_) => self.reject_unauthenticated(node, &mut incoming.responder),
             };
         }
+
         if !class.starts_with(JRAFT_PREFIX) {
             match &self.app {
                 Some(app) => app(node, incoming),
@@ -168,10 +177,12 @@ impl Handler for NodeHandler {
             }
             return;
         }
+
         // Do not decode messages from unauthenticated senders.
         if !node.admission.admits(caller, None) {
             return self.reject_unauthenticated(node, &mut incoming.responder);
         }
+
         match Message::decode(class, Bytes::copy_from_slice(incoming.frame.content)) {
             Ok(message) if trust != Trust::Operator && cli::describe_change(&message).is_some() => {
                 self.reject_address(node, incoming, NOT_AN_OPERATOR);
@@ -218,19 +229,23 @@ fn is_request_allowed(node: &Node, trust: Trust, ip: IpAddr, class: &[u8]) -> bo
     if matches!(trust, Trust::Operator | Trust::Member) {
         return true;
     }
+
     if !class.starts_with(b"diwan.") && !class.starts_with(JRAFT_PREFIX) {
         // The application authenticates its own requests.
         return true;
     }
+
     if trust == Trust::None {
         return false;
     }
+
     let is_replication = class == batch::CLASS.as_bytes()
         || class.ends_with(b"$AppendEntriesRequest")
         || class.ends_with(b"$InstallSnapshotRequest");
     if is_replication && let Some(filter) = &node.admission.filter {
         filter.record_first_leader(ip);
     }
+
     is_replication || class.ends_with(b"$PingRequest")
 }
 
@@ -245,6 +260,7 @@ fn deferred_responder(
         // The connection need not be drained on shutdown, because members resend lost requests.
         responder.connection().set_may_end_any_time();
     }
+
     let change = cli::describe_change(request).map(|change| (node.clone(), change));
     Box::new(move |response| {
         if let Some((node, change)) = change
@@ -292,6 +308,7 @@ fn relay_to_companion(
             respond(error_response(UNAUTHENTICATED_CODE, UNPROVED_TEXT.into()));
         }
     });
+
     tokio::task::spawn_local(async { response.await.map(respond) });
 }
 
@@ -308,6 +325,7 @@ fn serve_jraft_request(node: &Rc<Node>, message: Message, respond: ResponseCallb
             other => node.operate(other, respond),
         };
     };
+
     match wire::decode_request(message) {
         Ok(request) => node.handle_raft_request(request, ReplyTarget::Frame(respond, kind)),
         Err(error) => {
@@ -339,6 +357,7 @@ async fn serve_snapshot_chunk(node: &Rc<Node>, request: GetFileRequest) -> Messa
             reader.last_used_at = Instant::now();
             (reader.group, reader.index, reader.path.clone())
         });
+
     let file_error = |code: i32, reason: String| {
         let error = ErrorResponse {
             error_code: code,
@@ -349,6 +368,7 @@ async fn serve_snapshot_chunk(node: &Rc<Node>, request: GetFileRequest) -> Messa
             ..GetFileResponse::default()
         })
     };
+
     let Some((group_index, index, path)) = reader else {
         return file_error(
             1012,
@@ -358,6 +378,7 @@ async fn serve_snapshot_chunk(node: &Rc<Node>, request: GetFileRequest) -> Messa
     if request.count <= 0 || request.offset < 0 {
         return file_error(1000, "invalid count or offset".into());
     }
+
     let wanted = request.count.min(CHUNK_BYTES_MAX);
     let lists_attachments = request.filename.starts_with(attachments::LIST_PREFIX);
     let count = if request.filename == SNAPSHOT_META_FILE || lists_attachments {
@@ -378,15 +399,18 @@ async fn serve_snapshot_chunk(node: &Rc<Node>, request: GetFileRequest) -> Messa
             }
         }
     };
+
     if request.filename == SNAPSHOT_META_FILE && request.offset == 0 && node.repairs_snapshots {
         // The receiver rejects a corrupt snapshot, so this node must not offer it forever.
         tokio::task::spawn_local(node.clone().verify_snapshot(group_index, index));
     }
+
     let required = if lists_attachments {
         node.with_group(group_index, |hosted| hosted.required_files())
     } else {
         Vec::new()
     };
+
     let work = move || -> std::io::Result<GetFileResponse> {
         if request.filename == SNAPSHOT_META_FILE {
             let list = snapshot::encoded_file_list(&path)?;
@@ -401,6 +425,7 @@ async fn serve_snapshot_chunk(node: &Rc<Node>, request: GetFileRequest) -> Messa
                 end_offset == list.len(),
             ));
         }
+
         let group_directory = path.parent().unwrap_or(&path);
         if let Some(after) = request.filename.strip_prefix(attachments::LIST_PREFIX) {
             return Ok(chunk_response(
@@ -408,6 +433,7 @@ async fn serve_snapshot_chunk(node: &Rc<Node>, request: GetFileRequest) -> Messa
                 true,
             ));
         }
+
         let mut file = if let Some(wanted) = request.filename.strip_prefix(attachments::FILE_PREFIX)
         {
             attachments::open_by_size_and_name(group_directory, wanted)?
@@ -419,6 +445,7 @@ async fn serve_snapshot_chunk(node: &Rc<Node>, request: GetFileRequest) -> Messa
                 "no such file in the snapshot",
             ));
         };
+
         let length = file.metadata()?.len();
         file.seek(SeekFrom::Start(request.offset.unsigned_abs()))?;
         let mut data = Vec::new();
@@ -426,6 +453,7 @@ async fn serve_snapshot_chunk(node: &Rc<Node>, request: GetFileRequest) -> Messa
         let is_eof = request.offset.unsigned_abs() + data.len() as u64 >= length;
         Ok(chunk_response(data.into(), is_eof))
     };
+
     match node.run_file_io(work).await.and_then(|read| read) {
         Ok(response) => Message::GetFileResponse(response),
         // The follower treats code 1014 as a sender that has no attachments.

@@ -62,6 +62,7 @@ impl NodeMetrics {
         self.groups.extend(companion.groups);
         self.groups.sort_by(|a, b| a.name.cmp(&b.name));
         self.entries_disk = Some(companion.disk);
+
         self.batches_sent.0 += companion.batches_sent.0;
         self.batches_sent.1 += companion.batches_sent.1;
         self.malformed += companion.malformed;
@@ -70,10 +71,12 @@ impl NodeMetrics {
         self.refused_steps += companion.refused_steps;
         self.untokened += companion.untokened;
         self.hellos_failed += companion.hellos_failed;
+
         self.held.cache_bytes += companion.held.cache_bytes;
         self.held.uncommitted_bytes += companion.held.uncommitted_bytes;
         self.held.proposals += companion.held.proposals;
         self.held.log_entries += companion.held.log_entries;
+
         self.cache_trims += companion.cache_trims;
         self.snapshots_damaged += companion.snapshots_damaged;
         self.pieces_delayed += companion.pieces_delayed;

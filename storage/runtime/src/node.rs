@@ -160,6 +160,7 @@ impl Node {
             companion_jraft,
             main,
         } = seed;
+
         let now = clock::now();
         let start_timeout =
             START_TIMEOUT_PER_GROUP * u32::try_from(groups.len()).unwrap_or(u32::MAX);
@@ -170,6 +171,7 @@ impl Node {
             .map(|(group, ..)| group.jraft.clone())
             .chain([companion_jraft])
             .collect();
+
         let mut hosted = Vec::new();
         let mut names = HashMap::new();
         let mut wal_ids = HashMap::new();
@@ -186,6 +188,7 @@ impl Node {
                 random: random(),
             });
             config.commit_delay = COMMIT_DELAY;
+
             let mut machine = Applier::new((group.machine)(), group.plain);
             machine.set_wall_clock(options.clock.shared());
             let newest = start.snapshot.clone();
@@ -206,6 +209,7 @@ impl Node {
                     index: meta.last.index,
                 });
             }
+
             names.insert(group.name.clone(), hosted.len());
             wal_ids.insert(group_id(&group.name), hosted.len());
             hosted.push(HostedGroup {
@@ -250,6 +254,7 @@ impl Node {
                 name: group.name,
             });
         }
+
         let thread_error = |what: &str| {
             let what = what.to_owned();
             move |error| StartError::Io { what, error }
@@ -270,10 +275,12 @@ impl Node {
                 counts,
             });
         }
+
         let files = spawn_worker("diwan-files")
             .map_err(thread_error("cannot start the file I/O thread"))?;
         let snapshots = spawn_worker("diwan-snapshots")
             .map_err(thread_error("cannot start the snapshot thread"))?;
+
         let first_reader = i64::try_from(options.seed >> 2).unwrap_or(1);
         let node = Rc::new(Self {
             id: options.id,
@@ -313,6 +320,7 @@ impl Node {
             counts: NodeCounters::default(),
             admission: Admission::new(options.token, jraft).with_filter(options.members_only),
         });
+
         node.record_if_log_started();
         Ok(node)
     }
@@ -320,6 +328,7 @@ impl Node {
     pub(crate) fn start_groups(self: &Rc<Self>, workers: Workers, dialing: DialOptions) {
         let peers = PeerConnections::new(workers, self.tasks.clone(), dialing);
         let _ = self.peers.set(RefCell::new(peers));
+
         tokio::task::spawn_local(version::upgrade_log_versions(Rc::downgrade(self)));
         if let Some(filter) = self.admission.filter.clone() {
             tokio::task::spawn_local(address_filter::refresh_address_filter(
@@ -333,6 +342,7 @@ impl Node {
             self.update_clock_peers();
             tokio::task::spawn_local(clock_exchange::run_clock_exchange(Rc::downgrade(self)));
         }
+
         self.wake.notify_one();
     }
 
@@ -350,6 +360,7 @@ impl Node {
             } else {
                 Time::NEVER
             };
+
             let delay = deadline.since(clock::now()).min(Duration::from_secs(3600));
             tokio::select! {
                 biased;
@@ -372,10 +383,12 @@ impl Node {
             let now = clock::now();
             let mut callbacks: Vec<Box<dyn FnOnce()>> = Vec::new();
             let mut jobs: Vec<WriteJob> = self.wal_writers.iter().map(|_| Vec::new()).collect();
+
             self.mark_expired_timers(now);
             let expired = self.open_requests.borrow_mut().expire(now);
             self.fail_unanswered_requests(expired);
             let next_ping_at = self.send_due_pings(now);
+
             let mut groups = self.hosted.borrow_mut();
             for group_index in self.dirty_groups.take() {
                 let hosted = &mut groups[group_index];
@@ -389,6 +402,7 @@ impl Node {
                     let job = &mut jobs[hosted.wal_index];
                     self.perform_ready(group_index, hosted, ready, job, &mut callbacks);
                 }
+
                 self.budget
                     .borrow_mut()
                     .set_usage(group_index, hosted.resource_usage());
@@ -400,12 +414,14 @@ impl Node {
                         .push(Reverse((hosted.timer, group_index)));
                 }
             }
+
             self.trim_caches(&mut groups);
             let longest = self.budget.borrow_mut().longest_log();
             if let Some(group_index) = longest {
                 self.shorten_log(group_index, &mut groups[group_index]);
             }
             drop(groups);
+
             self.outboxes.borrow_mut().flush();
             for (wal_index, job) in self.wal_writers.iter().zip(jobs) {
                 if !job.is_empty() {
@@ -413,6 +429,7 @@ impl Node {
                     wal_index.disk.submit(job);
                 }
             }
+
             // Run the callbacks now that no group is borrowed, because they may submit new
             // requests.
             if callbacks.is_empty() {
@@ -453,6 +470,7 @@ impl Node {
                 // This entry was superseded by an earlier deadline.
                 continue;
             }
+
             hosted.timer = Time::NEVER;
             if now >= hosted.deadline {
                 self.mark_dirty(group_index, hosted);
@@ -486,8 +504,10 @@ impl Node {
         for event in ready.events {
             self.handle_raft_event(hosted, event, callbacks);
         }
+
         self.apply_committed(group_index, hosted, ready.apply, callbacks);
         self.complete_proposals_and_reads(hosted, ready.outcomes, ready.reads, callbacks);
+
         for read in ready.read_back {
             let (reader, wal_id) = (
                 self.wal_writers[hosted.wal_index].reader.clone(),
@@ -509,6 +529,7 @@ impl Node {
                 },
             );
         }
+
         for peer in ready.offers {
             self.offer_snapshot_to(group_index, hosted, &peer);
         }
@@ -532,6 +553,7 @@ impl Node {
                 } else {
                     tracing::info!(group = hosted.name, node = %self.id, ?role, term, leader = name, "Raft role changed");
                 }
+
                 if role != Role::Leader {
                     hosted.leading_at = None;
                     if let Some(epoch) = hosted.envelope_writer.end() {
@@ -546,7 +568,9 @@ impl Node {
                     });
                 }
             }
+
             Event::Leading { term, index } => hosted.leading_at = Some((term, index)),
+
             Event::Configuration {
                 configuration,
                 index,
@@ -562,6 +586,7 @@ impl Node {
                         .event(&LogEvent::Members { voters, learners });
                 }
             }
+
             Event::ChangeEnded(result) => {
                 tracing::info!(group = hosted.name, node = %self.id, ?result, "membership change finished");
                 for callback in hosted.change_callbacks.drain(..) {
@@ -569,6 +594,7 @@ impl Node {
                     callbacks.push(Box::new(move || callback(result)));
                 }
             }
+
             Event::TransferFailed(to) => {
                 tracing::warn!(group = hosted.name, node = %self.id, %to, "leadership transfer timed out");
             }
@@ -627,6 +653,7 @@ impl Node {
                 self.wal_writers[wal_index]
                     .counts
                     .record(synced.as_ref(), wal);
+
                 for (wal_id, sequence) in flushed.hard_states {
                     self.with_raft_by_wal_id(wal_id, |raft| raft.hard_state_persisted(sequence));
                 }
@@ -640,6 +667,7 @@ impl Node {
                 } else {
                     tracing::info!(node = %self.id, "the disk has free space again")
                 }
+
                 for group_index in 0..self.group_indexes.len() {
                     self.with_group(group_index, |hosted| {
                         if hosted.wal_index == wal_index {
@@ -664,11 +692,13 @@ impl Node {
     pub fn fail(&self, reason: String) {
         tracing::error!(node = %self.id, reason, "this node has failed");
         self.responders.borrow_mut().clear();
+
         let is_first_failure = self.failed.send_if_modified(|failed| {
             let is_first_failure = failed.is_none();
             failed.get_or_insert(reason.clone());
             is_first_failure
         });
+
         if is_first_failure {
             // Notify the state machines later, because the caller may have borrowed a group.
             let companion = self.companion.as_ref().map(|companion| &companion.tasks);
@@ -704,6 +734,7 @@ impl Node {
                 raft.hand_over();
             });
         }
+
         handed_over
     }
 
@@ -730,6 +761,7 @@ impl Node {
                 Err(error) => Some((done, error)),
             }
         });
+
         self.publish_members();
         if let Some((done, error)) = rejected {
             done(Err(error));
@@ -763,6 +795,7 @@ impl Node {
         let (hosted, now) = (self.hosted.borrow(), self.clock.trusted_clocks());
         let mut groups: Vec<GroupMetrics> = hosted.iter().map(|group| group.metrics(now)).collect();
         groups.sort_by(|left, right| left.name.cmp(&right.name));
+
         NodeMetrics {
             id: self.id.clone(),
             groups,

@@ -121,6 +121,7 @@ impl PeerConnections {
         let address_error = |error| PeerError::Address(node.to_string(), error);
         let tls = self.dialing.tls_for_host(node.host());
         let tls = tls.map_err(|error| address_error(error.to_string()))?;
+
         let tasks = self.tasks.clone();
         let options = ClientOptions {
             reconnect: (Duration::from_millis(20), Duration::from_millis(500)),
@@ -139,6 +140,7 @@ impl PeerConnections {
             events: Some(connection_event_handler(node.clone(), self.tasks.clone())),
             ..ClientOptions::default()
         };
+
         let client = Client::connect_on(&self.workers, 0, addr, options);
         let entry = self.clients.entry(node.clone());
         Ok(&entry.insert_entry((addr, client)).into_mut().1)
@@ -222,6 +224,7 @@ impl PeerConnections {
         write: impl FnOnce(&mut Vec<u8>, u32) -> Result<(), CallError>,
     ) -> Result<Call, PeerError> {
         let node = node_of(to);
+
         let client = match (self.clients.get(&node), literal_address(&node)) {
             (Some((_, client)), _) => client,
             (None, Some(addr)) => self.connect(&node, addr)?,
@@ -353,10 +356,12 @@ mod tests {
         let mut peers = PeerConnections::new(workers, tasks, DialOptions::default());
         let peer = PeerId::new("localhost", 1);
         let ping = Message::PingRequest(PingRequest { send_timestamp: 1 });
+
         let call = |peers: &mut PeerConnections| {
             let call = peers.call(&peer, &ping, Duration::from_secs(1));
             call.map(drop)
         };
+
         let still_resolving = Err(PeerError::LookedUp(peer.clone()));
         let local = LocalSet::new();
         local
@@ -365,6 +370,7 @@ mod tests {
                 assert_eq!(call(&mut peers), still_resolving);
                 assert!(resolutions.recv().await.is_some());
                 assert!(resolutions.try_recv().is_err(), "looked up twice");
+
                 let [old, new] = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 1)));
                 assert!(!peers.update_addresses(&peer, &[old]));
                 assert_eq!(call(&mut peers), Ok(()));

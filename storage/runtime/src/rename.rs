@@ -27,6 +27,7 @@ pub fn rename<'a>(
     if node_of(path).is_none_or(|node| node == to.to_string()) {
         return Ok(());
     }
+
     let mut stopped = Stopped::open(path)?;
     let mut changes = Vec::new();
     for name in logs {
@@ -34,6 +35,7 @@ pub fn rename<'a>(
         let Some(members) = log.members().filter(|members| !members.is_empty()) else {
             continue;
         };
+
         let others = members.members().into_iter();
         let others = others.filter(|peer| !stopped.is(peer) && peer != to);
         let others: Vec<String> = others.map(|peer| peer.to_string()).collect();
@@ -45,6 +47,7 @@ pub fn rename<'a>(
                 others: others.join(", "),
             }));
         }
+
         let configuration_entry = Entry {
             id: LogId {
                 term: log.term(),
@@ -54,6 +57,7 @@ pub fn rename<'a>(
         };
         changes.push((name, configuration_entry));
     }
+
     for (name, entry) in changes {
         stopped.append(name, vec![entry])?;
     }

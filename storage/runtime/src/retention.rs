@@ -83,6 +83,7 @@ impl SnapshotState {
             // Do not compact while a copy is being read. The next snapshot will compact the log.
             return (self.open_copies == 0).then_some((meta.last.index, self.keep_entries));
         }
+
         self.older.extend(previous);
         let oldest_needed = oldest_needed.unwrap_or(u64::MAX);
         let is_before_needed = |meta: &&SnapshotMeta| meta.last.index < oldest_needed;
@@ -94,6 +95,7 @@ impl SnapshotState {
             let previous = self.older.iter().take_while(is_before_needed);
             previous.count().checked_sub(1)
         };
+
         self.older.drain(..base_position.unwrap_or(0));
         while self.older.len() > OLDER_MAX {
             // Drop the snapshot whose neighbors are closest together.
@@ -105,6 +107,7 @@ impl SnapshotState {
             let smallest_gap = smallest_gap.map_or(0, |(position, _)| position);
             self.older.remove(smallest_gap + 1);
         }
+
         base_position?;
         self.offered().map(|meta| (meta.last.index, 0))
     }
@@ -171,6 +174,7 @@ mod tests {
             add_and_collect_compactions(&mut snapshots, additions),
             [0, 0, 10, 30]
         );
+
         for oldest_needed in [1, 100] {
             let mut snapshots = entry_retaining_state();
             snapshots.open_copies = 1;

@@ -44,6 +44,7 @@ impl ServiceReply {
 
     fn finish(&mut self, content: Option<Bytes>) {
         let Some(slot) = self.slot.take() else { return };
+
         // The node's thread exits only when the process shuts down.
         let _ = self.tasks.send(Box::new(move |node| {
             let Some(mut responder) = node.unpark_responder(slot) else {
@@ -52,6 +53,7 @@ impl ServiceReply {
             let Some(content) = content else {
                 return responder.send_status(Status::Error);
             };
+
             let sent = responder.send(Status::Success, &[], |writer| {
                 writer.content().extend_from_slice(&content);
             });
@@ -116,33 +118,40 @@ impl Node {
         if class == PROPOSE_CLASS.as_bytes() {
             return self.handle_forwarded_proposal(content, responder);
         }
+
         if class == VERSION_CLASS.as_bytes() {
             let log = String::from_utf8_lossy(content);
             let (name, reply) = (log.to_string(), self.deferred_reply(responder));
             return self.on_thread_of(&log, move |node| node.respond_with_version(&name, reply));
         }
+
         if class == OPEN_COPY_CLASS.as_bytes() {
             return self.serve_copy(content, self.deferred_reply(responder));
         }
+
         if class == CONFIRM_LEADER_CLASS.as_bytes() {
             let group = String::from_utf8_lossy(content);
             let name = group.to_string();
             let reply = self.deferred_reply(responder);
             return self.on_thread_of(&group, move |node| node.confirm_leadership(name, reply));
         }
+
         if class == MEMBERS_CLASS.as_bytes() {
             let names: Vec<String> = self.member_nodes().iter().map(PeerId::to_string).collect();
             return respond_text(responder, &names.join("\n"));
         }
+
         if class == clock_exchange::CLOCK_CLASS.as_bytes() {
             return clock_exchange::respond_with_clock(responder);
         }
+
         let handler = std::str::from_utf8(class).ok();
         let handler = handler.and_then(|class| self.services.borrow().get(class).cloned());
         let Some(handler) = handler else {
             // The service may not have registered its handler yet.
             return responder.send_status(Status::NoProcessor);
         };
+
         responder.connection().set_may_end_any_time();
         handler(
             Bytes::copy_from_slice(content),
@@ -335,6 +344,7 @@ impl NodeHandle {
                 taken();
             }
         });
+
         let result = receiver.await.unwrap_or(Err(ProposalError::Unknown));
         let leader = match result {
             Ok(committed) => return Ok(committed),
@@ -351,9 +361,11 @@ impl NodeHandle {
             }
             Err(error) => return Err(ProposeError::Refused(error.to_string())),
         };
+
         let leader: PeerId = leader
             .and_then(|leader| leader.parse().ok())
             .ok_or(ProposeError::NoLeader)?;
+
         let content = encode_proposal(group, &command);
         match host
             .call(leader, PROPOSE_CLASS, content, PROPOSE_TIMEOUT)
@@ -384,6 +396,7 @@ impl NodeHandle {
             let response = node.call(&to, class, &content, timeout);
             tokio::task::spawn_local(async { drop(sender.send(response.await)) });
         });
+
         let stopped = || ServiceError::NoAnswer("the node has stopped".into());
         let response = receiver.await.map_err(|_| stopped())?;
         response.map_err(ServiceError::from)

@@ -43,9 +43,11 @@ pub(crate) fn recover_snapshots(
         path: directory.to_owned(),
         what: error.to_string(),
     };
+
     if !directory.exists() {
         return Ok(Vec::new());
     }
+
     let mut indexes = Vec::new();
     for entry in fs::read_dir(directory).map_err(to_start_error)?.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -61,6 +63,7 @@ pub(crate) fn recover_snapshots(
         }
     }
     indexes.sort_unstable();
+
     let first_kept = if keeps_older {
         0
     } else {
@@ -72,6 +75,7 @@ pub(crate) fn recover_snapshots(
         if indexes.last() != Some(index) && has_missing_files(&path) {
             continue;
         }
+
         let corrupt = |message: String| StartError::Snapshot {
             path: path.clone(),
             what: message,
@@ -80,6 +84,7 @@ pub(crate) fn recover_snapshots(
         let meta = wire::snapshot_meta_from_jraft(&files.meta.unwrap_or_default());
         metas.push(meta.map_err(|error| corrupt(error.to_string()))?);
     }
+
     for old in &indexes[..first_kept] {
         remove_snapshot(directory, *old).map_err(to_start_error)?;
     }
@@ -235,12 +240,14 @@ fn read_and_verify(
         let result = read(&mut files);
         return io::copy(&mut files, &mut io::sink()).and(result);
     }
+
     let wanted = data_file_checksum(&read_file_list(&snapshot_path(directory, index))?);
     let mut data = ChecksumReader {
         file: open_data_file(directory, index)?,
         checksum: 0,
     };
     let result = read(&mut data);
+
     // Read the rest to complete the checksum. A mismatch takes precedence, because it best explains
     // a failed restore.
     io::copy(&mut data, &mut io::sink())?;
@@ -296,6 +303,7 @@ impl Read for MultiFileReader {
             if bytes > 0 || buffer.is_empty() {
                 return Ok(bytes);
             }
+
             if let Some((entry, file)) = &mut self.current {
                 let bytes = file.read(buffer)?;
                 if bytes > 0 {
@@ -309,10 +317,12 @@ impl Read for MultiFileReader {
                     ));
                 }
             }
+
             let Some(entry) = self.remaining.next() else {
                 self.current = None;
                 return Ok(0);
             };
+
             let file = File::open(file_path(&self.path, &entry.name))?;
             self.header_bytes = io::Cursor::new(file_head(&entry.name, file.metadata()?.len()));
             let file = BufReader::with_capacity(1 << 20, file);
@@ -446,6 +456,7 @@ pub(crate) fn write_snapshot(
             Ok(vec![list_entry(DATA_FILE, data.sync()?)])
         })
     };
+
     match written {
         Ok(files) => commit_snapshot(directory, meta, files, SnapshotSource::Taken),
         Err(error) => {
@@ -506,6 +517,7 @@ impl Write for FileSplitter {
             self.finish_file_if_complete()?;
             return Ok(accepted);
         }
+
         // Headers are short and rare, so read them byte by byte.
         let Some((first, _)) = bytes.split_first() else {
             return Ok(0);
@@ -515,6 +527,7 @@ impl Write for FileSplitter {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(1),
             header => header?,
         };
+
         if let Some((name, bytes_left)) = header {
             let list = SnapshotFiles {
                 meta: Some(diwan_jraft::SnapshotMeta::default()),
@@ -603,6 +616,7 @@ pub(crate) fn commit_snapshot(
     let index = meta.last.index;
     let temporary = temporary_path(directory, index, source);
     sync_directories(&temporary.join(FILES_DIRECTORY))?;
+
     let files = SnapshotFiles {
         meta: Some(wire::snapshot_meta_to_jraft(meta)),
         files,
@@ -613,6 +627,7 @@ pub(crate) fn commit_snapshot(
     file.write_all(&list)?;
     file.sync_all()?;
     File::open(&temporary)?.sync_all()?;
+
     let path = snapshot_path(directory, index);
     if path.exists() {
         if matches!(source, SnapshotSource::Fetched) && verify_checksum(directory, index).is_ok() {
@@ -622,6 +637,7 @@ pub(crate) fn commit_snapshot(
         }
         remove_snapshot(directory, index)?;
     }
+
     fs::rename(&temporary, &path)?;
     File::open(directory)?.sync_all()
 }

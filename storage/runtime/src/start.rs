@@ -134,6 +134,7 @@ impl NodeResources {
         if !self.options.entries_thread || !has_other_groups || self.wals.len() < 2 {
             return Ok(None);
         }
+
         let groups = self
             .groups
             .extract_if(.., |(group, ..)| group.keeps_entries);
@@ -154,6 +155,7 @@ impl NodeResources {
             companion_jraft: Vec::new(),
             main: Some(self.tasks.clone()),
         };
+
         let jraft = resources.groups.iter().flat_map(|(group, ..)| &group.jraft);
         self.companion_jraft.extend(jraft);
         self.companion = Some(Companion::new(&resources));
@@ -169,11 +171,13 @@ impl NodeResources {
 /// Nothing keeps running after an error.
 pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHandle, StartError> {
     check_distinct_ids(groups.iter().map(|group| group.name.as_str()), group_id)?;
+
     let mut directory = DataDirectory::lock(&options.data, &options.id.to_string())?;
     let io_error = |what: &str| {
         let what = what.to_owned();
         move |error| StartError::Io { what, error }
     };
+
     let (path, wal) = (directory.path().join("wal"), options.wal);
     let keeps_entries = groups.iter().any(|group| group.keeps_entries);
     let entries = keeps_entries
@@ -193,10 +197,12 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
         }
         Ok::<_, StartError>(logs)
     })?;
+
     directory.mark_log_created()?;
     if keeps_entries {
         directory.mark_entries_created()?;
     }
+
     let damage = DamageList::default();
     let stored_groups = Vec::from_iter(groups.iter().map(|group| {
         let (wal, recovery) = &logs[usize::from(group.keeps_entries)];
@@ -212,6 +218,7 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
         }
     }));
     integrity::repair_snapshots(&options, &stored_groups, &damage)?;
+
     let mut recovered_groups: Vec<(GroupOptions, Start, _, _)> = Vec::new();
     for mut group in groups {
         let predecessor = recovered_groups
@@ -222,6 +229,7 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
             group.initial = Configuration::of(members.peers.clone());
             group.begins_with_all = true;
         }
+
         let path = directory
             .path()
             .join("groups")
@@ -230,11 +238,13 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
         let newest = older.pop();
         let wal_id = group_id(&group.name);
         let (wal, recovery) = &logs[usize::from(group.keeps_entries)];
+
         let start = store::build_start_state(&wal.reader(), wal_id, &recovery.groups, newest)
             .map_err(|error| StartError::Store {
                 group: group.name.clone(),
                 error,
             })?;
+
         // Ignore snapshots from before the start of the log, because a member could not catch up
         // from them. The next snapshot deletes their files.
         older.retain(|meta| meta.last.index >= start.log.compacted.index);
@@ -245,8 +255,10 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
         } else if group.keeps_entries {
             snapshot::check_complete(&path, start.log.compacted.index)?;
         }
+
         recovered_groups.push((group, start, path, older));
     }
+
     let bootstraps_with_majority = |(group, start, ..): &(GroupOptions, Start, _, _)| {
         start.members().is_none() && group.initial.peers.len() > 2 && !group.begins_with_all
     };
@@ -255,12 +267,14 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
             "this node has no data and will bootstrap a new cluster with any majority of empty peers, even if another peer has data. Set raft.begin_with_all, or add nodes with --join"
         );
     }
+
     clock_exchange::resume_hold(&options.clock, directory.path());
     let addr = match options.listen {
         Some(addr) => addr,
         None => resolve_own_address(&options.id)
             .map_err(io_error("cannot resolve this node's own address"))?,
     };
+
     let mut server_options = options.server.clone();
     server_options.workers = Some(1);
     if let Some(tls) = &options.tls {
@@ -269,6 +283,7 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
             server_options.without_tls = diwan_net::WithoutTls::Serve;
         }
     }
+
     let dialing = DialOptions {
         token: options.token.clone(),
         tls: options.tls.as_ref().and_then(NodeTls::for_dialing),
@@ -278,10 +293,12 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
             .collect(),
         names_node: true,
     };
+
     let stored = logs
         .iter()
         .flat_map(|(_, recovery)| recovery.groups.keys().copied());
     let stored = stored.collect();
+
     let (tasks, task_receiver) = mpsc::unbounded_channel();
     let (failed, failure) = watch::channel(None);
     let wal_directories = Arc::new(directory.wal_directories());
@@ -296,8 +313,10 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
         companion_jraft: Vec::new(),
         main: None,
     };
+
     let starting = resources.split_off_companion()?;
     let companion = resources.companion.clone();
+
     let (started_sender, started_receiver) = std_mpsc::channel();
     let startup = Mutex::new(Some((resources, task_receiver, started_sender)));
     let factory: HandlerFactory = Arc::new(move || {
@@ -322,12 +341,14 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
             }
         }
     });
+
     let session = SessionOptions::default();
     let server = Server::start(addr, vec![Bolt::new(factory, session)], server_options)
         .map_err(io_error(&addr.to_string()))?;
     started_receiver.recv().map_err(|_| {
         io_error("the node's thread")(std::io::Error::other("exited unexpectedly"))
     })??;
+
     let workers = server.workers().clone();
     let handle = NodeHandle {
         tasks,
@@ -338,6 +359,7 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
         damage,
         wal_directories,
     };
+
     if let Some(Err(error)) =
         starting.map(|companion_start| companion_start.start_groups(dialing.clone()))
     {
@@ -352,6 +374,7 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
 fn resolve_own_address(node: &PeerId) -> io::Result<SocketAddr> {
     let started = Instant::now();
     let mut is_first_failure = true;
+
     loop {
         let error = match peers::resolve_blocking(node) {
             Err(error) if started.elapsed() < RESOLVE_TIMEOUT => error,
@@ -373,8 +396,10 @@ fn open_wal(
         what: "cannot open the write-ahead log directory".to_owned(),
         error,
     })?;
+
     marker.check(&directory)?;
     let (wal, recovery) = Wal::open(directory, options)?;
+
     if recovery.headers_damaged > 0 {
         tracing::warn!(
             files = recovery.headers_damaged,
@@ -388,6 +413,7 @@ fn open_wal(
             "discarded writes that were not synced before the node stopped"
         );
     }
+
     Ok((wal, recovery))
 }
 
@@ -442,12 +468,14 @@ mod tests {
     fn groups_with_the_same_id_are_rejected_and_named() {
         let names = ["orders", "stock", "users"];
         check_distinct_ids(names.into_iter(), group_id).unwrap();
+
         let by_length = |name: &str| GroupId(name.len() as u64);
         let error = check_distinct_ids(names.into_iter(), by_length).unwrap_err();
         assert_eq!(
             error.to_string(),
             "groups `stock` and `users` have the same ID 0000000000000005 in the write-ahead log; rename one of them"
         );
+
         assert!(matches!(
             check_distinct_ids(["a", "b", "a"].into_iter(), group_id),
             Err(StartError::GroupIds { first, second, .. }) if (first.as_str(), second.as_str()) == ("a", "a")

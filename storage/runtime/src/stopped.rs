@@ -36,6 +36,7 @@ impl RecoveredWal {
             what: "cannot open the write-ahead log directory".to_owned(),
             error,
         })?;
+
         let options = diwan_wal::Options {
             salt: random(),
             ..diwan_wal::Options::default()
@@ -87,11 +88,13 @@ impl Stopped {
         let is_new = owner.is_none();
         let previous_owner = owner.filter(|_| crate::is_half_copied(path));
         let name = previous_owner.unwrap_or_else(|| node.to_string());
+
         let mut directory = DataDirectory::lock_allowing_incomplete_copy(path, &name)?;
         if is_new {
             // Mark the copy first, because creating the log's files may fail on a full disk.
             directory.mark_copy_started()?;
         }
+
         let (wal, groups) = (path.join("wal"), path.join("groups"));
         if directory.is_half_copied() {
             directory.rename(&node.to_string())?;
@@ -110,10 +113,12 @@ impl Stopped {
                 error,
             })?;
         }
+
         let mut stopped = Self::from_directory(directory)?;
         if !stopped.logs.groups.is_empty() || groups.exists() {
             return Err(DirectoryError::HasLogs(path.to_owned()).into());
         }
+
         stopped.directory.mark_copy_started()?;
         Ok(stopped)
     }
@@ -188,6 +193,7 @@ impl Stopped {
         let entries = self.entries.as_ref();
         let keeps_entries = entries.is_some_and(|entries| entries.groups.contains_key(&id));
         let newest = snapshot::recover_snapshots(&directory, keeps_entries)?.pop();
+
         let logs = self.wal_of(id);
         let reader = logs.wal.reader();
         let start = store::build_start_state(&reader, id, &logs.groups, newest);
@@ -360,6 +366,7 @@ impl StoppedLog {
         let Some(meta) = &self.start.snapshot else {
             return Ok(None);
         };
+
         let index = meta.last.index;
         let opened = snapshot::verify_checksum(&self.directory, index)
             .and_then(|()| snapshot::open_data_file(&self.directory, index));
@@ -443,10 +450,12 @@ mod tests {
                 |error: &DirectoryError| matches!(error, DirectoryError::HalfCopied(_));
             matches!(error, StartError::Directory(error) if is_half_copied(&error))
         };
+
         assert!(matches!(
             Stopped::open(&path),
             Err(StartError::Directory(DirectoryError::NoNode(_)))
         ));
+
         let mut interrupted = Stopped::begin(&path, &node).unwrap();
         let snapshot_end = LogId { term: 2, index: 6 };
         interrupted.begin_log(GROUP, 4, LogId::default()).unwrap();
@@ -481,10 +490,12 @@ mod tests {
             [data_entry(7), data_entry(8)]
         );
         assert_eq!(log.entries(9, 1000).unwrap(), []);
+
         let (stored_meta, mut state) = log.snapshot().unwrap().unwrap();
         let mut text = String::new();
         io::Read::read_to_string(&mut state, &mut text).unwrap();
         assert_eq!((stored_meta, &*text), (&meta, "state"));
+
         assert!(copied.log("stock").unwrap().members().is_none());
         drop(copied);
         assert!(matches!(

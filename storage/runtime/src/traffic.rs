@@ -32,9 +32,11 @@ impl Outboxes {
             .batches
             .entry(addr)
             .or_insert_with(|| (peer.clone(), Vec::new()));
+
         // This cannot fail, because every Raft message has a class number.
         batch::append_item(content, token, group, message);
         self.sent.1 += 1;
+
         if content.len() >= BATCH_BYTES
             && let Some((peer, content)) = self.batches.remove(&addr)
         {
@@ -163,15 +165,19 @@ mod tests {
             to: to.clone(),
         };
         let second = Duration::from_secs(1);
+
         open.add(request(1, &a), second, Time(0));
         open.add(request(2, &a), second * 5, Time(0));
         open.add(request(3, &b), second, Time(10));
         assert_eq!(open.next_deadline(), Time(1_000_000));
+
         assert_eq!(open.take(3, Token(1)), Some(a.clone()));
         assert_eq!(open.take(3, Token(1)), None);
+
         assert!(open.expire(Time(1_000_000)).is_empty());
         let expired = open.expire(Time(1_000_010));
         assert_eq!((expired.len(), &expired[0].to), (1, &b));
+
         assert_eq!(open.take_requests_to(&a).len(), 1);
         open.expire(Time(2_000_000));
         assert_eq!(open.next_deadline(), Time::NEVER);

@@ -33,6 +33,7 @@ pub(crate) async fn upgrade_log_versions(node: Weak<Node>) {
     loop {
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(QUERY_INTERVAL);
+
         let Some(upgradable) = node.upgrade().map(|node| node.upgradable_logs()) else {
             return;
         };
@@ -40,6 +41,7 @@ pub(crate) async fn upgrade_log_versions(node: Weak<Node>) {
         for (log, versions) in upgradable {
             queries.spawn_local(upgrade_log_version(node.clone(), log, versions));
         }
+
         let mut current_blockers = HashMap::new();
         while let Some(outcome) = queries.join_next().await {
             let Ok(Some((log, member))) = outcome else {
@@ -68,6 +70,7 @@ async fn upgrade_log_version(
         if member == node.id {
             continue;
         }
+
         let response = node.call(&member, VERSION_CLASS, log.as_bytes(), PEER_TIMEOUT);
         drop(node);
         let supported = response
@@ -75,10 +78,12 @@ async fn upgrade_log_version(
             .ok()
             .and_then(|bytes| bytes.as_ref().try_into().ok());
         common_version = common_version.min(supported.map_or(0, u32::from_be_bytes));
+
         if common_version <= versions.log {
             return Some((log, member));
         }
     }
+
     // Ignore the outcome, because the next round checks again.
     node.upgrade()?.propose_entry(
         &log,

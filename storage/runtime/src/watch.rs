@@ -85,6 +85,7 @@ impl Node {
         if now < watch.next_deadline() {
             return watch.next_deadline();
         }
+
         if now >= watch.refresh_at {
             (watch.refresh_at, watch.refreshed_at) = (Time::NEVER, now);
             let own_node = node_of(&self.id);
@@ -96,11 +97,13 @@ impl Node {
             nodes.sort();
             nodes.dedup();
             nodes.retain(|node| *node != own_node);
+
             watch.liveness.set_tracked_nodes(nodes, now);
             drop(watch);
             self.notify_groups_of_liveness();
             watch = self.watch.borrow_mut();
         }
+
         let (to_ping, silent) = watch.liveness.advance(now);
         if !silent.is_empty() {
             // A node that cannot open connections still responds to pings, but cannot tell its
@@ -111,11 +114,13 @@ impl Node {
         let next_check_at = watch.next_deadline();
         let timeout = watch.timeout;
         drop(watch);
+
         if !silent.is_empty() {
             let names: Vec<String> = silent.iter().map(PeerId::to_string).collect();
             tracing::info!(node = %self.id, silent = ?names, "nodes are not responding to pings");
             self.notify_groups_of_liveness();
         }
+
         for node in to_ping {
             tokio::task::spawn_local(self.clone().ping_node(node, now, timeout));
         }
@@ -129,9 +134,11 @@ impl Node {
                 None => i64::try_from(sent_at.0 / 1000).unwrap_or(0),
             },
         });
+
         let Ok(pong) = self.call_member(&node, &ping, timeout).await else {
             return;
         };
+
         let now = clock::now();
         self.set_peer_supports_batches(&node, parse_incarnation(&pong).is_some());
         let changed = self.watch.borrow_mut().liveness.record_response(
@@ -156,6 +163,7 @@ impl Node {
                 .map(node_of)
                 .all(|node| node == own_node || watch.liveness.is_responsive(&node))
         };
+
         for group_index in 0..self.group_count() {
             self.with_group(group_index, |hosted| {
                 let is_all_responsive = all_respond(hosted);

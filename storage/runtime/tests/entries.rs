@@ -127,6 +127,7 @@ async fn referenced_entries_survive_snapshots_restarts_and_joins() {
         .iter()
         .map(|id| start_member(root.path(), id, &ids))
         .collect();
+
     let mut kept = Vec::new();
     for number in 0..200 {
         kept = commit_window(&nodes, 50, &number.to_string()).await;
@@ -137,6 +138,7 @@ async fn referenced_entries_survive_snapshots_restarts_and_joins() {
         }
     }
     assert_eq!(kept.len(), 50);
+
     for node in &nodes {
         // The log is compacted but still has all needed entries.
         let entries = snapshot_and_count_entries(node).await;
@@ -149,6 +151,7 @@ async fn referenced_entries_survive_snapshots_restarts_and_joins() {
     nodes[0] = start_member(root.path(), &ids[0], &ids);
     let newest = commit_window(&nodes, 50, "200").await;
     assert_eq!(newest[..49], kept[1..]);
+
     for node in &nodes {
         let log = node.entries(GROUP).await.unwrap();
         for (number, index) in (151..).zip(&newest) {
@@ -171,9 +174,11 @@ async fn referenced_entries_survive_snapshots_restarts_and_joins() {
         })
         .await;
     }
+
     for node in &nodes {
         node.stop().await;
     }
+
     std::fs::remove_dir_all(root.path().join(ids[0].port().to_string()).join("entries")).unwrap();
     let options = NodeOptions::new(ids[0].clone(), root.path().join(ids[0].port().to_string()));
     let kept = GroupOptions {
@@ -195,6 +200,7 @@ async fn new_member_catches_up_from_restarted_members() {
     let ids = free_peer_ids("127.0.0.1", 3);
     let start = |id: &PeerId| start_member(root.path(), id, &ids);
     let mut nodes: Vec<NodeHandle> = ids[..2].iter().map(start).collect();
+
     for number in 0..60 {
         commit_window(&nodes, 5, &number.to_string()).await;
         if number % 10 == 9 {
@@ -203,10 +209,12 @@ async fn new_member_catches_up_from_restarted_members() {
             }
         }
     }
+
     for node in &nodes {
         node.stop().await;
     }
     nodes = ids.iter().map(start).collect();
+
     let newest = commit_window(&nodes, 5, "60").await;
     let log = nodes[2].entries(GROUP).await.unwrap();
     for (number, index) in (56..).zip(&newest) {
@@ -219,17 +227,20 @@ async fn a_partly_deleted_snapshot_prevents_a_start_only_if_the_log_begins_with_
     let root = tempfile::tempdir().unwrap();
     let ids = free_peer_ids("127.0.0.1", 1);
     let nodes = [start_member(root.path(), &ids[0], &ids)];
+
     for number in 0..60 {
         commit_window(&nodes, 35, &number.to_string()).await;
         if number % 10 == 9 {
             snapshot_and_count_entries(&nodes[0]).await;
         }
     }
+
     // This entry makes the last truncation durable.
     commit_window(&nodes, 35, "60").await;
     let metrics = nodes[0].metrics().await.unwrap();
     let base = format!("{:020}", metrics.groups[0].status.compacted.index);
     nodes[0].stop().await;
+
     let data = root.path().join(ids[0].port().to_string());
     let snapshots = data.join("groups").join(GROUP).read_dir().unwrap();
     let mut snapshots = Vec::from_iter(snapshots.map(|entry| entry.unwrap().path()));
@@ -239,6 +250,7 @@ async fn a_partly_deleted_snapshot_prevents_a_start_only_if_the_log_begins_with_
     let [first, second, third, _, ..] = &snapshots[base..] else {
         panic!("{snapshots:?}");
     };
+
     std::fs::remove_file(second.join("list")).unwrap();
     std::fs::remove_file(third.join("data")).unwrap();
     std::fs::create_dir(first.with_file_name("snapshot-00000000000000000001")).unwrap();
@@ -266,24 +278,30 @@ async fn log_is_not_compacted_while_it_is_being_copied() {
     let ids = free_peer_ids("127.0.0.1", 1);
     let node = start_member(root.path(), &ids[0], &ids);
     let nodes = [node.clone()];
+
     let mut kept = Vec::new();
     for number in 0..20 {
         kept = commit_window(&nodes, 20, &number.to_string()).await;
     }
+
     let copying = node.clone();
     let copy = tokio::task::spawn_blocking(move || copying.copy_log(GROUP, wait_timeout()));
     let copy = copy.await.unwrap().unwrap().unwrap();
+
     for number in 20..23 {
         snapshot_and_count_entries(&node).await;
         kept = commit_window(&nodes, 23, &number.to_string()).await;
     }
+
     let log = node.entries(GROUP).await.unwrap();
     for (number, index) in kept.iter().enumerate() {
         assert_eq!(read_entry_text(&log, *index).await, number.to_string());
     }
+
     let from = copy.after.index + 1;
     let copied = copy.entries(from, u64::MAX).unwrap();
     assert_eq!(copied.len() as u64, copy.last.index + 1 - from);
+
     // After the copy is dropped, the log is compacted again.
     drop(copy);
     while snapshot_and_count_entries(&node).await > 1 {
@@ -300,6 +318,7 @@ async fn a_blocked_entries_thread_stops_no_other_group_and_loses_its_leadership(
         ids.iter()
             .map(|id| start_member_with_threads(root.path(), id, &ids, true)),
     );
+
     // A member that started empty cannot vote until it has caught up.
     let leader = eventually_async("a leader and three voters", async || {
         let mut kept = Vec::new();
@@ -315,6 +334,7 @@ async fn a_blocked_entries_thread_stops_no_other_group_and_loses_its_leadership(
         }
     })
     .await;
+
     nodes.swap(0, leader);
     let (release, released) = std::sync::mpsc::channel::<()>();
     nodes[0].of(GROUP).run(move |_| released.recv().unwrap());
@@ -324,6 +344,7 @@ async fn a_blocked_entries_thread_stops_no_other_group_and_loses_its_leadership(
         is_leader(&nodes[1]).await || is_leader(&nodes[2]).await
     })
     .await;
+
     let kept = commit_window(&nodes[1..], 1, "while blocked").await;
     eventually_async("a commit in the other group", async || {
         nodes[0].propose("other", "x".into()).await

@@ -37,6 +37,7 @@ impl StateMachine for MultiFileMachine {
             assert_eq!(content.len() as u64, bytes);
             files.push((name, content));
         }
+
         let names: Vec<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(names, ["list", "rocks/000001.sst", "empty"]);
         self.0 = u64::from_be_bytes(files[0].1[..].try_into().unwrap());
@@ -58,6 +59,7 @@ async fn member_installs_and_restores_a_multi_file_snapshot() {
         group.machine = Box::new(|| Box::new(MultiFileMachine::default()));
         group
     };
+
     let mut nodes: Vec<TestNode> = ids[..2]
         .iter()
         .map(|id| TestNode::start(id, vec![options()], |_| {}))
@@ -65,6 +67,7 @@ async fn member_installs_and_restores_a_multi_file_snapshot() {
     for _ in 0..5 {
         commit_on_any(&nodes, "files").await;
     }
+
     for node in &nodes {
         node.wait_for_metrics("all commands", |metrics| {
             metrics.groups[0].status.applied > 5
@@ -74,6 +77,7 @@ async fn member_installs_and_restores_a_multi_file_snapshot() {
         node.wait_for_metrics("a snapshot", |metrics| metrics.groups[0].snapshot_index > 5)
             .await;
     }
+
     let data = tempfile::tempdir().unwrap();
     let path = data.path().join("data");
     let start = || {
@@ -85,9 +89,11 @@ async fn member_installs_and_restores_a_multi_file_snapshot() {
     nodes[2]
         .wait_for_metrics("its state", |metrics| metrics.groups[0].status.applied > 5)
         .await;
+
     let installed = nodes[2].metrics().await.groups[0].status.counters;
     assert_eq!(installed.snapshots_installed, 1);
     assert_eq!(commit_on_any(&nodes, "files").await, 6);
+
     // After a restart, the node recovers from the fetched snapshot.
     nodes.pop().unwrap().handle.stop().await;
     nodes.push(start());

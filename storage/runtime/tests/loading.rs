@@ -16,6 +16,7 @@ async fn node_serves_other_groups_while_a_snapshot_loads() {
         slow.snapshot_keep_entries = 0;
         vec![slow, counter_group("other", &ids)]
     };
+
     let mut nodes: Vec<TestNode> = ids[..2]
         .iter()
         .map(|id| TestNode::start(id, groups(), |_| {}))
@@ -23,6 +24,7 @@ async fn node_serves_other_groups_while_a_snapshot_loads() {
     for _ in 0..10 {
         commit_on_any(&nodes, "slow").await;
     }
+
     for node in &nodes {
         node.wait_for_metrics("all commands", |metrics| {
             metrics.groups[1].status.applied > 10
@@ -49,6 +51,7 @@ async fn node_serves_other_groups_while_a_snapshot_loads() {
         metrics.groups[0].status.applied > count
     })
     .await;
+
     let leader = |metrics: &diwan_runtime::NodeMetrics| metrics.groups[1].status.leader.clone();
     let old_leader = leader(&late.metrics().await);
     let new_leader: PeerId = ids[..2]
@@ -70,6 +73,7 @@ async fn node_serves_other_groups_while_a_snapshot_loads() {
         Err(current)
     })
     .await;
+
     late.handle.run(|node| node.snapshot("slow"));
     assert_eq!(late.metrics().await.groups[1].status.applied, 0);
 
@@ -80,6 +84,7 @@ async fn node_serves_other_groups_while_a_snapshot_loads() {
     .await;
     let count = commit_on_any(&nodes, "slow").await;
     assert_eq!(count, 11);
+
     let events: Vec<Event> = event_receiver.try_iter().collect();
     let follows = events.iter().rposition(
         |event| matches!(event, Event::Following { leader, .. } if *leader == new_leader.to_string()),

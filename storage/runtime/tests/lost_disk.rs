@@ -13,9 +13,11 @@ async fn empty_member_does_not_follow_an_unconfirmed_leader() {
         options.election_timeout = Duration::from_secs(5);
         TestNode::start(id, vec![options], |_| {})
     };
+
     let nodes: Vec<TestNode> = ids.iter().map(start).collect();
     commit_on_any(&nodes, "g").await;
     wait_until_all_can_vote(&nodes).await;
+
     let leader_id = nodes[0].metrics().await.groups[0].status.leader.clone();
     let (leader, followers): (Vec<_>, Vec<_>) = nodes
         .iter()

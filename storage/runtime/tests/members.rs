@@ -137,6 +137,7 @@ async fn corrupt_entry_is_rejected_and_its_intact_retry_is_accepted() {
     let (own_id, leader) = (free_peer(), free_peer());
     let node = start_node(&own_id, root.path(), group_options(&[&own_id, &leader]));
     let client = Client::connect(socket_address(&own_id), ClientOptions::default()).unwrap();
+
     let mut entry = EntryMeta {
         term: 1,
         kind: EntryType::Data.into(),
@@ -155,6 +156,7 @@ async fn corrupt_entry_is_rejected_and_its_intact_retry_is_accepted() {
             ..AppendEntriesRequest::default()
         })
     };
+
     entry.checksum = Some(valid_checksum);
     let Message::ErrorResponse(error) = send_request(&client, &append(&entry, b"hellp"))
         .await
@@ -168,6 +170,7 @@ async fn corrupt_entry_is_rejected_and_its_intact_retry_is_accepted() {
         message.contains("entry 1 of term 1 is corrupt"),
         "{message}"
     );
+
     assert_eq!(default_group_status(&node).await.last.index, 0);
     let counters = node_metrics(&node).await;
     assert_eq!((counters.damaged_entries, counters.malformed), (1, 0));
@@ -189,11 +192,13 @@ async fn corrupt_entry_is_rejected_and_its_intact_retry_is_accepted() {
         ..ClientOptions::default()
     };
     let client = Client::connect(socket_address(&own_id), options).unwrap();
+
     entry.checksum = Some(valid_checksum ^ 1);
     let mut content = Vec::new();
     let group = diwan_wal::GroupId(77);
     let pushed = batch::append_item(&mut content, Token(5), group, &append(&entry, b"hello"));
     assert!(pushed);
+
     eventually_async("a connection", async || {
         client.state() == PeerState::Connected
     })
@@ -209,6 +214,7 @@ async fn corrupt_entry_is_rejected_and_its_intact_retry_is_accepted() {
                 .map_err(|error| CallError::Unsendable(error.to_string()))
         })
         .unwrap();
+
     let item = tokio::time::timeout(wait_timeout(), responses.recv()).await;
     let item = item.unwrap().unwrap();
     assert_eq!((item.token, item.group), (Token(5), group));
@@ -224,6 +230,7 @@ async fn corrupt_entry_is_rejected_and_its_intact_retry_is_accepted() {
 async fn cache_limit_holds_across_groups_and_late_member_catches_up() {
     const GROUPS: [&str; 4] = ["one", "two", "three", "four"];
     const CACHE_BYTES_MAX: usize = 256 << 10;
+
     let root = tempfile::tempdir().unwrap();
     let peers = [free_peer(), free_peer(), free_peer()];
     let start_member = |id: &PeerId| {
@@ -235,6 +242,7 @@ async fn cache_limit_holds_across_groups_and_late_member_catches_up() {
         options.limits.cache_bytes_max = CACHE_BYTES_MAX;
         start(options, groups.into()).unwrap()
     };
+
     let (first, second) = (start_member(&peers[0]), start_member(&peers[1]));
     for group in GROUPS {
         let leader = wait_for_leader(&[&first, &second], group).await;
@@ -243,6 +251,7 @@ async fn cache_limit_holds_across_groups_and_late_member_catches_up() {
             propose_on(leader, group, data).await.unwrap();
         }
     }
+
     for node in [&first, &second] {
         // 1.9 MB were proposed, and a group's last entry may not be applied yet.
         let counters = node_metrics(node).await;
@@ -250,6 +259,7 @@ async fn cache_limit_holds_across_groups_and_late_member_catches_up() {
         assert!(cache_bytes <= CACHE_BYTES_MAX, "{cache_bytes} bytes");
         assert!(counters.cache_trims > 0);
     }
+
     let third = start_member(&peers[2]);
     for group in GROUPS {
         eventually_async("the late member to catch up", async || {
@@ -259,6 +269,7 @@ async fn cache_limit_holds_across_groups_and_late_member_catches_up() {
         })
         .await;
     }
+
     let cache_bytes = node_metrics(&third).await.held.cache_bytes;
     assert!(cache_bytes <= CACHE_BYTES_MAX, "{cache_bytes} bytes");
     for node in [first, second, third] {
@@ -277,9 +288,11 @@ async fn pending_proposals_are_limited_across_all_groups() {
         ..group_options(&[&own_id])
     });
     let node = start(options, groups.into()).unwrap();
+
     for group in ["one", "two"] {
         wait_for_leader(&[&node], group).await;
     }
+
     // Propose all commands in one round, before any disk write can finish.
     let outcomes = node
         .ask(|node| {
@@ -294,10 +307,12 @@ async fn pending_proposals_are_limited_across_all_groups() {
         })
         .await
         .unwrap();
+
     assert_eq!(
         outcomes,
         [Err(ProposalError::Busy), Err(ProposalError::Busy)]
     );
+
     eventually_async("both proposals to finish", async || {
         node_metrics(&node).await.held.proposals == 0
     })
@@ -341,11 +356,13 @@ async fn entry_overhead_counts_towards_the_snapshot_threshold() {
     (group.snapshot_log_bytes, group.snapshot_keep_entries) = (2_000, 0);
     let options = NodeOptions::new(peer, root.path().to_owned());
     let node = start(options, vec![group]).unwrap();
+
     wait_for_leader(&[&node], GROUP).await;
     for _ in 0..50 {
         let command = Bytes::from_static(b"x");
         propose_on(&node, GROUP, command).await.unwrap();
     }
+
     eventually_async("a snapshot", async || {
         default_group_status(&node).await.compacted.index > 0
     })
@@ -365,12 +382,14 @@ async fn corrupt_snapshot_is_discarded_and_fetched_again() {
         options.snapshot_bytes_per_second = (*id != peers[2]).then_some(2 << 20);
         start(options, vec![group]).unwrap()
     };
+
     let (first, second) = (start_member(&peers[0]), start_member(&peers[1]));
     let leader = wait_for_leader(&[&first, &second], GROUP).await;
     for number in 0..60 {
         let data = Bytes::from(vec![number; 8 << 10]);
         propose_on(leader, GROUP, data).await.unwrap();
     }
+
     let last = default_group_status(leader).await.last.index;
     for node in [&first, &second] {
         eventually_async("the end of the log", async || {
@@ -383,6 +402,7 @@ async fn corrupt_snapshot_is_discarded_and_fetched_again() {
         })
         .await;
     }
+
     peers[..2]
         .iter()
         .for_each(|peer| toggle_snapshot_corruption(root.path(), peer));
@@ -395,6 +415,7 @@ async fn corrupt_snapshot_is_discarded_and_fetched_again() {
     })
     .await;
     assert_eq!(default_group_status(&third).await.applied, 0);
+
     peers[..2]
         .iter()
         .for_each(|peer| toggle_snapshot_corruption(root.path(), peer));
@@ -412,6 +433,7 @@ async fn corrupt_snapshot_is_discarded_and_fetched_again() {
     let delayed =
         node_metrics(&first).await.pieces_delayed + node_metrics(&second).await.pieces_delayed;
     assert!(delayed > 0);
+
     for node in [first, second, third] {
         node.stop().await;
     }
@@ -424,6 +446,7 @@ async fn corrupt_snapshot_is_discarded_and_fetched_again() {
         options.listen = Some(socket_address(&free_peer()));
         start(options, vec![group_options(&[])])
     };
+
     toggle_snapshot_corruption(&root.path().join("copy"), &peers[2]);
     match start_member() {
         Err(StartError::Snapshot { what, .. }) => {
@@ -432,6 +455,7 @@ async fn corrupt_snapshot_is_discarded_and_fetched_again() {
         Err(error) => panic!("{error}"),
         Ok(_) => panic!("a damaged snapshot is loaded"),
     }
+
     toggle_snapshot_corruption(&root.path().join("copy"), &peers[2]);
     let third = start_member().unwrap();
     assert!(default_group_status(&third).await.applied >= last);

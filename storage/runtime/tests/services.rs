@@ -24,18 +24,21 @@ async fn service_responds_to_members_and_rejects_unauthenticated_callers() {
         })
     };
     let (caller, server) = (start(&ids[0]), start(&ids[1]));
+
     let call = |content: &'static str| {
         let content = Bytes::from_static(content.as_bytes());
         caller
             .handle
             .call(ids[1].clone(), CLASS, content, wait_timeout())
     };
+
     // Wait until the other node is reachable and reports that it has no such service.
     eventually_value_async(
         async || call("too early").await.unwrap_err().to_string(),
         |error| error.starts_with("status"),
     )
     .await;
+
     let handler = |content: Bytes, reply: diwan_runtime::ServiceReply| {
         if &content[..] == b"fail" {
             return drop(reply);
@@ -47,9 +50,11 @@ async fn service_responds_to_members_and_rejects_unauthenticated_callers() {
     };
     server.handle.serve(CLASS, Arc::new(handler));
     server.handle.ask(|_| ()).await.unwrap();
+
     assert_eq!(call("hello").await.unwrap(), "hello");
     let error = call("fail").await.unwrap_err().to_string();
     assert!(error.starts_with("status"), "{error}");
+
     let unauthenticated = connect_without_handshake(server.addr(), ClientOptions::default());
     let response = support::call_class(&unauthenticated, CLASS, b"hello")
         .await
@@ -58,6 +63,7 @@ async fn service_responds_to_members_and_rejects_unauthenticated_callers() {
     server
         .wait_for_metrics("the stranger counts", |metrics| metrics.untokened == 1)
         .await;
+
     let unreachable_node = free_peer_ids("127.0.0.1", 1).remove(0);
     let content = Bytes::new();
     let pending = caller
@@ -74,18 +80,22 @@ async fn proposal_is_forwarded_to_the_leader_from_any_node() {
         .iter()
         .map(|id| TestNode::start(id, vec![counter_group("g", &ids)], |_| {}))
         .collect();
+
     for node in &nodes {
         node.wait_for_metrics("a leader", |metrics| {
             metrics.groups[0].status.leader.is_some()
         })
         .await;
     }
+
     for (number, node) in nodes.iter().enumerate() {
         let committed = node.handle.propose("g", Bytes::from_static(b"x")).await;
         assert_eq!(committed.unwrap().answer, (number + 1).to_string());
     }
+
     let unknown = nodes[0].handle.propose("nobody's", Bytes::new()).await;
     assert_eq!(unknown, Err(ProposeError::NoLeader));
+
     let large = vec![0; 64 << 20];
     let first_result = nodes[0].handle.propose("g", large.clone().into()).await;
     let second_result = nodes[1].handle.propose("g", large.into()).await;

@@ -80,6 +80,7 @@ async fn open_client_session(nodes: &[(NodeHandle, SumMachine)]) -> SessionId {
     let mut candidates = nodes.iter().cycle();
     eventually_async("a session", async || {
         let (node, _) = candidates.next().unwrap();
+
         let (sender, receiver) = oneshot::channel();
         node.run(move |node| {
             node.open_session(GROUP, |result| {
@@ -108,6 +109,7 @@ async fn retried_commands_are_applied_once_across_leader_restarts() {
         .iter()
         .map(|id| start_member(id, &members, data.path()))
         .collect();
+
     let mut sequences = Sequences::new(open_client_session(&nodes).await);
     let (mut sum, mut attempts) = (0, 0);
     for round in 0..120u64 {
@@ -115,6 +117,7 @@ async fn retried_commands_are_applied_once_across_leader_restarts() {
         sum += u64::from(number);
         let sequence = sequences.begin().sequence;
         let mut first_commit = None;
+
         if round % 40 == 20
             && let Some(index) = leader_index(&nodes).await
         {
@@ -127,6 +130,7 @@ async fn retried_commands_are_applied_once_across_leader_restarts() {
             first_commit = result.ok();
             nodes[index] = start_member(&members[index], &members, data.path());
         }
+
         // Retry once more even after receiving the response.
         let mut retry_once_more = true;
         for (node, _) in nodes.clone().iter().cycle() {
@@ -145,6 +149,7 @@ async fn retried_commands_are_applied_once_across_leader_restarts() {
                 Err(error) => panic!("{error}"),
             }
         }
+
         sequences.settle(sequence);
         assert_eq!(first_commit.unwrap().answer, sum.to_string());
     }
@@ -158,6 +163,7 @@ async fn retried_commands_are_applied_once_across_leader_restarts() {
         .unwrap();
     assert_eq!(metrics.groups[0].sessions, 1);
     assert_ne!(metrics.groups[0].time, LogTime(0));
+
     // The response to a settled command is discarded, but its retry gets a distinct error.
     let settled_command = Once {
         sequence: 3,
@@ -167,6 +173,7 @@ async fn retried_commands_are_applied_once_across_leader_restarts() {
         add_once(&nodes[leader_position].0, settled_command, 1).await,
         Err(ProposalError::Settled { sequence: 3 })
     );
+
     for (node, _) in &nodes {
         node.stop().await;
     }

@@ -19,13 +19,16 @@ fn write_certificates(directory: &Path, name: &str) -> (PathBuf, PathBuf, PathBu
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+
     let write = |name: &str, pem: String| {
         let path = directory.join(name);
         std::fs::write(&path, pem).unwrap();
         path
     };
+
     let ca = write("ca.pem", params.self_signed(&key).unwrap().pem());
     let issuer = Issuer::new(params, key);
+
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new(vec![name.into()])
         .unwrap()
@@ -40,6 +43,7 @@ async fn mutual_tls_admits_only_certificates_of_the_cluster_ca() {
     let directory = tempfile::tempdir().unwrap();
     let (chain, key, ca) = write_certificates(&directory.path().join("ours"), "127.0.0.1");
     let tls = NodeTls::from_files(&chain, &key, &ca, true).unwrap();
+
     let ids = free_peer_ids("127.0.0.1", 3);
     let nodes: Vec<TestNode> = ids
         .iter()
@@ -50,6 +54,7 @@ async fn mutual_tls_admits_only_certificates_of_the_cluster_ca() {
             })
         })
         .collect();
+
     assert_eq!(commit_on_any(&nodes, "g").await, 1);
     for node in &nodes {
         node.wait_for_metrics("every member has it", |metrics| {
@@ -57,6 +62,7 @@ async fn mutual_tls_admits_only_certificates_of_the_cluster_ca() {
         })
         .await;
     }
+
     let mut operator = CliClient::new(
         wait_timeout(),
         cluster_token("the secret of these nodes"),
@@ -68,9 +74,11 @@ async fn mutual_tls_admits_only_certificates_of_the_cluster_ca() {
     let (stats, _) = nodes[0].handle.connections().unwrap();
     let tls_failures = |stats: &diwan_net::Stats| stats.tls_failed.load(Relaxed);
     let failures_at_start = tls_failures(&stats);
+
     let (_, _, other_ca) = write_certificates(&directory.path().join("theirs"), "127.0.0.1");
     let without_certificate = ClientTls::from_files(&ca, "127.0.0.1", None).unwrap();
     let from_other_ca = ClientTls::from_files(&other_ca, "127.0.0.1", None).unwrap();
+
     for tls in [None, Some(without_certificate), Some(from_other_ca)] {
         let failures_before = tls_failures(&stats);
         let options = ClientOptions {
@@ -82,6 +90,7 @@ async fn mutual_tls_admits_only_certificates_of_the_cluster_ca() {
             group_id: "g".into(),
             peer_id: None,
         });
+
         let response = call_class(&client, message.class(), b"").await;
         assert!(response.is_err(), "{response:?}");
         eventually_async("the rejection to be counted", async || {
@@ -89,6 +98,7 @@ async fn mutual_tls_admits_only_certificates_of_the_cluster_ca() {
         })
         .await;
     }
+
     assert!(tls_failures(&stats) >= failures_at_start + 3);
     assert_eq!(commit_on_any(&nodes, "g").await, 2);
 }

@@ -88,6 +88,7 @@ async fn nodes_with_the_same_token_commit_and_operators_need_it() {
                 })
             })
             .collect();
+
         assert_eq!(commit_on_any(&nodes, "g").await, 1);
         for node in &nodes {
             node.wait_for_metrics("every member has it", |metrics| {
@@ -104,12 +105,15 @@ async fn nodes_with_the_same_token_commit_and_operators_need_it() {
                 (0, 0, 0)
             );
         }
+
         // Operators also need the token.
         let mut operator = CliClient::new(wait_timeout(), cluster_token(SECRET), None).unwrap();
         operator.leader("g", &ids[..1]).await.unwrap();
+
         let mut without_token = CliClient::new(wait_timeout(), None, None).unwrap();
         let error = without_token.leader("g", &ids[..1]).await.unwrap_err();
         assert!(error.to_string().contains("(1016)"), "{error}");
+
         let mut with_wrong_token = CliClient::new(
             wait_timeout(),
             cluster_token("another secret altogether"),
@@ -136,6 +140,7 @@ async fn assert_third_member_is_excluded(third_token: Option<ClusterToken>) {
     ];
     let has_token = third_token.is_some();
     let third = start(&ids[2], third_token);
+
     let count_before = commit_on_any(&nodes, "g").await;
     for node in &nodes {
         node.wait_for_metrics("refused at its end", |observed| {
@@ -147,11 +152,13 @@ async fn assert_third_member_is_excluded(third_token: Option<ClusterToken>) {
         })
         .await;
     }
+
     third
         .wait_for_metrics("a rejected handshake", |observed| {
             observed.hellos_refused > 0 && (!has_token || observed.hellos_failed > 0)
         })
         .await;
+
     assert_eq!(commit_on_any(&nodes, "g").await, count_before + 1);
     let third_metrics = third.metrics().await;
     let status = &third_metrics.groups[0].status;
@@ -176,12 +183,14 @@ async fn listed_jraft_member_participates_without_a_token() {
         group.jraft = vec![ids[1].to_string().parse().unwrap()];
         vec![group]
     };
+
     let nodes = [
         TestNode::start(&ids[0], listed(&ids), |observed| {
             observed.token = cluster_token(SECRET)
         }),
         TestNode::start(&ids[1], vec![counter_group("g", &ids)], |_| {}),
     ];
+
     // Both nodes are needed for a majority.
     assert_eq!(commit_on_any(&nodes, "g").await, 1);
     for node in &nodes {
@@ -209,6 +218,7 @@ async fn jraft_requests_are_accepted_only_for_groups_that_list_the_address() {
             incoming.responder.send_status(Status::Success);
         }));
     })];
+
     commit_on_any(&nodes, "open").await;
     commit_on_any(&nodes, "closed").await;
     let client = connect_without_handshake(nodes[0].addr(), ClientOptions::default());
@@ -218,6 +228,7 @@ async fn jraft_requests_are_accepted_only_for_groups_that_list_the_address() {
         matches!(&response, Message::GetLeaderResponse(item) if item.leader_id == ids[0].to_string()),
         "{response:?}"
     );
+
     let pong = send_jraft_request(
         &client,
         &Message::PingRequest(PingRequest { send_timestamp: 1 }),
@@ -232,6 +243,7 @@ async fn jraft_requests_are_accepted_only_for_groups_that_list_the_address() {
             Message::PingRequest(_) | Message::GetFileRequest(_)
         )
     };
+
     let closed_requests = sample_requests("closed", &ids[0]);
     let closed_requests: Vec<&Message> = closed_requests
         .iter()
@@ -244,10 +256,12 @@ async fn jraft_requests_are_accepted_only_for_groups_that_list_the_address() {
             "{message:?}"
         );
     }
+
     let metrics = nodes[0].metrics().await;
     assert_eq!(metrics.untokened, closed_requests.len() as u64);
     let closed = metrics.groups.iter().find(|item| item.name == "closed");
     assert!(closed.unwrap().status.term < 1_000);
+
     // Application requests do not require the token.
     let response = call_class(&client, "application", b"").await.unwrap();
     assert!(response.frame().class.is_empty());
@@ -267,6 +281,7 @@ async fn unauthenticated_connection_has_all_member_requests_rejected() {
             options.token = cluster_token(SECRET);
         },
     )];
+
     commit_on_any(&nodes, "g").await;
     let client = connect_without_handshake(nodes[0].addr(), ClientOptions::default());
     let requests = sample_requests("g", &ids[0]);
@@ -277,12 +292,14 @@ async fn unauthenticated_connection_has_all_member_requests_rejected() {
             "{message:?}"
         );
     }
+
     // A batch is rejected before it is decoded, so even an empty one fails.
     let rejection = call_class(&client, batch::CLASS, b"").await.unwrap();
     assert_eq!(
         rejection.frame().class,
         b"com.alipay.sofa.jraft.rpc.RpcRequests$ErrorResponse"
     );
+
     let metrics = nodes[0].metrics().await;
     assert_eq!(metrics.untokened, requests.len() as u64 + 1);
     assert_eq!(metrics.malformed, 0);
@@ -305,10 +322,12 @@ async fn recorded_handshake_cannot_be_replayed_on_another_connection() {
         },
     )];
     commit_on_any(&nodes, "g").await;
+
     let member = connect_without_handshake(nodes[0].addr(), ClientOptions::default());
     let to = ids[0].to_string();
     let mut dialer = hello::Dialer::new(cluster_token(SECRET).unwrap(), &to, [7; 32]);
     let hello_frame = dialer.hello().encode();
+
     let challenge = send_handshake(&member, &hello_frame).await.unwrap();
     assert_eq!(
         response_error_code(&send_jraft_request(&member, &get_leader_request("g")).await),
@@ -321,6 +340,7 @@ async fn recorded_handshake_cannot_be_replayed_on_another_connection() {
         .encode();
     let accepted = send_handshake(&member, &proof_frame).await.unwrap();
     assert_eq!(dialer.handle_response(&accepted), Ok(None));
+
     let response = send_jraft_request(&member, &get_leader_request("g")).await;
     assert!(
         matches!(response, Message::GetLeaderResponse(_)),
@@ -337,6 +357,7 @@ async fn recorded_handshake_cannot_be_replayed_on_another_connection() {
         send_handshake(&eavesdropper, &proof_frame).await,
         Ok(hello::Message::Refused(hello::RejectionReason::OtherToken))
     );
+
     let metrics = nodes[0].metrics().await;
     // The one rejected request was sent before the handshake.
     assert_eq!((metrics.hellos_refused, metrics.untokened), (1, 1));

@@ -111,6 +111,7 @@ async fn new_version_takes_effect_after_the_last_node_is_upgraded() {
     let ids = free_peer_ids("127.0.0.1", 3);
     let path = |id: &PeerId| data.path().join(id.port().to_string());
     let sums: Vec<Arc<AtomicU64>> = ids.iter().map(|_| Arc::default()).collect();
+
     let machine = |index: usize, supported_version| -> GroupOptions {
         let sum = sums[index].clone();
         sum.store(0, Relaxed);
@@ -123,6 +124,7 @@ async fn new_version_takes_effect_after_the_last_node_is_upgraded() {
         });
         group
     };
+
     let start = |index: usize, supported_version| {
         TestNode::start(
             &ids[index],
@@ -130,11 +132,13 @@ async fn new_version_takes_effect_after_the_last_node_is_upgraded() {
             |options| options.data = path(&ids[index]),
         )
     };
+
     let add_ones = async |nodes: &[TestNode]| {
         for _ in 0..20 {
             assert_eq!(commit_on_any(nodes, GROUP).await, 1);
         }
     };
+
     let mut nodes: Vec<TestNode> = (0..3).map(|index| start(index, 1)).collect();
     wait_until_all_can_vote(&nodes).await;
     for (index, id) in ids.iter().enumerate() {
@@ -147,8 +151,10 @@ async fn new_version_takes_effect_after_the_last_node_is_upgraded() {
             add_ones(&nodes).await;
         }
     }
+
     while commit_on_any(&nodes, GROUP).await == 1 {}
     assert_eq!(commit_on_any(&nodes, GROUP).await, 1000);
+
     let mut last_index = 0;
     for node in &nodes {
         last_index = last_index.max(node.metrics().await.groups[0].status.last.index);
@@ -157,6 +163,7 @@ async fn new_version_takes_effect_after_the_last_node_is_upgraded() {
         let applied = |observed: &NodeMetrics| observed.groups[0].status.applied >= last_index;
         node.wait_for_metrics("all is applied", applied).await;
     }
+
     let sums: Vec<u64> = sums.iter().map(|sum| sum.load(Relaxed)).collect();
     assert_eq!(sums, [sums[0]; 3]);
 
@@ -167,10 +174,12 @@ async fn new_version_takes_effect_after_the_last_node_is_upgraded() {
         failed.contains("start a release that supports version 2"),
         "{failed}"
     );
+
     nodes[1].handle.run(|node| node.snapshot(GROUP));
     let has_snapshot = |observed: &NodeMetrics| observed.groups[0].snapshots_taken == 1;
     nodes[1].wait_for_metrics("a snapshot", has_snapshot).await;
     nodes[1].handle.stop().await;
+
     let options = NodeOptions::new(ids[1].clone(), path(&ids[1]));
     let restart = diwan_runtime::start(options, vec![machine(1, 1)]);
     assert!(matches!(restart, Err(StartError::Version { .. })));

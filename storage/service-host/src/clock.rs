@@ -54,12 +54,15 @@ mod tests {
             clock.is_due(LogTime(9_000_000)),
             "an unknown log time counts as due"
         );
+
         clock.update(LogTime(5_000_000));
         tokio::time::advance(Duration::from_secs(3)).await;
         clock.update(LogTime(5_000_000));
         assert!(!clock.is_due(LogTime(9_000_000)));
+
         tokio::time::advance(Duration::from_secs(1)).await;
         assert!(clock.is_due(LogTime(9_000_000)));
+
         clock.update(LogTime(6_000_000));
         assert!(!clock.is_due(LogTime(9_000_000)));
     }

@@ -160,6 +160,7 @@ impl<S: Service> Host<S> {
                 .submit(commands, RetryPolicy::NotApplied, timeout, Some(sender))
                 .await
         });
+
         tokio::select! {
             biased;
             responses = &mut outcome => responses.map(EarlyResult::Done),
@@ -207,6 +208,7 @@ impl<S: Service> Host<S> {
     ) {
         let mut timer = interval(CLOCK_UPDATE_INTERVAL);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         // Replacing the set aborts the timer of the previous leadership.
         let mut leader_timer = JoinSet::new();
         loop {
@@ -237,12 +239,14 @@ impl<S: Service> Host<S> {
             let Some(outstanding) = outstanding else {
                 break;
             };
+
             count += outstanding.len();
             outstanding
                 .into_iter()
                 .for_each(|effect| effects(self, effect));
             tokio::task::yield_now().await;
         }
+
         let service = std::any::type_name::<S>();
         tracing::info!(
             service,

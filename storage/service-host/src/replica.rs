@@ -163,6 +163,7 @@ impl<S: Service> ServiceMachine<S> {
         } else {
             S::decode(entry.data)
         };
+
         let context = Context {
             index: entry.index,
             now: entry.time,
@@ -170,10 +171,12 @@ impl<S: Service> ServiceMachine<S> {
             epoch: entry.epoch,
             version: entry.version,
         };
+
         let mut output = Output::default();
         let mut state = self.state.lock();
         let apply = |command| state.apply(context, command, &mut output);
         let responses: Vec<S::Response> = commands.into_iter().map(apply).collect();
+
         // Archive while holding the lock, so that a reader finds each item either in the state or
         // in the archive.
         if let Some(archive) = self.state.archive() {
@@ -190,12 +193,14 @@ impl<S: Service> ServiceMachine<S> {
             }
         }
         drop(state);
+
         self.state.0.now_us.store(entry.time.0, Relaxed);
         self.state.0.is_dated.store(wall.is_some(), Relaxed);
         if let Some(wall) = wall {
             let future_ms = wall.ms.wrapping_sub(wall.leader_ms).cast_signed();
             self.state.0.future_ms.store(future_ms, Relaxed);
         }
+
         self.state.0.changed.notify_waiters();
         if self.is_leader && !output.effects.is_empty() {
             self.state.send_signal(Signal::Effects(output.effects));
@@ -203,6 +208,7 @@ impl<S: Service> ServiceMachine<S> {
         if !output.events.is_empty() {
             self.state.send_signal(Signal::Events(output.events));
         }
+
         S::encode_answers(&responses)
     }
 }
@@ -294,6 +300,7 @@ impl<S: Service> StateMachine for ServiceMachine<S> {
             }
             Event::Members { .. } | Event::Restored { .. } => return,
         };
+
         self.is_leader = matches!(signal, Signal::Leads { .. });
         self.state.send_signal(signal);
     }

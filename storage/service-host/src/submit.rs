@@ -94,6 +94,7 @@ impl<S: Service> Submitter<S> {
                 }
             }
         });
+
         Self(sender)
     }
 
@@ -109,6 +110,7 @@ impl<S: Service> Submitter<S> {
         let stopped = || SubmitError::Unknown("the host has stopped".into());
         let deadline = Instant::now() + timeout;
         let mut backoff = BACKOFF_MIN;
+
         loop {
             let (sender, outcome) = oneshot::channel();
             let waiter = Waiter {
@@ -116,17 +118,20 @@ impl<S: Service> Submitter<S> {
                 accepted: accepted.take(),
             };
             self.0.send((commands, waiter)).map_err(|_| stopped())?;
+
             let error;
             (error, commands) = match outcome.await.map_err(|_| stopped())? {
                 Ok(responses) => return Ok(responses),
                 Err(failure) => failure,
             };
+
             let has_expired = Instant::now() >= deadline;
             if retry == RetryPolicy::Always
                 && (has_expired || !matches!(error, AttemptError::Unavailable(_)))
             {
                 tracing::warn!(why = %error, has_expired, "failed to commit a command");
             }
+
             let pause = match (&error, retry) {
                 _ if has_expired => return Err(error.into()),
                 (AttemptError::Unavailable(_), _) => UNAVAILABLE_PAUSE,
@@ -178,6 +183,7 @@ async fn distribute_outcome<S: Service>(batch: Batch<S, Waiter<S>>, proposal: Pr
     let responses = proposal.await.map(|content| S::decode_answers(&content));
     let mut responses = responses.map(Vec::into_iter);
     let mut commands = batch.commands.into_iter();
+
     for (waiter, count) in batch.waiters {
         let own_commands = commands.by_ref().take(count);
         let outcome = match &mut responses {

@@ -18,6 +18,7 @@ pub(crate) async fn run_leader_timer<S: Service>(host: Host<S>, epoch: u64) {
     let mut timer = interval(S::TIMER_INTERVAL);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last_written: Option<(Instant, u64)> = None;
+
     loop {
         timer.tick().await;
         let (now, wall_ms) = (Instant::now(), state.wall_ms());
@@ -26,10 +27,12 @@ pub(crate) async fn run_leader_timer<S: Service>(host: Host<S>, epoch: u64) {
             wall_ms.abs_diff(expected_ms) <= CLOCK_STEP_MS_MAX
                 && (state.is_dated() || now - written_at < UNDATED_INTERVAL)
         });
+
         // A failed submission is repeated at the next tick, because its cause is still there.
         if !is_current && let Some(command) = S::clock_command(epoch, wall_ms) {
             last_written = host.submit(command).await.ok().map(|_| (now, wall_ms));
         }
+
         let (clock, due) = (state.clock(), state.lock().due());
         if due.is_some_and(|due| clock.is_due(due)) {
             let _ = host.submit(S::tick()).await;

@@ -63,12 +63,14 @@ impl Service for Reminders {
             Command::Heard(name) => self.0.remove(&name).is_some(),
             Command::Tick => true,
         };
+
         for (name, (due_us, rang)) in &mut self.0 {
             if *due_us <= context.now.0 && rang.is_none() {
                 *rang = Some(context.epoch);
                 output.effect(name.clone());
             }
         }
+
         is_applied
     }
 
@@ -185,6 +187,7 @@ fn start_host(
             Ok(committed?.answer)
         })
     });
+
     let options = host_options(state, signals, propose);
     let ring = move |host: &Host<Reminders>, name: String| {
         rings.send(name.clone()).unwrap();
@@ -195,6 +198,7 @@ fn start_host(
                 .await
         });
     };
+
     diwan_service_host::start(options, ring, |()| {})
 }
 
@@ -203,6 +207,7 @@ async fn reminders_ring_after_the_leader_stops() {
     let root = tempfile::tempdir().unwrap();
     let ids = Vec::from_iter((0..3).map(|_| PeerId::new("127.0.0.1", free_port())));
     let (rings, rung) = mpsc::channel();
+
     let mut nodes = Vec::new();
     for id in &ids {
         let (state, signals) = State::new(Reminders::default(), None);
@@ -220,17 +225,20 @@ async fn reminders_ring_after_the_leader_stops() {
             start_host(&node, state, signals, rings.clone()),
         ));
     }
+
     let remind = |name: &str, after_ms| Command::Remind {
         name: name.into(),
         after_ms,
     };
     let timeout = wait_timeout();
+
     nodes[0]
         .1
         .submit_repeatedly(remind("now", 0), timeout)
         .await
         .unwrap();
     assert_eq!(rung.recv_timeout(timeout).unwrap(), "now");
+
     // A member that started empty votes only once it has caught up.
     for (node, _) in &nodes {
         eventually_async("the member to catch up", async || {
@@ -239,15 +247,18 @@ async fn reminders_ring_after_the_leader_stops() {
         })
         .await;
     }
+
     nodes[1]
         .1
         .submit_repeatedly(remind("later", 1_500), timeout)
         .await
         .unwrap();
+
     let status = nodes[0].0.ask(|node| node.status("reminders")).await;
     let leader = status.flatten().unwrap().leader.unwrap();
     let leader_index = ids.iter().position(|id| *id == leader).unwrap();
     nodes.remove(leader_index).0.stop().await;
+
     while rung.recv_timeout(timeout).unwrap() != "later" {}
 }
 
@@ -260,6 +271,7 @@ async fn reminder_restored_from_a_snapshot_rings_without_new_commands() {
         .restore(&mut &br#"{"tea":[1800000000000000,null]}"#[..])
         .unwrap();
     machine.event(&diwan_log::Event::StartLeading { epoch: 2 });
+
     let machine = Arc::new(std::sync::Mutex::new(machine));
     let propose = proposer_fn(move |entry: Bytes, _| {
         let response = machine.lock().unwrap().apply(diwan_log::Command {
@@ -271,9 +283,11 @@ async fn reminder_restored_from_a_snapshot_rings_without_new_commands() {
         });
         Box::pin(async move { Ok(response) })
     });
+
     let options = host_options(state, signals, propose);
     let (ring, mut rings) = tokio::sync::mpsc::unbounded_channel();
     diwan_service_host::start(options, move |_, name| ring.send(name).unwrap(), |()| {});
+
     let rung = tokio::time::timeout(wait_timeout(), rings.recv()).await;
     assert_eq!(rung.unwrap().unwrap(), "tea");
 }
@@ -288,8 +302,10 @@ async fn merged_batches_respect_the_size_limit() {
         let responses = Reminders::encode_answers(&vec![true; count]);
         Box::pin(async { Ok(responses) })
     });
+
     let options = host_options(state, signals, propose);
     let host = diwan_service_host::start(options, |_, _| {}, |()| {});
+
     let submit_commands = |count| host.submit_all(vec![Command::Heard("tea".to_owned()); count]);
     let responses = tokio::join!(
         submit_commands(600),
@@ -300,6 +316,7 @@ async fn merged_batches_respect_the_size_limit() {
     let responses = [responses.0, responses.1, responses.2, responses.3];
     let counts = responses.map(|responses| responses.unwrap().len());
     assert_eq!(counts, [600, 400, 1_001, 1]);
+
     for entry in [1_000, 1_001, 1] {
         assert_eq!(receiver.recv().await, Some(entry));
     }
@@ -309,6 +326,7 @@ async fn merged_batches_respect_the_size_limit() {
 async fn early_submission_returns_before_the_entry_is_durable() {
     let (state, signals) = State::new(Reminders::default(), None);
     let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
+
     // Simulate a leader with a slow disk: the test decides when each entry completes.
     let propose = proposer_fn(move |_: Bytes, on_accepted| {
         let (durable, response) = tokio::sync::oneshot::channel::<Bytes>();
@@ -320,14 +338,17 @@ async fn early_submission_returns_before_the_entry_is_durable() {
                 .map_err(|_| AttemptError::Unknown("died".into()))
         })
     });
+
     let options = host_options(state, signals, propose);
     let host = diwan_service_host::start(options, |_, _| {}, |()| {});
     let command = || Command::Heard("tea".to_owned());
+
     let Ok(diwan_service_host::EarlyResult::Accepted(outcome)) =
         host.submit_early(vec![command()], Duration::ZERO).await
     else {
         panic!("it waited");
     };
+
     drop(receiver.recv().await);
     assert!(matches!(outcome.await, Err(SubmitError::Unknown(_))));
 }
@@ -336,6 +357,7 @@ async fn early_submission_returns_before_the_entry_is_durable() {
 async fn submissions_retry_only_safe_failures_until_their_deadline() {
     use AttemptError::{Rejected, Unavailable, Unknown};
     let timeout = Duration::from_secs(3);
+
     // The milliseconds until `submit`, `submit_once` and `submit_repeatedly` fail.
     for (error, expected_ms) in [
         (Unavailable("no leader".into()), [2_000, 3_000, 3_000]),
@@ -350,6 +372,7 @@ async fn submissions_retry_only_safe_failures_until_their_deadline() {
         });
         let host =
             diwan_service_host::start(host_options(state, signals, propose), |_, _| {}, |()| {});
+
         for (kind, expected_ms) in expected_ms.into_iter().enumerate() {
             let (started, command) = (tokio::time::Instant::now(), Command::Heard("tea".into()));
             let result = match kind {
@@ -378,10 +401,12 @@ async fn an_accepted_command_is_retried_if_it_was_not_applied() {
         tokio::time::sleep(Duration::from_millis(1)).await;
         Err(AttemptError::Unavailable("no leader".into()))
     });
+
     let host = diwan_service_host::start(host_options(state, signals, propose), |_, _| {}, |()| {});
     let early = host.submit_early(vec![Command::Heard("tea".into())], Duration::from_secs(1));
     let Ok(diwan_service_host::EarlyResult::Accepted(outcome)) = early.await else {
         panic!("it was not accepted");
     };
+
     assert_eq!(outcome.await, Ok(vec![true]));
 }

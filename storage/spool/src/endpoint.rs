@@ -23,6 +23,7 @@ impl Endpoint {
     /// Returns a message that does not quote the value of a header.
     pub fn parse(url: &str, header_lines: &str) -> Result<Self, String> {
         let (origin, path) = Origin::parse(url).map_err(|error| error.to_string())?;
+
         let mut headers = HeaderMap::new();
         let lines = (1..).zip(header_lines.trim_start_matches('\u{feff}').lines());
         for (number, line) in lines.filter(|(_, line)| !line.trim().is_empty()) {
@@ -36,6 +37,7 @@ impl Endpoint {
             value.set_sensitive(true);
             headers.append(name, value);
         }
+
         Ok(Self {
             origin,
             path,

@@ -97,12 +97,14 @@ impl Forwarder {
             queued_bytes: queue.undelivered_bytes(),
             ..Status::default()
         };
+
         let forwarder = Self(Arc::new(ForwarderState {
             protocol,
             queue: Mutex::new(queue),
             status: Mutex::new(status),
             pushed: Notify::new(),
         }));
+
         tokio::spawn(forwarder.clone().deliver_queue(endpoint));
         Ok(forwarder)
     }
@@ -111,6 +113,7 @@ impl Forwarder {
     pub fn push(&self, record: &[u8]) {
         let mut queue = lock_ignoring_poison(&self.0.queue);
         let dropped = queue.push(record).unwrap_or(record.len() as u64);
+
         let mut status = lock_ignoring_poison(&self.0.status);
         if dropped > 0 && status.dropped_bytes == 0 {
             tracing::warn!(
@@ -118,6 +121,7 @@ impl Forwarder {
                 self.0.protocol.signal
             );
         }
+
         status.dropped_bytes += dropped;
         status.queued_bytes = queue.undelivered_bytes();
         self.0.pushed.notify_one();
@@ -130,6 +134,7 @@ impl Forwarder {
     /// Adds the forwarder's metrics to `readings`.
     pub fn read_metrics(&self, readings: &Readings) {
         let (status, signal) = (self.status(), ("signal", self.0.protocol.signal));
+
         let help = "Size of the data that waits to be forwarded, in bytes";
         readings.add(
             "diwan_forward_queued_bytes",
@@ -137,6 +142,7 @@ impl Forwarder {
             &[signal],
             status.queued_bytes as f64,
         );
+
         let help = "Size of the data that was not forwarded because the buffer was full, in bytes";
         readings.add(
             "diwan_forward_dropped_bytes_total",
@@ -144,6 +150,7 @@ impl Forwarder {
             &[signal],
             status.dropped_bytes as f64,
         );
+
         for (result, count) in [
             ("delivered", status.delivered_requests),
             ("retried", status.retried_requests),
@@ -182,6 +189,7 @@ impl Forwarder {
         let request = headers.fold(endpoint.request(Method::POST), |target, (name, value)| {
             target.header(*name, *value)
         });
+
         let address = endpoint.origin.address();
         let response = client
             .send(&endpoint.origin, request, body, LIMITS)
@@ -192,11 +200,13 @@ impl Forwarder {
                 });
                 Duration::ZERO
             })?;
+
         let (status, text) = (response.status(), String::from_utf8_lossy(response.body()));
         let error = Some(format!(
             "{address}: {status}: {:?}",
             format!("{:.200}", text.trim())
         ));
+
         if status.is_success() {
             self.record_result(None, |target| &mut target.delivered_requests);
         } else if (self.0.protocol.is_retried)(status) {
@@ -214,6 +224,7 @@ impl Forwarder {
             needs_keep_alive_header: false,
         });
         let (mut backoff, mut delivered) = (BACKOFF_MIN, None);
+
         loop {
             let (shared, end) = (self.0.clone(), delivered.take());
             let next_request = spawn_blocking(move || {
@@ -226,6 +237,7 @@ impl Forwarder {
                     (!records.is_empty()).then(|| ((shared.protocol.body)(&records), end)),
                 )
             });
+
             let delay = match next_request.await.map_err(io::Error::other).flatten() {
                 Ok(None) => {
                     self.0.pushed.notified().await;
@@ -247,6 +259,7 @@ impl Forwarder {
                     BACKOFF_MAX
                 }
             };
+
             // The jitter keeps the nodes of a cluster from retrying at the same moment.
             tokio::time::sleep(
                 delay.max(backoff.mul_f64(0.5 + (diwan_random::random() % 500) as f64 / 1e3)),

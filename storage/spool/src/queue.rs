@@ -33,6 +33,7 @@ pub(crate) struct Queue {
 impl Queue {
     pub(crate) fn open(directory: PathBuf, bytes_max: u64) -> io::Result<Self> {
         diwan_directories::create_durably(&directory)?;
+
         let mut files = Vec::new();
         for entry in fs::read_dir(&directory)? {
             let entry = entry?;
@@ -41,10 +42,12 @@ impl Queue {
             }
         }
         files.sort_unstable();
+
         let saved = fs::read_to_string(directory.join(POSITION_FILE)).unwrap_or_default();
         let saved = saved
             .split_once(' ')
             .and_then(|(file, offset)| file.parse().ok().zip(offset.parse().ok()));
+
         Ok(Self {
             directory,
             bytes_max,
@@ -91,10 +94,12 @@ impl Queue {
                 self.writer.insert(writer)
             }
         };
+
         writer.append(record)?;
         if let Some((_, bytes)) = self.files.back_mut() {
             *bytes = writer.bytes();
         }
+
         let bytes_before = self.undelivered_bytes();
         while self.files.len() > 1
             && self.files.iter().map(|(_, bytes)| bytes).sum::<u64>() > self.bytes_max
@@ -148,6 +153,7 @@ impl Queue {
                 }
                 read => read?,
             };
+
             if !records.is_empty() {
                 return Ok((records, (number, end)));
             } else if self.files.len() == 1 && self.writer.is_some() {

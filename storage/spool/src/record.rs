@@ -121,15 +121,19 @@ impl RecordReader {
             let mut header = [[0; 4]; 3];
             self.file.read_exact(header.as_flattened_mut())?;
             let [length, checksum, header_checksum] = header.map(u32::from_le_bytes);
+
             if crc32c::crc32c(header[..2].as_flattened()) != header_checksum {
+                // The header is corrupt, so search for the next one byte by byte.
                 self.file.seek_relative(1 - HEADER_BYTES as i64)?;
                 start += 1;
                 continue;
             }
+
             let end = start + HEADER_BYTES as u64 + u64::from(length);
             if end > self.bytes {
                 break;
             }
+
             let mut content = vec![0; length as usize];
             self.file.read_exact(&mut content)?;
             if crc32c::crc32c(&content) == checksum {
@@ -139,6 +143,7 @@ impl RecordReader {
             }
             start = end;
         }
+
         self.bytes = self.position;
         Ok(None)
     }

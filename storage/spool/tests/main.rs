@@ -33,10 +33,12 @@ impl MockTarget {
             }
             (status, [("retry-after", "1")])
         };
+
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/base/", listener.local_addr().unwrap());
         let router = Router::new().route("/base/write", post(receive));
         tokio::spawn(async { axum::serve(listener, router).await });
+
         Endpoint::parse(&url, "\u{feff}Authorization: Bearer secret\r\n")
             .unwrap()
             .with_route("/write")
@@ -70,6 +72,7 @@ fn a_corrupt_byte_loses_only_its_record() {
     for record in ["one", "two", "six"] {
         writer.append(record.as_bytes()).unwrap();
     }
+
     let intact = std::fs::read(&path).unwrap();
     let read = |bytes: &[u8]| {
         std::fs::write(&path, bytes).unwrap();
@@ -80,12 +83,14 @@ fn a_corrupt_byte_loses_only_its_record() {
             reader.corrupt_count(),
         )
     };
+
     for position in 15..30 {
         let mut bytes = intact.clone();
         bytes[position] ^= 0x55;
         assert_eq!(read(&bytes), ("onesix".to_owned(), 1), "byte {position}");
         assert_eq!(read(&intact[..position]), ("one".to_owned(), 0));
     }
+
     assert_eq!(
         read(&[&intact[..], &[0; 100]].concat()),
         ("onetwosix".to_owned(), 0)
@@ -103,9 +108,11 @@ async fn temporary_errors_are_retried_and_others_are_not() {
         &LINES,
     )
     .unwrap();
+
     forwarder.push(b"a");
     wait_until_drained(&forwarder).await;
     assert!(forwarder.status().error.unwrap().contains("400"));
+
     let start = Instant::now();
     forwarder.push(b"b");
     wait_until_drained(&forwarder).await;
@@ -113,6 +120,7 @@ async fn temporary_errors_are_retried_and_others_are_not() {
         start.elapsed() >= Duration::from_secs(1),
         "Retry-After was ignored"
     );
+
     let status = forwarder.status();
     assert_eq!(
         (
@@ -132,6 +140,7 @@ fn the_buffer_is_bounded_and_survives_a_restart() {
         Forwarder::start(directory.path().into(), 8_000, target.start().await, &LINES).unwrap()
     };
     let lines = Vec::from_iter((0..1_000).map(|number| format!("{number:07}\n")));
+
     new_runtime().block_on(async {
         // The forwarder's task never runs, because this one does not yield.
         let forwarder = start().await;
@@ -142,6 +151,7 @@ fn the_buffer_is_bounded_and_survives_a_restart() {
         assert!((7_000..=8_000).contains(&status.queued_bytes));
         assert_eq!(status.queued_bytes + status.dropped_bytes, 20_000);
     });
+
     for line in ["more\n", "last\n"] {
         new_runtime().block_on(async {
             let forwarder = start().await;
@@ -149,6 +159,7 @@ fn the_buffer_is_bounded_and_survives_a_restart() {
             wait_until_drained(&forwarder).await;
         });
     }
+
     let received = target.received();
     assert!(received.len() > 2_500 && (lines.concat() + "more\nlast\n").ends_with(&received));
 }

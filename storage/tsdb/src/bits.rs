@@ -19,10 +19,12 @@ impl BitWriter {
             // Doubling would leave a third of the head's memory unused.
             self.bytes.reserve_exact(32 + self.bytes.len() / 4);
         }
+
         let mut bits = (u128::from(value) & ((1 << count) - 1)) << self.used_bits;
         if self.used_bits > 0 {
             bits |= u128::from(self.bytes.pop().unwrap_or(0));
         }
+
         let count = count as usize + usize::from(self.used_bits);
         let end = self.bytes.len() + count.div_ceil(8);
         self.bytes.extend_from_slice(&bits.to_le_bytes());

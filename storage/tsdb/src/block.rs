@@ -75,6 +75,7 @@ impl Block {
             .checked_sub(FOOTER_BYTES)
             .ok_or_else(corrupt_section_error)?;
         let footer = read_section(&file, &(footer_start..bytes))?;
+
         let numbers = Vec::from_iter(
             footer
                 .as_chunks()
@@ -93,6 +94,7 @@ impl Block {
         else {
             return Err(crate::directory::newer_format_error(path));
         };
+
         Ok(Self {
             path: path.to_owned(),
             heads,
@@ -140,16 +142,19 @@ impl TableOfContents {
             end = input.read_varint()?.checked_add(start)?;
             Some(start..end)
         };
+
         for _ in 0..input.read_varint()? {
             contents.pages.push((id, section(&mut input)?));
             id = id.checked_add(input.read_varint()? as u32)?;
         }
+
         for _ in 0..input.read_varint()? {
             let section = section(&mut input)?;
             contents
                 .labels
                 .insert(input.read_text()?.to_owned(), section);
         }
+
         contents.exemplars = section(&mut input)?;
         Some(contents)
     }
@@ -179,6 +184,7 @@ impl OpenBlock {
         let Some(section) = contents.labels.get(name) else {
             return Ok(());
         };
+
         let bytes = decompress_section(&self.read_checked_section(section)?)?;
         let mut input = Decoder(&bytes);
         while !input.is_empty() {
@@ -218,6 +224,7 @@ impl OpenBlock {
         let bytes =
             decompress_section(&self.read_checked_section(&self.read_contents()?.exemplars)?)?;
         let mut input = Decoder(&bytes);
+
         while !input.is_empty() {
             let mut next = || {
                 let (key, labels) = (input.read_text()?, input.read_text()?.to_owned());
@@ -242,6 +249,7 @@ impl OpenBlock {
             range_ms: selection.range_ms.clone(),
             warning: None,
         };
+
         if let Err(error) = cursor.seek_to_selection(selection) {
             cursor.warning = Some(cursor.block.block.report_read_error(&error));
         }
@@ -299,6 +307,7 @@ impl BlockCursor {
         };
         let mut ids =
             index::select_series(&selection.matchers, self.block.block.series_count, find)?;
+
         if !selection.after.is_empty() {
             // A corrupt page makes the search stop early. The loop below skips what remains.
             let skipped = ids.partition_point(|id| {
@@ -307,6 +316,7 @@ impl BlockCursor {
             });
             ids.drain(..skipped);
         }
+
         ids.reverse();
         self.ids = ids;
         self.skip_corrupt_series();
@@ -325,10 +335,12 @@ impl BlockCursor {
             let end = pages
                 .get(next)
                 .map_or(self.block.block.series_count, |(first, _)| *first);
+
             self.page = Page {
                 ids: *first..end,
                 ..Page::default()
             };
+
             let filled = self.block.read_checked_section(section).and_then(|bytes| {
                 self.page
                     .parse_from(bytes)
@@ -338,6 +350,7 @@ impl BlockCursor {
                 self.warning = Some(self.block.block.report_read_error(&error));
             }
         }
+
         self.page.get(id).map(|(key, _)| key)
     }
 

@@ -73,6 +73,7 @@ impl BlockWriter {
             keys,
             chunks,
         } = std::mem::take(&mut self.page);
+
         if count > 0 {
             let mut content = Vec::new();
             content.put_with_length(&lz4_flex::compress_prepend_size(keys.as_bytes()));
@@ -90,11 +91,13 @@ impl BlockWriter {
         self.postings.add(key, self.series_count);
         self.series_count += 1;
         self.sample_count += u64::from(chunk.count);
+
         let page = &mut self.page;
         page.count += 1;
         page.keys.push_str(key);
         page.chunks.put_varint(key.len() as u64);
         chunk.write(&mut page.chunks);
+
         if page.count == PAGE_SERIES_MAX || page.chunks.len() >= PAGE_BYTES {
             self.finish_page()?;
         }
@@ -113,9 +116,11 @@ impl BlockWriter {
     /// Writes the index, and makes the block durable under `path`.
     pub(crate) fn finish(mut self, path: &Path, (first_ms, last_ms): (i64, i64)) -> io::Result<()> {
         self.finish_page()?;
+
         let mut contents = Vec::new();
         contents.put_varint(self.page_count);
         contents.append(&mut self.page_list);
+
         contents.put_varint(self.postings.0.len() as u64);
         for (name, values) in std::mem::take(&mut self.postings).0 {
             let (mut section, mut gaps) = (Vec::new(), Vec::new());
@@ -130,6 +135,7 @@ impl BlockWriter {
             contents.put_varint(self.write_section(&lz4_flex::compress_prepend_size(&section))?);
             contents.put_text(&name);
         }
+
         contents.put_varint(self.write_section(&lz4_flex::compress_prepend_size(&self.exemplars))?);
         let footer = [
             MAGIC,
@@ -139,8 +145,10 @@ impl BlockWriter {
             self.series_count.into(),
             self.sample_count,
         ];
+
         self.write_section(&contents)?;
         self.write_section(footer.map(u64::to_le_bytes).as_flattened())?;
+
         self.file.flush()?;
         self.file.get_ref().sync_all()?;
         fs::rename(&self.temporary, path)?;

@@ -101,18 +101,21 @@ impl Predictor {
     fn update(&mut self, index: u32, time_ms: i64, (scale, integer): (u8, i64), was_escaped: bool) {
         let time_error = time_ms.wrapping_sub(self.next_time_ms());
         self.is_steady = time_error == 0 && integer == self.next_integer().0;
+
         if index > 1 {
             self.time_cost.record_error(time_error);
         }
         if index > 0 {
             self.interval_ms = time_ms.wrapping_sub(self.time_ms);
         }
+
         let is_continued = index > 0 && scale == self.scale;
         let increment = if is_continued {
             integer.wrapping_sub(self.integer)
         } else {
             0
         };
+
         if was_escaped {
             let cost = ErrorCost(bit_length(zigzag_encode(increment)) as u16 * 16);
             (self.same_value_cost, self.same_increment_cost) = (cost, cost);
@@ -121,6 +124,7 @@ impl Predictor {
             self.same_increment_cost
                 .record_error(increment.wrapping_sub(self.increment));
         }
+
         (self.time_ms, self.integer, self.increment, self.scale) =
             (time_ms, integer, increment, scale);
     }
@@ -162,6 +166,7 @@ impl ChunkEncoder {
         let Some(integer) = to_integer(value, scale) else {
             return smallest_scale(value);
         };
+
         let fits_smaller = match scale {
             0 => false,
             RAW_SCALE => smallest_scale(value).0 < RAW_SCALE,
@@ -172,6 +177,7 @@ impl ChunkEncoder {
         } else {
             0
         };
+
         if self.shorter_streak < SHORTER_STREAK {
             return (scale, integer);
         }
@@ -193,6 +199,8 @@ impl ChunkEncoder {
         let error = zigzag_encode(integer.wrapping_sub(expected));
         let is_escaped = scale != self.model.scale || excess_bits(error, order) >= ESCAPE_ZEROS;
         let is_predicted = time_error == 0 && error == 0 && !is_escaped;
+
+        // After an exact prediction, one bit says whether this sample was predicted exactly too.
         if self.model.is_steady {
             self.bits.put_bits(is_predicted.into(), 1);
         }
@@ -210,6 +218,7 @@ impl ChunkEncoder {
                 self.bits.put_code(error, order);
             }
         }
+
         self.model
             .update(self.count, time_ms, (scale, integer), is_escaped);
         self.count += 1;
@@ -243,6 +252,7 @@ impl<'a> Chunk<'a> {
             let length = bits.take_bits(7) as u32;
             zigzag_decode(bits.take_bits(length))
         };
+
         let (mut model, mut bits) = (
             Predictor::default(),
             BitReader {
@@ -250,6 +260,7 @@ impl<'a> Chunk<'a> {
                 position: 0,
             },
         );
+
         for index in 0..self.count {
             let (mut time_ms, mut scale, mut is_escaped) =
                 (model.next_time_ms(), model.scale, false);
@@ -269,6 +280,7 @@ impl<'a> Chunk<'a> {
                     }
                 }
             }
+
             model.update(index, time_ms, (scale, integer), is_escaped);
             if time_ms > *range_ms.end() {
                 break;

@@ -65,6 +65,7 @@ impl MergedCursor {
 
     fn find_smallest_key(&mut self) {
         self.current.clear();
+
         let mut smallest = None;
         for (index, source) in self.sources.iter().enumerate() {
             let Some(key) = source.key() else {
@@ -96,6 +97,7 @@ impl Cursor for MergedCursor {
                     .get(end)
                     .is_none_or(|next| next.time_ms > samples[end - 1].time_ms);
         }
+
         if !is_sorted {
             let mut added = samples.split_off(start);
             added.sort_by_key(|sample| sample.time_ms);

@@ -39,6 +39,7 @@ pub(crate) struct StoreFiles {
 pub(crate) fn recover_files(directory: &Path) -> io::Result<StoreFiles> {
     diwan_directories::create_durably(directory)?;
     diwan_spool::record_losses(directory);
+
     let (mut listing, mut blocks) = (StoreFiles::default(), Vec::new());
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
@@ -48,6 +49,7 @@ pub(crate) fn recover_files(directory: &Path) -> io::Result<StoreFiles> {
         let (Ok(first), Ok(last)) = (first.parse(), last.parse()) else {
             continue;
         };
+
         listing.last_head = listing.last_head.max(last);
         match kind {
             "tmp" => fs::remove_file(&path)?,
@@ -62,6 +64,7 @@ pub(crate) fn recover_files(directory: &Path) -> io::Result<StoreFiles> {
             _ => {}
         }
     }
+
     // A merged block sorts before the blocks that it replaces.
     blocks.sort_by_key(|block| (*block.heads.start(), !*block.heads.end()));
     for block in blocks {
@@ -72,6 +75,7 @@ pub(crate) fn recover_files(directory: &Path) -> io::Result<StoreFiles> {
             _ => listing.blocks.push(Arc::new(block)),
         }
     }
+
     let is_in_block = |head: &mut u64| {
         listing
             .blocks
@@ -81,6 +85,7 @@ pub(crate) fn recover_files(directory: &Path) -> io::Result<StoreFiles> {
     for head in listing.logs.extract_if(.., is_in_block) {
         diwan_spool::remove_tracked(&wal_path(directory, head))?;
     }
+
     listing.logs.sort_unstable();
     Ok(listing)
 }

@@ -117,6 +117,7 @@ impl SharedHead {
         let head = self.read();
         let find = |matcher: &_, is_match| Ok(head.postings.find_series(matcher, is_match));
         let ids = index::select_series(&selection.matchers, head.series.len() as u32, find);
+
         let is_match = |id: u32| {
             let HeadSeries {
                 key,
@@ -127,8 +128,10 @@ impl SharedHead {
                 && **key > *selection.after;
             is_wanted.then(|| (key.clone(), id))
         };
+
         let mut series = Vec::from_iter(ids.into_iter().flatten().filter_map(is_match));
         drop(head);
+
         series.sort_unstable_by(|left, right| right.0.cmp(&left.0));
         HeadCursor {
             head: self.clone(),

@@ -63,10 +63,12 @@ pub(crate) fn select_series(
             .map(|matcher| (!matcher.matches(""), matcher)),
     );
     ordered.sort_by_key(|(is_required, matcher)| (!is_required, !is_exact(matcher)));
+
     let mut selected: Option<Vec<u32>> = None;
     for (is_required, matcher) in ordered {
         let mut found = find(matcher, is_required)?;
         found.sort_unstable();
+
         let ids = match selected {
             None if is_required => found,
             _ => {
@@ -75,10 +77,12 @@ pub(crate) fn select_series(
                 ids
             }
         };
+
         if ids.is_empty() {
             return Ok(ids);
         }
         selected = Some(ids);
     }
+
     Ok(selected.unwrap_or_else(|| (0..count).collect()))
 }

@@ -41,6 +41,7 @@ impl StoreState {
                 .delete_expired_blocks(now_ms)
                 .and_then(|()| self.write_full_heads())
                 .and_then(|()| self.merge_small_blocks());
+
             if let (Err(error), false) = (&result, was_failing) {
                 tracing::error!(%error, "cannot write or delete a block of metrics; retrying");
             }
@@ -66,6 +67,7 @@ impl StoreState {
         let Some(range_ms) = head.range_ms else {
             return Ok(None);
         };
+
         let mut writer =
             BlockWriter::create(&block_path(&self.options.directory, &(number..=number)))?;
         for (key, id) in order.iter().rev() {
@@ -73,6 +75,7 @@ impl StoreState {
         }
         head.keyed_exemplars()
             .for_each(|(key, exemplar)| writer.add_exemplar(key, exemplar));
+
         self.finish_block(writer, number..=number, range_ms)
             .map(Some)
     }
@@ -95,14 +98,17 @@ impl StoreState {
         let mut parts = self.lock_storage();
         let mut bytes = self.wal_bytes.load(Relaxed)
             + parts.blocks.iter().map(|stored| stored.bytes).sum::<u64>();
+
         let is_expired = |block: &mut Arc<Block>| {
             let is_expired =
                 bytes > self.options.bytes_max || block.last_ms < now_ms - self.options.keep_ms;
             bytes -= if is_expired { block.bytes } else { 0 };
             is_expired
         };
+
         let expired = Vec::from_iter(parts.blocks.extract_if(.., is_expired));
         drop(parts);
+
         self.counters
             .blocks_expired
             .fetch_add(expired.len() as u64, Relaxed);
@@ -119,12 +125,15 @@ impl StoreState {
                 // A corrupt block stays, so that queries keep reporting it.
                 && blocks.iter().all(|stored| !stored.is_corrupt.load(Relaxed))
         };
+
         let all_blocks = self.lock_storage().blocks.clone();
         let Some(blocks) = all_blocks.windows(BLOCKS_PER_MERGE).find(is_small) else {
             return Ok(());
         };
+
         let heads = *blocks[0].heads.start()..=*blocks[BLOCKS_PER_MERGE - 1].heads.end();
         let mut writer = BlockWriter::create(&block_path(&self.options.directory, &heads))?;
+
         let mut sources = Vec::<Box<dyn Cursor>>::new();
         for block in blocks.iter().map(StoreState::open_block) {
             let copied =
@@ -132,6 +141,7 @@ impl StoreState {
             copied.map_err(|error| io::Error::other(block.block.report_read_error(&error)))?;
             sources.push(Box::new(block.select(&select_everything())));
         }
+
         let (mut series, mut samples) = (MergedCursor::new(sources), Vec::new());
         while series.key().is_some() {
             if self.is_stopping.load(Relaxed) {
@@ -145,9 +155,11 @@ impl StoreState {
             )?;
             series.advance();
         }
+
         if let Some(warning) = series.warnings().pop() {
             return Err(io::Error::other(warning));
         }
+
         let merged = self.finish_block(writer, heads, time_range(blocks))?;
         let mut parts = self.lock_storage();
         parts
@@ -156,6 +168,7 @@ impl StoreState {
         parts.blocks.push(merged);
         parts.blocks.sort_by_key(|block| *block.heads.start());
         drop(parts);
+
         blocks
             .iter()
             .try_for_each(|block| diwan_spool::remove_tracked(&block.path))

@@ -118,6 +118,7 @@ impl StoreState {
             .filter(|block| selection.overlaps(block.first_ms, block.last_ms));
         let (blocks, mut heads) = (blocks.map(Self::open_block).collect(), parts.heads());
         drop(parts);
+
         heads.retain(|head| {
             head.read()
                 .range_ms
@@ -150,6 +151,7 @@ impl Store {
             },
             listing.corrupt,
         );
+
         let mut last_log = None;
         for number in listing.logs {
             let (head, path) = (SharedHead::default(), wal_path(&options.directory, number));
@@ -161,16 +163,19 @@ impl Store {
                 }
                 replayed => replayed?,
             };
+
             if lost_records > 0 {
                 tracing::error!(path = %path.display(), lost_records, "the samples of corrupt log records are lost");
             }
             corrupt += lost_records;
+
             if number == listing.last_head {
                 (parts.head, last_log) = (head, Some((number, log)));
             } else {
                 parts.full_heads.push((number, head));
             }
         }
+
         let (number, wal) = match last_log {
             Some(log) => log,
             None => (
@@ -178,6 +183,7 @@ impl Store {
                 RecordWriter::open(&wal_path(&options.directory, listing.last_head + 1), 0)?,
             ),
         };
+
         let head = parts.head.clone();
         let shared = Arc::new(StoreState {
             options,
@@ -188,6 +194,7 @@ impl Store {
             queued_bytes: AtomicUsize::new(0),
             is_stopping: AtomicBool::new(false),
         });
+
         let ((queue, appends), (maintenance, times)) = (mpsc::channel(), mpsc::sync_channel(1));
         let writer = SampleWriter {
             shared: shared.clone(),
@@ -200,6 +207,7 @@ impl Store {
             carried_samples: Default::default(),
             failure: None,
         };
+
         let (maintenance_state, named_thread) = (shared.clone(), |name: &str| {
             thread::Builder::new().name(name.to_owned())
         });
@@ -208,6 +216,7 @@ impl Store {
             named_thread("metrics-blocks")
                 .spawn(move || maintenance_state.run_maintenance(&times))?,
         ];
+
         Ok(Self {
             shared,
             queue,
@@ -229,6 +238,7 @@ impl Store {
             .queued_bytes
             .fetch_update(Relaxed, Relaxed, reserve);
         reserved.map_err(|_| StoreError::Busy)?;
+
         let (reply, result) = oneshot::channel();
         let _ = self.queue.send(Some(AppendRequest {
             batch,
@@ -269,6 +279,7 @@ impl Store {
                 labels.insert(text.to_owned());
             }
         };
+
         if !selection.matchers.is_empty() {
             let mut series = self.select(selection);
             while let Some(key) = series.key() {
@@ -280,6 +291,7 @@ impl Store {
             }
             return (labels, series.warnings());
         }
+
         let (blocks, heads) = self.shared.open_overlapping(selection);
         for block in blocks {
             let read = block.read_contents().and_then(|contents| match name {
@@ -294,6 +306,7 @@ impl Store {
                     .map(|error| block.block.report_read_error(&error)),
             );
         }
+
         for head in heads {
             let postings = &head.read().postings.0;
             match name {
@@ -305,6 +318,7 @@ impl Store {
                 None => postings.keys().for_each(|name| add(name)),
             }
         }
+
         (labels, warnings)
     }
 
@@ -326,6 +340,7 @@ impl Store {
                 exemplars.push((key.to_owned(), exemplar.clone()));
             }
         };
+
         // An exemplar is older than the sample that brought it, and can precede the whole block.
         let (blocks, heads) = self.shared.open_overlapping(&Selection::new(
             &[],
@@ -335,6 +350,7 @@ impl Store {
                     .end()
                     .saturating_add(crate::FUTURE_MS_MAX),
         ));
+
         for head in heads.iter().rev() {
             head.read()
                 .keyed_exemplars()
@@ -348,6 +364,7 @@ impl Store {
                     .map(|error| block.block.report_read_error(&error)),
             );
         }
+
         (exemplars, warnings)
     }
 
@@ -359,6 +376,7 @@ impl Store {
         let parts = self.shared.lock_storage();
         let (blocks, heads) = (parts.blocks.clone(), parts.heads());
         drop(parts);
+
         let sum = |part: fn(&Block) -> u64| blocks.iter().map(|block| part(block)).sum::<u64>();
         StoreSize {
             series: heads

@@ -71,10 +71,12 @@ impl RecordBuilder {
 fn apply_record(mut record: Decoder<'_>, head: &mut Head) -> Option<()> {
     let (mut id, mut time_ms) = (0_i64, record.read_signed()?);
     head.started_ms.get_or_insert(time_ms);
+
     while !record.is_empty() {
         let tag = record.read_signed()?;
         id = id.checked_add(tag >> 2)?;
         let index = usize::try_from(id).ok()?;
+
         if tag & 3 == KIND_SERIES {
             // The series between the last one and this one were defined in a corrupt record.
             index
@@ -84,11 +86,13 @@ fn apply_record(mut record: Decoder<'_>, head: &mut Head) -> Option<()> {
             head.create_series(record.read_text()?.into());
             continue;
         }
+
         time_ms = time_ms.wrapping_add(record.read_signed()?);
         let sample = Sample {
             time_ms,
             value: record.read_float()?,
         };
+
         let is_known = head
             .series
             .get(index)
@@ -100,6 +104,7 @@ fn apply_record(mut record: Decoder<'_>, head: &mut Head) -> Option<()> {
             head.push(index as u32, sample);
         }
     }
+
     Some(())
 }
 
@@ -113,6 +118,7 @@ pub(crate) fn replay_log(path: &Path, head: &mut Head) -> io::Result<(RecordWrit
         }
         malformed += u64::from(apply_record(record, head).is_none());
     }
+
     Ok((
         RecordWriter::open(path, records.position())?,
         records.corrupt_count() + malformed,

@@ -73,11 +73,13 @@ impl SampleWriter {
                 next
             });
             let mut appends = Vec::from_iter([first].into_iter().chain(queued));
+
             let bytes = appends.iter().map(|append| append.batch.bytes()).sum();
             let result = self
                 .append_group(&mut appends)
                 .map_err(|error| error.to_string());
             self.shared.queued_bytes.fetch_sub(bytes, Relaxed);
+
             for AppendRequest { batch, reply, .. } in appends {
                 let result = result
                     .clone()
@@ -86,6 +88,7 @@ impl SampleWriter {
                 let _ = reply.send(result);
             }
         }
+
         if self.wal.bytes() > SHUTDOWN_WAL_BYTES && self.rotate_head().is_ok() {
             let _ = self.maintenance.send(self.maintained_ms);
         }
@@ -97,6 +100,7 @@ impl SampleWriter {
             &wal_path(&self.shared.options.directory, self.head_number + 1),
             0,
         )?;
+
         let full_head = std::mem::take(&mut self.head);
         self.carried_samples = full_head
             .read()
@@ -104,9 +108,11 @@ impl SampleWriter {
             .iter()
             .map(|series| (series.key.clone(), series.samples.last_sample()))
             .collect();
+
         let mut parts = self.shared.lock_storage();
         parts.full_heads.push((self.head_number, full_head));
         parts.head = self.head.clone();
+
         self.head_number += 1;
         self.shared.wal_bytes.store(0, Relaxed);
         Ok(())
@@ -122,6 +128,7 @@ impl SampleWriter {
         if age_ms > CARRY_MS {
             self.carried_samples = HashMap::default();
         }
+
         let wal_bytes_max = WAL_BYTES_MAX.min(self.shared.options.bytes_max / 8);
         let has_failed = self
             .failure
@@ -130,10 +137,12 @@ impl SampleWriter {
         let is_due = age_ms >= HEAD_AGE_MS_MAX || self.wal.bytes() >= wal_bytes_max || has_failed;
         let is_behind = !self.shared.lock_storage().full_heads.is_empty();
         let is_rotated = is_due && !is_behind && self.rotate_head().is_ok();
+
         if is_rotated || now_ms.abs_diff(self.maintained_ms) >= MAINTENANCE_INTERVAL_MS {
             self.maintained_ms = now_ms;
             let _ = self.maintenance.try_send(now_ms);
         }
+
         match &self.failure {
             Some((_, message)) if has_failed || is_behind => Err(io::Error::other(message.clone())),
             _ if self.wal.bytes() >= 2 * wal_bytes_max => Err(io::Error::other(
@@ -149,6 +158,7 @@ impl SampleWriter {
     fn append_group(&mut self, appends: &mut [AppendRequest]) -> io::Result<()> {
         let now_ms = appends[0].now_ms;
         self.prepare_for_append(now_ms)?;
+
         let mut group = SyncGroup {
             record: RecordBuilder::new(now_ms),
             accepted: self.tap.is_some().then(Batch::default),
@@ -165,17 +175,20 @@ impl SampleWriter {
                     .add_series_samples(&mut head, id, series, *now_ms, (&mut group, &mut drops))
                     .map_or(likely_id, |id| id + 1);
             }
+
             for (reason, _) in DropReason::ALL {
                 self.shared.counters.dropped[reason as usize]
                     .fetch_add(drops.count(reason), Relaxed);
             }
             batch.drops = drops;
         }
+
         // The samples are visible from here on, so the tap gets them even if the sync fails.
         if let (Some(tap), Some(accepted)) = (&mut self.tap, &group.accepted) {
             tap(accepted);
         }
         self.shared.counters.stored.fetch_add(group.stored, Relaxed);
+
         let written = self
             .wal
             .append(&group.record.bytes)
@@ -213,14 +226,17 @@ impl SampleWriter {
             Some(id) => Some(head.series[id as usize].samples.last_sample()),
             None => self.carried_samples.get(series.key).copied(),
         };
+
         let mut reject = |reason, message: &str| {
             drops.add(reason, 1, || {
                 format!("{}: {message}", key::describe(series.key))
             })
         };
+
         if let Some(accepted) = &mut group.accepted {
             accepted.start_key(series.key);
         }
+
         for mut sample in series.samples.iter().copied() {
             if sample.time_ms > now_ms + FUTURE_MS_MAX {
                 reject(
@@ -245,6 +261,7 @@ impl SampleWriter {
                 }
                 continue;
             }
+
             if id.is_none() {
                 if let Some(message) = self.exceeded_limit(head, series.key) {
                     reject(DropReason::SeriesLimit, message);
@@ -256,12 +273,14 @@ impl SampleWriter {
                 );
                 group.record.add_series(id?, series.key);
             }
+
             if series.is_delta && !sample.is_stale() {
                 sample.value += last
                     .map(|previous| previous.value)
                     .filter(|previous| previous.is_finite())
                     .unwrap_or(0.0);
             }
+
             head.push(id?, sample);
             group.record.add_sample(id?, sample);
             group.stored += 1;
@@ -271,6 +290,7 @@ impl SampleWriter {
                 .for_each(|batch| batch.push(sample));
             last = Some(sample);
         }
+
         for exemplar in series.exemplars {
             if head.push_exemplar(id?, exemplar) {
                 group.record.add_exemplar(id?, exemplar);
@@ -282,6 +302,7 @@ impl SampleWriter {
                 }
             }
         }
+
         id
     }
 }

@@ -10,9 +10,11 @@ fn assert_round_trip(samples: impl IntoIterator<Item = (i64, f64)>) -> f64 {
             .into_iter()
             .map(|(time_ms, value)| Sample { time_ms, value }),
     );
+
     let (mut bytes, mut decoded) = (Vec::new(), Vec::new());
     write_series("key", &samples, &mut bytes);
     assert_eq!(read_series(&mut &bytes[..], &mut decoded), Some("key"));
+
     let bits = |series: &[Sample]| {
         Vec::from_iter(
             series

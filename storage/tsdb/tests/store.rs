@@ -126,6 +126,7 @@ async fn selections_agree_with_a_scan_in_heads_blocks_and_merged_blocks() {
     })
     .await;
     store.close();
+
     let store = open_store(directory.path());
     let (everything, warnings) = read_series_values(&store, &select_all());
     assert_eq!(
@@ -137,6 +138,7 @@ async fn selections_agree_with_a_scan_in_heads_blocks_and_merged_blocks() {
             .values()
             .all(|values| values.iter().copied().eq((0..15).map(f64::from)))
     );
+
     for (query, count) in [
         ("m0", 100),
         ("m1{odd=''}", 50),
@@ -159,16 +161,19 @@ async fn selections_agree_with_a_scan_in_heads_blocks_and_merged_blocks() {
             "{query}"
         );
     }
+
     let after_m1 = Selection {
         after: "__name__\0m1\0id\0zzz".to_owned(),
         ..select_all()
     };
     assert_eq!(read_series_values(&store, &after_m1).0.len(), 100);
+
     assert_eq!(
         Vec::from_iter(store.labels(&select_all(), None, 9).0),
         ["__name__", "id", "odd"]
     );
     assert_eq!(store.labels(&select_all(), Some("id"), 299).0.len(), 299);
+
     let single_series = Selection::new(
         &[Matcher::new("id", Operator::Equal, "7").unwrap()],
         0..=i64::MAX,
@@ -186,6 +191,7 @@ async fn corrupt_block_loses_only_its_own_samples() {
     let store = open_store(directory.path());
     fill_heads(&store, directory.path(), 4).await;
     store.close();
+
     let path = &files_with_extension(directory.path(), "block")[1];
     let intact = fs::read(path).unwrap();
     let in_footer = intact.len() - 5;
@@ -193,6 +199,7 @@ async fn corrupt_block_loses_only_its_own_samples() {
         let mut bytes = intact.clone();
         bytes[position] ^= 0x10;
         fs::write(path, bytes).unwrap();
+
         let store = open_store(directory.path());
         let any_id = [Matcher::new("id", Operator::Matches, ".+").unwrap()];
         let (series, warnings) = read_series_values(&store, &Selection::new(&any_id, 0..=i64::MAX));
@@ -204,6 +211,7 @@ async fn corrupt_block_loses_only_its_own_samples() {
             .values()
             .filter(|values| **values == [0.0, 1.0, 2.0, 3.0])
             .count();
+
         assert_eq!(incomplete + complete, 300, "byte {position}");
         assert_eq!(
             store.size().corrupt,
@@ -216,6 +224,7 @@ async fn corrupt_block_loses_only_its_own_samples() {
         );
         store.close();
     }
+
     assert_eq!(files_with_extension(directory.path(), "corrupt").len(), 1);
 }
 
@@ -232,6 +241,7 @@ async fn wal_survives_a_torn_end_and_a_corrupt_record() {
         append_text(&store, text, START + round).await;
     }
     store.close();
+
     let path = &files_with_extension(directory.path(), "wal")[0];
     let mut bytes = fs::read(path).unwrap();
     let position = bytes
@@ -240,9 +250,11 @@ async fn wal_survives_a_torn_end_and_a_corrupt_record() {
         .unwrap();
     bytes[position] ^= 1;
     fs::write(path, &bytes[..bytes.len() - 2]).unwrap();
+
     let store = open_store(directory.path());
     append_text(&store, "a 5\nd 1", START + 9).await;
     store.close();
+
     let store = open_store(directory.path());
     let expected = [
         ("a{}", vec![1.0, 3.0, 5.0]),
@@ -271,6 +283,7 @@ async fn a_crash_before_old_files_are_deleted_duplicates_nothing() {
             fs::copy(&path, to.join(path.file_name().unwrap())).unwrap();
         }
     };
+
     let store = open_store(directory.path());
     fill_heads(&store, directory.path(), 12).await;
     copy_all(directory.path(), copy.path());
@@ -279,8 +292,10 @@ async fn a_crash_before_old_files_are_deleted_duplicates_nothing() {
     })
     .await;
     store.close();
+
     copy_all(copy.path(), directory.path());
     fs::write(directory.path().join("00000013-00000013.tmp"), "half").unwrap();
+
     let size = open_store(directory.path()).size();
     assert_eq!((size.blocks, size.samples), (1, 3_600));
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 2);
@@ -300,6 +315,7 @@ async fn bad_samples_are_dropped_by_reason_and_the_rest_is_stored() {
         Some(tap),
     )
     .unwrap();
+
     for (text, reason, message) in [
         (
             "a 1\na 1\na 2".to_owned(),
@@ -332,8 +348,10 @@ async fn bad_samples_are_dropped_by_reason_and_the_rest_is_stored() {
         assert_eq!((drops.count(reason), drops.total()), (1, 1), "{text}");
         assert!(drops.message().unwrap().contains(message), "{drops:?}");
     }
+
     assert_eq!(Vec::from_iter(tapped.try_iter()), [1, 0, 0, 0, 3, 0]);
     assert_eq!(store.largest_metrics(1), [("x".to_owned(), 2)]);
+
     // A new head accepts new series again, and still rejects what precedes the last sample of the old one.
     let drops = append_text(&store, &format!("c 1\na 1 {}", START - 1), START + 2 * HOUR).await;
     assert_eq!((drops.count(DropReason::OutOfOrder), drops.total()), (1, 1));
@@ -347,6 +365,7 @@ async fn old_blocks_are_deleted_by_age_and_by_size() {
     wait_for_maintenance(&store, START + 364 * HOUR, || store.size().samples == 900).await;
     wait_for_maintenance(&store, START + 364 * HOUR, || store.size().blocks == 3).await;
     store.close();
+
     let bytes_max = store.size().bytes * 5 / 6;
     let store = Store::open(
         Options {
@@ -376,6 +395,7 @@ async fn nothing_is_acknowledged_while_the_log_cannot_be_written() {
         None,
     )
     .unwrap();
+
     // A directory in the place of the next log makes its creation fail.
     let obstacle = directory.path().join("00000002.wal");
     fs::create_dir(&obstacle).unwrap();
@@ -392,7 +412,9 @@ async fn nothing_is_acknowledged_while_the_log_cannot_be_written() {
             Err(error) => break error,
         }
     };
+
     assert!(matches!(error, StoreError::Disk(_)));
+
     fs::remove_dir(obstacle).unwrap();
     append_text(&store, "a 1", START + 9_999).await;
     store.close();

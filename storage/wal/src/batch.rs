@@ -76,6 +76,7 @@ impl Batch {
         if entries.is_empty() {
             self.push_change(RecordTag::Truncate, group, first_index, 0, &[]);
         }
+
         for (entry, position) in entries.iter().zip(0..) {
             if first_index.checked_add(position) != Some(entry.index) {
                 self.misuse = Some((
@@ -88,6 +89,7 @@ impl Batch {
                 self.misuse = Some((group, "an entry is 4 GiB or larger"));
                 return;
             }
+
             self.push(&Record {
                 tag: RecordTag::Entry,
                 kind: entry.kind,

@@ -102,15 +102,18 @@ impl<D: Directory> SegmentFiles<D> {
             let file = self.directory.create(UNFINISHED_FILE)?;
             self.unfinished = Some(UnfinishedFile { file, filled: 0 });
         }
+
         let Some(unfinished) = &mut self.unfinished else {
             return Ok(());
         };
+
         let zeros = vec![0; FILL_BYTES.min(segment_bytes) as usize];
         while unfinished.filled < segment_bytes {
             if *spent >= budget_bytes {
                 // Sync each part, because one large sync would delay the batches waiting behind it.
                 return unfinished.file.sync();
             }
+
             let (bytes_left, offset) =
                 (segment_bytes - unfinished.filled, unfinished.filled.into());
             let bytes = if budget_bytes == u64::MAX && bytes_left >= FILL_AT_ONCE_BYTES {
@@ -124,6 +127,7 @@ impl<D: Directory> SegmentFiles<D> {
             unfinished.filled += bytes;
             *spent += u64::from(bytes);
         }
+
         let header = SegmentHeader {
             segment_bytes,
             sequence: 0,
@@ -135,10 +139,12 @@ impl<D: Directory> SegmentFiles<D> {
                 .write_at(&header.encode(copy), copy.into())?;
         }
         unfinished.file.sync()?;
+
         let name = format!("{:08}{SEGMENT_SUFFIX}", self.next_file_number);
         self.directory.rename(UNFINISHED_FILE, &name)?;
         self.directory.sync()?;
         self.next_file_number += 1;
+
         if let Some(UnfinishedFile { file, .. }) = self.unfinished.take() {
             self.spares.push(SpareFile {
                 name,
@@ -155,6 +161,7 @@ impl<D: Directory> SegmentFiles<D> {
         let Some(spare) = self.spares.pop() else {
             return Ok(false);
         };
+
         let salt = self.options.salt;
         let header = SegmentHeader {
             segment_bytes: spare.bytes,
@@ -165,6 +172,7 @@ impl<D: Directory> SegmentFiles<D> {
             spare.file.write_at(&header.encode(copy), copy.into())?;
             spare.file.sync()?;
         }
+
         self.next.push_back(Segment {
             sequence,
             name: spare.name,

@@ -178,15 +178,18 @@ impl SegmentHeader {
         if &bytes[..8] != SEGMENT_MAGIC || u32_at(bytes, 8) != checksum {
             return Err(SegmentHeaderError::Damaged);
         }
+
         let version = u32_at(bytes, 12);
         if version != VERSION {
             return Err(SegmentHeaderError::Version(version));
         }
+
         let segment_bytes = u32_at(bytes, 16);
         let sequence = u64_at(bytes, 24);
         if !is_valid_segment_size(segment_bytes) || sequence > SEQUENCE_MAX {
             return Err(SegmentHeaderError::Damaged);
         }
+
         Ok(SegmentHeader {
             segment_bytes,
             sequence,
@@ -226,6 +229,7 @@ impl BatchHeader {
         bytes[40..48].copy_from_slice(&self.head.to_le_bytes());
         bytes[48..56].copy_from_slice(&self.mark.segment.to_le_bytes());
         bytes[56..60].copy_from_slice(&self.mark.offset.to_le_bytes());
+
         self.checksum = seed.checksum(offset, &bytes[8..]);
         bytes[4..8].copy_from_slice(&self.checksum.to_le_bytes());
         bytes
@@ -237,10 +241,12 @@ impl BatchHeader {
         if &bytes[..4] != BATCH_MAGIC {
             return None;
         }
+
         let checksum = u32_at(bytes, 4);
         if checksum != seed.checksum(offset, &bytes[8..BATCH_HEADER_BYTES]) {
             return None;
         }
+
         Some(BatchHeader {
             checksum,
             previous: u32_at(bytes, 8),
@@ -327,9 +333,11 @@ impl<'a> Record<'a> {
         let data_bytes = usize::try_from(u32_at(header, 8)).ok()?;
         let end = RECORD_HEADER_BYTES.checked_add(data_bytes)?;
         let data = bytes.get(RECORD_HEADER_BYTES..end)?;
+
         if u16_at(header, 6) != 0 {
             return None;
         }
+
         let record = Record {
             tag: RecordTag::decode(header[4])?,
             kind: header[5],

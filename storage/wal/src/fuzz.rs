@@ -27,6 +27,7 @@ pub fn fuzz_segments(data: &[u8]) {
     let (Some(&kind), data) = (data.first(), data.get(1..).unwrap_or_default()) else {
         return;
     };
+
     let memory = MemoryDirectory::default();
     let files = match kind % 2 {
         0 => raw_segments(data),
@@ -36,11 +37,13 @@ pub fn fuzz_segments(data: &[u8]) {
         let file = MemoryFile(Arc::new(Mutex::new(file)));
         memory.files().insert(format!("{number}.segment"), file);
     }
+
     let (mut wal, recovery) = match Wal::open(memory.clone(), OPTIONS) {
         Ok(opened) => opened,
         Err(Error::Corrupt { .. } | Error::Version { .. }) => return,
         Err(error) => panic!("{error}"),
     };
+
     let read_all = |wal: &Wal<MemoryDirectory>| {
         let reader = wal.reader();
         for (&id, group) in &recovery.groups {
@@ -50,6 +53,7 @@ pub fn fuzz_segments(data: &[u8]) {
             assert_eq!(read.len() as u64, range.end - range.start);
         }
     };
+
     read_all(&wal);
     for _ in 0..100 {
         let maintenance = wal
@@ -61,6 +65,7 @@ pub fn fuzz_segments(data: &[u8]) {
             break;
         }
     }
+
     read_all(&wal);
     wal.sync().expect("syncing an in-memory log cannot fail");
     let (_, second_recovery) =
@@ -74,6 +79,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let memory = MemoryDirectory::default();
     let (mut wal, _) =
         Wal::open(memory.clone(), OPTIONS).expect("opening an in-memory log cannot fail");
+
     let mut batch = Batch::new();
     for index in 1..6 {
         let data = Bytes::from_static(b"some data");
@@ -92,16 +98,19 @@ pub fn seeds() -> Vec<Vec<u8>> {
         if index == 4 {
             batch.compact(GroupId(1), 2, 1);
         }
+
         wal.write(&mut batch)
             .expect("writing an in-memory log cannot fail");
         wal.sync().expect("syncing an in-memory log cannot fail");
         wal.maintain(1 << 16)
             .expect("maintenance of an in-memory log cannot fail");
     }
+
     let mut raw = vec![0];
     for file in memory.files().values() {
         raw.extend_from_slice(&file.bytes());
     }
+
     // The first seed has entries and a vote. The second is a log that starts in its second segment
     // and has a rewritten entry.
     let described = b"\x01\x01\x01\x01\x01\x02ab\x01\x01\x02\x01\x00\x03\x02\x00\x07\x01v\xf0\x05\x01\x01\x01\x00\xf0".to_vec();
@@ -135,10 +144,12 @@ impl SegmentBuilder {
             sequence: self.files.len() as u64 + 1,
             salt: 0,
         };
+
         for copy in HEADER_COPIES {
             let header = header.encode(copy);
             file[copy as usize..][..header.len()].copy_from_slice(&header);
         }
+
         self.files.push(file);
         self.offset = BATCHES_BEGIN;
     }
@@ -147,10 +158,12 @@ impl SegmentBuilder {
         let mut bytes = vec![0; BATCH_HEADER_BYTES];
         bytes.append(&mut self.body);
         let extent = round_up_to_block(bytes.len() as u64) as u32;
+
         if self.offset + extent > OPTIONS.segment_bytes {
             self.records = 0;
             return;
         }
+
         let seed = self.seed();
         let mut position = BATCH_HEADER_BYTES;
         let mut batch_digest = 0;
@@ -162,11 +175,13 @@ impl SegmentBuilder {
             );
             position += length;
         }
+
         self.header.previous = self.header.checksum;
         self.header.number = self.header.number.wrapping_add(1);
         self.header.digest = batch_digest;
         self.header.body_bytes = (bytes.len() - BATCH_HEADER_BYTES) as u32;
         self.header.records = std::mem::take(&mut self.records);
+
         let head = self.header.seal(seed, self.offset);
         bytes[..BATCH_HEADER_BYTES].copy_from_slice(&head);
         if let Some(file) = self.files.last_mut() {
@@ -195,6 +210,7 @@ fn build_described_segments(mut data: &[u8]) -> Vec<Vec<u8>> {
         },
     };
     builder.start_segment();
+
     let tags = [
         RecordTag::Entry,
         RecordTag::Moved,
@@ -204,6 +220,7 @@ fn build_described_segments(mut data: &[u8]) -> Vec<Vec<u8>> {
         RecordTag::Reset,
         RecordTag::Remove,
     ];
+
     while let Some((&step, rest)) = data.split_first() {
         data = rest;
         let mut number = || {
@@ -220,6 +237,7 @@ fn build_described_segments(mut data: &[u8]) -> Vec<Vec<u8>> {
                 _ => u64::from(byte),
             }
         };
+
         match step {
             0xf0 => builder.finish_batch(),
             0xf1 if builder.files.len() < SEGMENTS_MAX => builder.start_segment(),
@@ -250,6 +268,7 @@ fn build_described_segments(mut data: &[u8]) -> Vec<Vec<u8>> {
             }
         }
     }
+
     builder.finish_batch();
     builder.files
 }

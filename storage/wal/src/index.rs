@@ -153,9 +153,11 @@ impl GroupIndex {
                 segments.release_record(location);
             }
         }
+
         while self.terms.back().is_some_and(|&(first, _)| first >= index) {
             self.terms.pop_back();
         }
+
         if !self.moved.is_empty() {
             for (location, _) in self.moved.split_off(&index).into_values() {
                 segments.release_record(location);
@@ -170,6 +172,7 @@ impl GroupIndex {
             segments.release_record(location);
             self.first_index += 1;
         }
+
         while self
             .terms
             .get(1)
@@ -182,11 +185,13 @@ impl GroupIndex {
         } else if let Some(front) = self.terms.front_mut() {
             front.0 = self.first_index;
         }
+
         while let Some(entry) = self.moved.first_entry()
             && *entry.key() <= point.index
         {
             segments.release_record(entry.remove().0);
         }
+
         self.base = point;
     }
 
@@ -231,6 +236,7 @@ impl<F> LogIndex<F> {
             }
             return Ok(());
         }
+
         let group = groups.entry(record.group).or_default();
         let (index, term) = (record.index, record.term);
         match record.tag {
@@ -244,6 +250,7 @@ impl<F> LogIndex<F> {
                 }
                 group.push(index, term, location, segments);
             }
+
             RecordTag::Moved => {
                 if index <= group.base.index || index == u64::MAX {
                     return Err("a rewritten entry at or below the compacted index");
@@ -265,6 +272,7 @@ impl<F> LogIndex<F> {
                 }
                 segments.add_live_record(location);
             }
+
             RecordTag::HardState => {
                 let state = HardState {
                     term,
@@ -275,6 +283,7 @@ impl<F> LogIndex<F> {
                 segments.release_if_present(old.map(|(_, location)| location));
             }
             RecordTag::Truncate => group.truncate(index, segments),
+
             RecordTag::Compact | RecordTag::Reset => {
                 if index == u64::MAX {
                     return Err("a compacted index of u64::MAX");
@@ -282,6 +291,7 @@ impl<F> LogIndex<F> {
                 if index == 0 && term != 0 {
                     return Err("a nonzero term for index 0");
                 }
+
                 if record.tag == RecordTag::Reset {
                     group.drop_entries(segments);
                     group.base = record.point();
@@ -290,6 +300,7 @@ impl<F> LogIndex<F> {
                 } else {
                     group.compact(record.point(), segments);
                 }
+
                 segments.release_if_present(group.base_location.take());
                 if group.base.index > 0 {
                     segments.add_live_record(location);
@@ -298,6 +309,7 @@ impl<F> LogIndex<F> {
             }
             RecordTag::Remove => {}
         }
+
         Ok(())
     }
 
@@ -310,6 +322,7 @@ impl<F> LogIndex<F> {
                 let entries = std::mem::take(&mut group.entries);
                 let terms = std::mem::take(&mut group.terms);
                 let first_unmoved = group.first_index;
+
                 for (index, (location, term)) in moved {
                     if !group.entries.is_empty() && index != group.last_index() + 1 {
                         return Err((id, "rewritten entries that leave a gap"));
@@ -322,6 +335,7 @@ impl<F> LogIndex<F> {
                         group.terms.push_back((index, term));
                     }
                 }
+
                 if !entries.is_empty() && group.last_index() + 1 != first_unmoved {
                     return Err((id, "a gap after its rewritten entries"));
                 }
@@ -332,6 +346,7 @@ impl<F> LogIndex<F> {
                     }
                 }
             }
+
             if group.entries.is_empty() {
                 group.first_index = group.base.index + 1;
             }
@@ -339,6 +354,7 @@ impl<F> LogIndex<F> {
                 return Err((id, "a gap after the compacted index"));
             }
         }
+
         self.groups.retain(|_, group| {
             group.hard_state.is_some() || group.base_location.is_some() || !group.entries.is_empty()
         });

@@ -68,12 +68,14 @@ impl<D: Directory> Wal<D> {
         self.check_not_failed()?;
         let mut spent = 0;
         self.credit_bytes = self.credit_bytes.min(2 * self.used_bytes());
+
         loop {
             while self.free_oldest_segment() {}
             let excess = self.excess_bytes();
             if excess == 0 || spent >= budget_bytes {
                 break;
             }
+
             let bytes_min = self.rewrite_bytes_min();
             let bytes = excess.min(budget_bytes - spent).max(bytes_min);
             match self.rewrite_oldest_records(bytes) {
@@ -82,10 +84,12 @@ impl<D: Directory> Wal<D> {
                 Err(error) => return Err(error),
             }
         }
+
         self.files.release_durable_leavers(self.durable_head);
         self.record_new_head()?;
         self.delete_surplus_spares()?;
         spent += self.prepare_spare_files(budget_bytes.saturating_sub(spent))?;
+
         Ok(MaintenanceOutcome {
             written_bytes: spent,
             has_more_work: self.has_work(),
@@ -127,11 +131,13 @@ impl<D: Directory> Wal<D> {
         let Some(tail) = segments.back().filter(|_| segments.len() > 1) else {
             return 0;
         };
+
         let unused = u64::from(tail.bytes - self.end_position().offset);
         let used: u64 = segments
             .iter()
             .map(|segment| u64::from(segment.bytes))
             .sum();
+
         // Before a segment is freed, the log grows by twice its live bytes: once for rewriting and
         // once for concurrent writes.
         let (mut growth, mut growth_max) = (0, 0);
@@ -140,12 +146,14 @@ impl<D: Directory> Wal<D> {
             growth_max = growth_max.max(growth);
             growth -= i128::from(segment.bytes);
         }
+
         let live = index.segments.live_bytes();
         // Round the bound to whole segments, then allow for unused space at a segment's end.
         let bound = (2 * live / self.segment_bytes() + 2) * self.segment_bytes();
         let bound = bound - self.segment_bytes() / 8;
         let excess = i128::from(used - unused) + growth_max - i128::from(bound);
         let excess = u64::try_from(excess).unwrap_or_default();
+
         // The credit ends rewriting that gains nothing, as with entries that nearly fill a segment.
         if self.credit_bytes < self.rewrite_bytes_min() {
             0
@@ -196,6 +204,7 @@ impl<D: Directory> Wal<D> {
         {
             return Ok(());
         }
+
         let mut batch = Batch::new();
         // Using a block reserved for opening is worthwhile, because it frees a whole segment.
         match self.ensure_space(batch.bytes(), SpaceAllowance::Opening) {
@@ -217,9 +226,11 @@ impl<D: Directory> Wal<D> {
             let too_many = self.files.ready_count() > READY_FILES
                 && self.is_over_bound()
                 && !self.files.spares.is_empty();
+
             let Some(position) = wrong_size.or(too_many.then_some(0)) else {
                 return Ok(());
             };
+
             let spare = self.files.spares.swap_remove(position);
             let removed = self.files.delete_spare(spare);
             removed.map_err(|error| self.fail(format!("cannot remove a segment: {error}")))?;
@@ -229,6 +240,7 @@ impl<D: Directory> Wal<D> {
 
     fn prepare_spare_files(&mut self, budget_bytes: u64) -> Result<u64, Error> {
         let mut spent = 0;
+
         // Recycling a file is cheaper than creating one. On a full disk, however, there may be no
         // space for the batch that frees it. In that case use any available space, even beyond the
         // bound.
@@ -241,6 +253,7 @@ impl<D: Directory> Wal<D> {
         } else if self.files.is_disk_full && self.files.ready_count() >= READY_FILES {
             self.files.is_disk_full = false;
         }
+
         if self.files.next.is_empty() {
             let sequence = self.end_position().segment + 1;
             self.prepare_segment(sequence)?;
@@ -254,6 +267,7 @@ impl<D: Directory> Wal<D> {
         let segment_max = self.segment_bytes() - u64::from(BATCHES_BEGIN);
         let limit = budget_bytes.min(REWRITE_BYTES).min(segment_max);
         let (live_records, file, name, seed) = self.collect_live_records(limit);
+
         let mut batch = Batch::new();
         let mut buffer = ReadBuffer::default();
         for (position, live) in live_records.iter().enumerate() {
@@ -265,6 +279,7 @@ impl<D: Directory> Wal<D> {
                         file: name.clone(),
                         source,
                     })?;
+
                     let record = decode_verified_record(frame, seed, live.location.offset);
                     let Some(record) = record
                         .filter(|record| (record.group, record.index) == (live.group, live.index))
@@ -296,18 +311,22 @@ impl<D: Directory> Wal<D> {
                 }
             }
         }
+
         if batch.is_empty() {
             return Ok(VISITS_MAX / 16);
         }
+
         self.ensure_space(batch.bytes(), self.rewrite_allowance())?;
         let (records, bytes) = (batch.records, batch.bytes());
         self.write_to_tail(&mut batch)?;
+
         self.counts.rewrites += u64::from(records);
         self.counts.rewritten_bytes += bytes;
         let moved = live_records
             .iter()
             .map(|live| u64::from(live.location.bytes));
         self.credit_bytes = self.credit_bytes.saturating_sub(moved.sum());
+
         if let Some(last) = live_records.last() {
             self.cursor.group = last.group.0;
             self.cursor.index = match last.tag {
@@ -342,12 +361,14 @@ impl<D: Directory> Wal<D> {
     ) -> (Vec<LiveRecord>, Arc<D::File>, String, ChecksumSeed) {
         let index = self.shared.read();
         let oldest = &index.segments.0[0];
+
         if self.cursor.segment != oldest.sequence {
             self.cursor = RewriteCursor {
                 segment: oldest.sequence,
                 ..RewriteCursor::default()
             };
         }
+
         let sequence = oldest.sequence as u32;
         let mut live_records = Vec::new();
         let mut bytes = crate::format::BATCH_HEADER_BYTES as u64;
@@ -360,6 +381,7 @@ impl<D: Directory> Wal<D> {
             } else {
                 0
             };
+
             let state = group.hard_state.as_ref().map(|(_, stored_at)| *stored_at);
             let states = [
                 (RecordTag::HardState, state),
@@ -370,6 +392,7 @@ impl<D: Directory> Wal<D> {
                 .filter_map(|(tag, stored_at)| Some((tag, 0, stored_at?)));
             let entries = group.locations(from);
             let entries = entries.map(|(index, stored_at)| (RecordTag::Moved, index, stored_at));
+
             for (tag, index, location) in states.chain(entries) {
                 visits += 1;
                 if location.segment == sequence {
@@ -385,6 +408,7 @@ impl<D: Directory> Wal<D> {
                         location,
                     });
                 }
+
                 if visits >= VISITS_MAX {
                     cursor = (
                         id.0,
@@ -398,6 +422,7 @@ impl<D: Directory> Wal<D> {
                 }
             }
         }
+
         let (file, name, seed) = (oldest.file.clone(), oldest.name.clone(), oldest.seed);
         drop(index);
         if live_records.is_empty() {
@@ -427,6 +452,7 @@ impl ReadBuffer {
         let end = u64::from(self.offset) + self.bytes.len() as u64;
         let is_buffered =
             self.offset <= first.offset && u64::from(first.offset) + u64::from(first.bytes) <= end;
+
         if !is_buffered {
             let mut bytes = 0;
             for live in live_records {
@@ -439,6 +465,7 @@ impl ReadBuffer {
             self.offset = first.offset;
             file.read_at(&mut self.bytes, first.offset.into())?;
         }
+
         let from = (first.offset - self.offset) as usize;
         Ok(&self.bytes[from..from + first.bytes as usize])
     }

@@ -45,6 +45,7 @@ impl OsDirectory {
                 ));
             }
         }
+
         Ok(OsDirectory {
             handle: fs::File::open(&path)?,
             path,
@@ -115,6 +116,7 @@ impl File for OsFile {
         let buffer = vec![0; (bytes + BLOCK_BYTES) as usize];
         let aligned = buffer.as_ptr().align_offset(BLOCK_BYTES as usize);
         let zeros = &buffer[aligned..][..bytes as usize];
+
         let flags = fcntl_getfl(&self.0)?;
         if fcntl_setfl(&self.0, flags | OFlags::DIRECT).is_ok() {
             let written = self.write_at(zeros, offset);
@@ -126,6 +128,7 @@ impl File for OsFile {
                 written => return written,
             }
         }
+
         self.write_at(zeros, offset)
     }
 

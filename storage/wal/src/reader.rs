@@ -61,12 +61,14 @@ impl<F: File> Reader<F> {
     pub fn disk_bytes(&self, group: GroupId, mut range: std::ops::Range<u64>) -> u64 {
         /// Number of entries after which the lock is released, so that the writer is not blocked.
         const ENTRIES_PER_LOCK: usize = 4_096;
+
         let (mut blocks, mut previous) = (0, None);
         loop {
             let shared = self.shared.read();
             let (start, end) = (range.start, range.end);
             let entries = shared.groups.get(&group).into_iter();
             let entries = entries.flat_map(|group| group.locations(start));
+
             for (index, location) in entries
                 .take_while(|(index, _)| *index < end)
                 .take(ENTRIES_PER_LOCK)
@@ -80,6 +82,7 @@ impl<F: File> Reader<F> {
                 blocks += u64::from(last - first) + u64::from(!is_shared);
                 range.start = index + 1;
             }
+
             if range.start == start {
                 return blocks * u64::from(BLOCK_BYTES);
             }
@@ -98,6 +101,7 @@ impl<F: File> Reader<F> {
                 let failure = "an earlier write or sync failed; see its error";
                 return Err(Error::Failed(failure.into()));
             }
+
             let runs = self.locate_entries(group, range.clone(), bytes_max)?;
             let mut entries = Vec::new();
             let mut damage = None;
@@ -107,6 +111,7 @@ impl<F: File> Reader<F> {
                     break;
                 }
             }
+
             match damage {
                 None => return Ok(entries),
                 // Report the error only if the entries have not moved. Otherwise the segment was
@@ -137,6 +142,7 @@ impl<F: File> Reader<F> {
         if range.is_empty() {
             return Ok(runs);
         }
+
         let group = index.groups.get(&id);
         let (compacted, last) =
             group.map_or((0, 0), |group| (group.base.index, group.last_index()));
@@ -147,6 +153,7 @@ impl<F: File> Reader<F> {
                 compacted,
             });
         }
+
         let mut bytes = 0;
         for entry_index in range.clone() {
             let location = group.and_then(|group| group.location(entry_index));
@@ -158,10 +165,12 @@ impl<F: File> Reader<F> {
                     last,
                 });
             };
+
             bytes += u64::from(location.bytes) - RECORD_HEADER_BYTES as u64;
             if bytes > bytes_max && entry_index > range.start {
                 break;
             }
+
             match runs.last_mut() {
                 Some(run)
                     if run.sequence == segment.sequence
@@ -181,6 +190,7 @@ impl<F: File> Reader<F> {
                 }),
             }
         }
+
         Ok(runs)
     }
 }
@@ -194,6 +204,7 @@ impl<F: File> EntryRun<F> {
             file: self.name.clone(),
             source,
         })?;
+
         let bytes = Bytes::from(bytes);
         for &(index, location) in &self.records {
             let from = (location.offset - self.offset) as usize;
@@ -203,6 +214,7 @@ impl<F: File> EntryRun<F> {
                 matches!(record.tag, RecordTag::Entry | RecordTag::Moved)
                     && (record.group, record.index) == (group, index)
             };
+
             let Some(record) = record.filter(is_expected) else {
                 return Err(Error::Corrupt {
                     file: self.name.clone(),
@@ -211,6 +223,7 @@ impl<F: File> EntryRun<F> {
                     what: format!("entry {index} of group {group} is corrupt"),
                 });
             };
+
             entries.push(Entry {
                 index,
                 term: record.term,

@@ -141,6 +141,7 @@ pub(crate) fn load_segments<D: Directory>(
         .list()
         .map_err(read_error("the directory"))?;
     names.sort();
+
     let mut segments = BTreeMap::<u64, Segment<D::File>>::new();
     for name in names {
         // A file that was still being preallocated never held any records.
@@ -153,21 +154,25 @@ pub(crate) fn load_segments<D: Directory>(
             })?;
             continue;
         }
+
         let Some(number) = parse_file_number(&name) else {
             continue;
         };
         files.next_file_number = files.next_file_number.max(number.saturating_add(1));
+
         let opened = files.directory.open(&name);
         let file = opened.map_err(|source| Error::Io {
             operation: "open",
             file: name.clone(),
             source,
         })?;
+
         // Sync what a killed process left in the page cache before relying on it.
         let settled = file.sync_earlier_writes();
         settled.map_err(|error| {
             Error::Failed(format!("cannot sync {name} while opening the log: {error}"))
         })?;
+
         let header = read_segment_header(&file, &name, recovery)?;
         let (sequence, bytes) = (header.sequence, header.segment_bytes);
         let file = Arc::new(file);
@@ -175,6 +180,7 @@ pub(crate) fn load_segments<D: Directory>(
             files.spares.push(SpareFile { name, file, bytes });
             continue;
         }
+
         let segment = Segment {
             sequence,
             name,
@@ -183,6 +189,7 @@ pub(crate) fn load_segments<D: Directory>(
             bytes,
             live_bytes: 0,
         };
+
         // The log never creates two files with one sequence number, and there is no safe way to
         // choose between them.
         if let Some(other) = segments.get(&sequence) {
@@ -191,6 +198,7 @@ pub(crate) fn load_segments<D: Directory>(
         }
         segments.insert(sequence, segment);
     }
+
     Ok(segments)
 }
 
@@ -202,12 +210,14 @@ fn read_segment_header<F: File>(
     recovery: &mut Recovery,
 ) -> Result<SegmentHeader, Error> {
     let size = file.size_bytes().map_err(read_error(name))?;
+
     let mut newest: Option<SegmentHeader> = None;
     let mut matching_copies = 0;
     for offset in HEADER_COPIES {
         if size < u64::from(offset) + HEADER_BYTES as u64 {
             continue;
         }
+
         let mut bytes = [0; HEADER_BYTES];
         let read = file.read_at(&mut bytes, offset.into());
         read.map_err(read_error(name))?;
@@ -228,6 +238,7 @@ fn read_segment_header<F: File>(
             }
         }
     }
+
     let Some(header) = newest else {
         return Err(corruption_error(
             name,
@@ -236,6 +247,7 @@ fn read_segment_header<F: File>(
             "both copies of the segment header are corrupt",
         ));
     };
+
     if size != u64::from(header.segment_bytes) {
         let what = format!(
             "the file has {size} bytes, but its header specifies {}",
@@ -243,6 +255,7 @@ fn read_segment_header<F: File>(
         );
         return Err(corruption_error(name, header.sequence, size, what));
     }
+
     if matching_copies != 2 {
         // Repair the copy now, because the next update may tear the only intact one.
         recovery.headers_damaged += 1;
@@ -250,6 +263,7 @@ fn read_segment_header<F: File>(
             Error::Failed(format!("cannot repair the header of {name}: {error}"))
         })?;
     }
+
     Ok(header)
 }
 
@@ -296,12 +310,14 @@ pub(crate) fn replay_segments<D: Directory>(
             recovery,
         });
     };
+
     let mut first = highest_sequence;
     while first > 1 && segments.contains_key(&(first - 1)) {
         first -= 1;
     }
     let mut run = segments.split_off(&first);
     let mut spares = Vec::from_iter(segments.into_values());
+
     loop {
         let mut index = LogIndex::new();
         index.segments.0 = std::mem::take(&mut run).into_values().collect();
@@ -314,6 +330,7 @@ pub(crate) fn replay_segments<D: Directory>(
             next_number,
         )?;
         let end_file = segment_name_at(&index, end);
+
         // A later batch records a sync beyond the end, so the chain broke in durable data. That
         // cannot be a torn tail, which affects only unsynced writes.
         if after_end.mark > end {
@@ -328,6 +345,7 @@ pub(crate) fn replay_segments<D: Directory>(
                         run.insert(segment.sequence, segment);
                     }
                 }
+
                 if run.first_key_value().map(|(&first, _)| first) != Some(head) {
                     let what = format!("the log's first segment, {head}, is missing");
                     return Err(corruption_error("the directory", head, 0, what));
@@ -335,6 +353,7 @@ pub(crate) fn replay_segments<D: Directory>(
                 first = head;
                 continue;
             }
+
             let what = format!(
                 "no valid batch, although the log was synced up to {}",
                 after_end.mark
@@ -348,6 +367,7 @@ pub(crate) fn replay_segments<D: Directory>(
                 what,
             ));
         }
+
         let Some(last_batch) = chain else {
             // Only a new log, which starts at segment 1, can be empty. Any other log starts with a
             // batch.
@@ -363,6 +383,7 @@ pub(crate) fn replay_segments<D: Directory>(
             }
             return Ok(finish_replay(index, chain, end, after_end, recovery));
         };
+
         // The last valid batch names the first segment that recovery needs. Without that segment,
         // live records would be lost silently.
         if last_batch.head < first || last_batch.head > end.segment {
@@ -377,6 +398,7 @@ pub(crate) fn replay_segments<D: Directory>(
                 what,
             ));
         }
+
         // Gaps can be judged only now, because rewritten entries appear after their successors.
         if let Err((group, what)) = index.finish_recovery() {
             let what = format!("group {group} has {what}");
@@ -387,6 +409,7 @@ pub(crate) fn replay_segments<D: Directory>(
                 what,
             ));
         }
+
         // Segments before the head were replayed only because their files had not been recycled
         // yet. Later records must have superseded all of their content.
         while let Some(segment) = index.segments.0.front()
@@ -398,6 +421,7 @@ pub(crate) fn replay_segments<D: Directory>(
             }
             spares.extend(index.segments.0.pop_front());
         }
+
         files
             .spares
             .extend(spares.into_iter().map(|segment| SpareFile {
@@ -432,12 +456,14 @@ fn finish_replay<F>(
             bytes: after_end.bytes,
         });
     }
+
     recovery.end = end;
     recovery.mark = chain.map_or(Position::default(), |chain| chain.mark);
     let groups = index.groups.iter();
     recovery.groups = groups
         .map(|(&id, group)| (id, RecoveredGroup::from_group(group)))
         .collect();
+
     ReplayedLog {
         epoch_max: after_end.epoch.max(chain.map_or(0, |chain| chain.epoch)),
         index,
@@ -460,6 +486,7 @@ fn likely_corruption_position<F: File>(
     let (Some(last_segment), Some(next)) = (last_segment, later.next()) else {
         return Ok(end);
     };
+
     let later_header = SegmentScanner::new(last_segment).next_header(end.offset.into());
     if later_header
         .map_err(read_error(&last_segment.name))?
@@ -467,6 +494,7 @@ fn likely_corruption_position<F: File>(
     {
         return Ok(end);
     }
+
     let first = SegmentScanner::new(next).header_at(BATCHES_BEGIN.into());
     match first.map_err(read_error(&next.name))? {
         Some(first) if !chain.is_some_and(|chain| chain.is_followed_by(&first)) => Ok(end),
@@ -486,6 +514,7 @@ fn apply_batch_chain<F: File>(
     let mut chain: Option<ChainTip> = None;
     let mut end = Position::default();
     (recovery.batches, recovery.records, recovery.segments) = (0, 0, 0);
+
     for segment_position in 0..index.segments.0.len() {
         let segment = &index.segments.0[segment_position];
         let (sequence, name) = (segment.sequence, segment.name.clone());
@@ -498,6 +527,7 @@ fn apply_batch_chain<F: File>(
             if chain.is_some_and(|chain| !chain.is_followed_by(&header)) {
                 break;
             }
+
             // Verify the whole batch before applying any record, so that batches are atomic.
             let body = scan
                 .verified_body(offset, &header)
@@ -505,6 +535,7 @@ fn apply_batch_chain<F: File>(
             let Some(body) = body else {
                 break;
             };
+
             let mut body_offset = 0;
             while let Some((record, bytes)) = Record::decode(&body[body_offset..]) {
                 let location = Location {
@@ -524,16 +555,19 @@ fn apply_batch_chain<F: File>(
                 body_offset += bytes;
                 recovery.records += 1;
             }
+
             offset += header.extent_bytes();
             chain = Some(ChainTip::from_header(&header));
             batches += 1;
         }
+
         if batches > 0 || segment_position == 0 {
             end = Position {
                 segment: sequence,
                 offset: offset as u32,
             };
         }
+
         // A segment with no batch that continues the log was only prepared, or its first batch is
         // corrupt.
         if batches == 0 {
@@ -542,6 +576,7 @@ fn apply_batch_chain<F: File>(
         recovery.batches += batches;
         recovery.segments += 1;
     }
+
     Ok((chain, end))
 }
 
@@ -560,6 +595,7 @@ fn scan_after_end<F: File>(
             std::cmp::Ordering::Equal => u64::from(end.offset),
             std::cmp::Ordering::Greater => u64::from(BATCHES_BEGIN),
         };
+
         let mut scan = SegmentScanner::new(segment);
         while let Some((header_offset, header)) = scan
             .next_header(offset)
@@ -571,6 +607,7 @@ fn scan_after_end<F: File>(
                 after_end.head = Some(head);
             }
             after_end.epoch = after_end.epoch.max(header.epoch);
+
             // Do not count batches that an earlier recovery has already discarded.
             if header.epoch >= epoch && header.number >= next_number {
                 after_end.batches += 1;
@@ -581,6 +618,7 @@ fn scan_after_end<F: File>(
             offset = header_offset + u64::from(BLOCK_BYTES);
         }
     }
+
     Ok(after_end)
 }
 
@@ -602,12 +640,14 @@ mod tests {
             head: 1,
             mark: Position::default(),
         };
+
         let chain = |number, checksum, epoch| ChainTip {
             number,
             checksum,
             epoch,
             ..ChainTip::default()
         };
+
         assert!(chain(7, 5, 3).is_followed_by(&header));
         assert!(chain(7, 5, 2).is_followed_by(&header));
         assert!(!chain(7, 5, 4).is_followed_by(&header));

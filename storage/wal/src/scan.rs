@@ -44,6 +44,7 @@ impl<F: File> SegmentScanner<F> {
                 return Err(error);
             }
         }
+
         let from = (offset - self.window_offset) as usize;
         Ok(&self.window[from..from + bytes as usize])
     }
@@ -69,6 +70,7 @@ impl<F: File> SegmentScanner<F> {
         let extent = self.read_range(offset, header.extent_bytes())?;
         let end = BATCH_HEADER_BYTES + header.body_bytes as usize;
         let body = &extent[BATCH_HEADER_BYTES..end];
+
         let (mut position, mut batch_digest, mut count) = (0, 0, 0_u32);
         while let Some((_, bytes)) = Record::decode(&body[position..]) {
             let record_offset = offset as u32 + (BATCH_HEADER_BYTES + position) as u32;
@@ -81,6 +83,7 @@ impl<F: File> SegmentScanner<F> {
             position += bytes;
             count += 1;
         }
+
         let is_complete =
             position == body.len() && count == header.records && batch_digest == header.digest;
         let is_zero_padded = extent[end..].iter().all(|&byte| byte == 0);

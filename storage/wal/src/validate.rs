@@ -25,6 +25,7 @@ pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<()
         if record.tag == RecordTag::HardState {
             continue;
         }
+
         let bounds = bounds_by_group.entry(group).or_insert_with(|| {
             let stored = index.groups.get(&group);
             GroupBounds {
@@ -33,6 +34,7 @@ pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<()
                 changed_from: u64::MAX,
             }
         });
+
         let compacted = Error::Compacted {
             group,
             index: record.index,
@@ -43,6 +45,7 @@ pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<()
             index: record.index,
             last: bounds.last,
         };
+
         match record.tag {
             RecordTag::Entry | RecordTag::Truncate => {
                 if record.index <= bounds.base.index {
@@ -54,6 +57,7 @@ pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<()
                 bounds.changed_from = bounds.changed_from.min(record.index);
                 bounds.last = record.index - u64::from(record.tag == RecordTag::Truncate);
             }
+
             RecordTag::Compact => {
                 if record.index > bounds.last {
                     return Err(gap);
@@ -66,6 +70,7 @@ pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<()
                 } else {
                     None
                 };
+
                 if let Some(expected) = stored
                     && expected != record.term
                 {
@@ -80,6 +85,7 @@ pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<()
                     bounds.base = record.point();
                 }
             }
+
             RecordTag::Reset | RecordTag::Remove => {
                 if record.index == u64::MAX {
                     return Err(gap);
@@ -92,6 +98,7 @@ pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<()
                         found: record.term,
                     });
                 }
+
                 bounds.base = record.point();
                 bounds.last = record.index;
                 bounds.changed_from = 0;
@@ -99,5 +106,6 @@ pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<()
             RecordTag::HardState | RecordTag::Moved => {}
         }
     }
+
     Ok(())
 }

@@ -122,10 +122,12 @@ impl<D: Directory> Wal<D> {
         if !is_valid_segment_size(options.segment_bytes) {
             return Err(Error::SegmentBytes(options.segment_bytes));
         }
+
         let mut files = SegmentFiles::new(directory, options);
         let mut recovery = Recovery::default();
         let segments = load_segments(&mut files, &mut recovery)?;
         let mut replayed = replay_segments(&mut files, segments, recovery)?;
+
         let failure_with = |what: &'static str| {
             move |error: std::io::Error| Error::Failed(format!("{what}: {error}"))
         };
@@ -133,6 +135,7 @@ impl<D: Directory> Wal<D> {
             head: 1,
             ..ChainTip::default()
         });
+
         if chain.number >= COUNT_MAX || replayed.epoch_max >= COUNT_MAX {
             return Err(Error::Corrupt {
                 file: "the directory".into(),
@@ -141,10 +144,12 @@ impl<D: Directory> Wal<D> {
                 what: "the batch number or epoch is out of range".into(),
             });
         }
+
         let synced = files.directory.sync();
         synced.map_err(failure_with(
             "cannot sync the directory while opening the log",
         ))?;
+
         // Segments after the end already have their headers, so reuse them as the next segments.
         while let Some(segment) = replayed.index.segments.0.back()
             && segment.sequence > replayed.end.segment
@@ -152,6 +157,7 @@ impl<D: Directory> Wal<D> {
             files.next.extend(replayed.index.segments.0.pop_back());
         }
         files.next.make_contiguous().reverse();
+
         let tail = match replayed.index.segments.0.back() {
             Some(segment) => Tail::for_segment(segment, replayed.end.offset),
             None => {
@@ -169,6 +175,7 @@ impl<D: Directory> Wal<D> {
                 tail
             }
         };
+
         let mut wal = Wal {
             files,
             durable_end: Position {
@@ -194,17 +201,20 @@ impl<D: Directory> Wal<D> {
             deletes_free_segments: false,
             counts: Stats::default(),
         };
+
         if let Some(torn) = &replayed.recovery.torn {
             wal.counts.torn_batches = torn.batches;
             wal.counts.torn_bytes = torn.bytes;
         }
         replayed.recovery.epoch = wal.chain.epoch;
+
         // Make the new epoch durable before any other write, so that stale batches after a
         // truncated tail can never rejoin the chain.
         let mut opening = Batch::new();
         wal.ensure_space(opening.bytes(), SpaceAllowance::Opening)?;
         wal.write_to_tail(&mut opening)?;
         wal.sync()?;
+
         // Create the reserve now, or find out that the disk is full.
         if wal.files.ready_count() == 0 {
             wal.preallocate_spare(u64::MAX)?;
@@ -225,12 +235,14 @@ impl<D: Directory> Wal<D> {
         if batch.is_empty() {
             return Ok(self.end_position());
         }
+
         validate_batch(&self.shared.read(), batch)?;
         let allowance = if batch.entries > 0 && !batch.may_use_reserve {
             SpaceAllowance::Entries
         } else {
             SpaceAllowance::Reserve
         };
+
         let bytes = batch.bytes();
         self.ensure_space(bytes, allowance)?;
         self.write_to_tail(batch)?;
@@ -244,11 +256,13 @@ impl<D: Directory> Wal<D> {
         if self.unsynced.is_empty() {
             return Ok(self.durable_end);
         }
+
         for file in std::mem::take(&mut self.unsynced) {
             if let Err(error) = file.sync() {
                 return Err(self.fail(format!("fdatasync: {error}")));
             }
         }
+
         self.durable_end = self.end_position();
         *self
             .shared
@@ -351,6 +365,7 @@ impl<D: Directory> Wal<D> {
         if bytes > max {
             return Err(Error::TooLarge { bytes, max });
         }
+
         let fits = u64::from(self.tail.offset) + bytes <= u64::from(self.tail.bytes);
         let files_needed = match allowance {
             SpaceAllowance::Entries => 1,
@@ -361,16 +376,19 @@ impl<D: Directory> Wal<D> {
             }
             SpaceAllowance::Reserve | SpaceAllowance::Opening => 0,
         } + usize::from(!fits);
+
         if self.files.ready_count() < files_needed && !self.files.is_disk_full {
             self.counts.stalls += 1;
             while self.files.ready_count() < files_needed && !self.files.is_disk_full {
                 self.preallocate_spare(u64::MAX)?;
             }
         }
+
         if self.files.ready_count() < files_needed {
             self.counts.refused_full += 1;
             return Err(Error::Full);
         }
+
         if fits {
             Ok(())
         } else {
@@ -393,6 +411,7 @@ impl<D: Directory> Wal<D> {
                 self.counts.stalls += 1;
                 self.prepare_segment(sequence)?;
             }
+
             let Some(segment) = self.files.next.pop_front() else {
                 return Err(Error::Full);
             };
@@ -400,6 +419,7 @@ impl<D: Directory> Wal<D> {
                 segment.sequence, sequence,
                 "segment sequence numbers must be consecutive"
             );
+
             self.tail = Tail::for_segment(&segment, BATCHES_BEGIN);
             self.shared.write().segments.0.push_back(segment);
             if u64::from(self.tail.offset) + bytes <= u64::from(self.tail.bytes) {
@@ -422,6 +442,7 @@ impl<D: Directory> Wal<D> {
             .records()
             .map(|(_, position, bytes)| (position, bytes))
             .collect();
+
         let mut batch_digest = 0;
         for &(position, bytes) in &record_spans {
             let record = &mut batch.bytes[position..position + bytes];
@@ -430,6 +451,7 @@ impl<D: Directory> Wal<D> {
                 seal_record(record, seed, offset + position as u32),
             );
         }
+
         let head = self
             .shared
             .read()
@@ -450,11 +472,13 @@ impl<D: Directory> Wal<D> {
         };
         let sealed = header.seal(seed, offset);
         batch.bytes[..BATCH_HEADER_BYTES].copy_from_slice(&sealed);
+
         let bytes = batch.bytes();
         let used = batch.bytes.len();
         batch.bytes.resize(bytes as usize, 0);
         let written = self.tail.file.write_at(&batch.bytes, offset.into());
         batch.bytes.truncate(used);
+
         if let Err(error) = written {
             // The space was preallocated, so a full disk is a fatal error here.
             let context = if is_disk_full_error(&error) {
@@ -464,6 +488,7 @@ impl<D: Directory> Wal<D> {
             };
             return Err(self.fail(format!("cannot write a batch{context}: {error}")));
         }
+
         {
             let mut index = self.shared.write();
             for ((record, _, _), &(position, bytes)) in batch.records().zip(&record_spans) {
@@ -479,11 +504,13 @@ impl<D: Directory> Wal<D> {
                 );
             }
         }
+
         self.tail.offset += bytes as u32;
         let file = &self.tail.file;
         if !self.unsynced.iter().any(|other| Arc::ptr_eq(other, file)) {
             self.unsynced.push(file.clone());
         }
+
         self.chain = ChainTip::from_header(&header);
         self.counts.batches += 1;
         self.counts.written_bytes += bytes;
@@ -501,6 +528,7 @@ impl<D: Directory> Wal<D> {
         let Some(segment) = segments.pop_front() else {
             return false;
         };
+
         let spare = SpareFile {
             name: segment.name,
             file: segment.file,

@@ -30,12 +30,14 @@ fn check_write_and_recover<D: Directory>(open: impl Fn() -> D) {
     ];
     let (mut wal, recovery) = Wal::open(open(), OPTIONS).unwrap();
     assert!(recovery.groups.is_empty());
+
     let mut batch = Batch::new();
     batch.set_hard_state(GROUP, 2, b"node");
     batch.append(GROUP, 1, &entries);
     wal.write(&mut batch).unwrap();
     assert!(wal.durable_position() < wal.end_position());
     assert_eq!(wal.sync().unwrap(), wal.end_position());
+
     let reader = wal.reader();
     assert_eq!(reader.read(GROUP, 1..4, 1 << 20).unwrap(), entries);
     // The three entries share one block.
@@ -59,6 +61,7 @@ fn check_write_and_recover<D: Directory>(open: impl Fn() -> D) {
     wal.write(&mut batch).unwrap();
     wal.sync().unwrap();
     drop(wal);
+
     let (wal, recovery) = Wal::open(open(), OPTIONS).unwrap();
     let group = &recovery.groups[&GROUP];
     assert_eq!(group.compacted, LogPoint { index: 1, term: 1 });
@@ -111,6 +114,7 @@ fn invalid_batches_are_rejected_before_anything_is_written() {
     );
     batch.compact(GROUP, 1, 1);
     wal.write(&mut batch).unwrap();
+
     type Fill = fn(&mut Batch);
     let cases: [(&str, Fill); 10] = [
         ("Gap", |batch| {
@@ -132,6 +136,7 @@ fn invalid_batches_are_rejected_before_anything_is_written() {
         }),
         ("Misuse", |batch| batch.set_hard_state(GROUP, 1, &[0; 256])),
     ];
+
     let end = wal.end_position();
     for (expected, fill) in cases {
         let mut batch = Batch::new();
@@ -140,6 +145,7 @@ fn invalid_batches_are_rejected_before_anything_is_written() {
         let error = wal.write(&mut batch).unwrap_err();
         assert!(format!("{error:?}").starts_with(expected), "{error:?}");
     }
+
     let mut batch = Batch::new();
     let large = Bytes::from(vec![0; 60 << 10]);
     batch.append(
@@ -161,6 +167,7 @@ fn invalid_batches_are_rejected_before_anything_is_written() {
         ),
         "{error}"
     );
+
     assert_eq!(wal.end_position(), end);
 
     let reader = wal.reader();
@@ -184,6 +191,7 @@ fn invalid_batches_are_rejected_before_anything_is_written() {
 fn a_batch_costs_one_write_and_one_sync() {
     let disk = SimDisk::new(1);
     let (mut wal, _) = Wal::open(disk.clone(), OPTIONS).unwrap();
+
     let before = disk.counts();
     let mut batch = Batch::new();
     for index in 1..=8 {
@@ -191,6 +199,7 @@ fn a_batch_costs_one_write_and_one_sync() {
         wal.write(&mut batch).unwrap();
         wal.sync().unwrap();
     }
+
     let mut expected = before;
     expected.writes += 8;
     expected.syncs += 8;
@@ -206,10 +215,12 @@ fn concurrent_readers_get_intact_entries_or_a_compacted_error() {
     let directory = OsDirectory::open(root.path()).unwrap();
     let (mut wal, _) = Wal::open(directory, OPTIONS).unwrap();
     let text = |index: u64| format!("{index}-").repeat(100);
+
     let mut batch = Batch::new();
     batch.append(IDLE_GROUP, 1, &[test_entry(1, 1, &text(1))]);
     batch.append(GROUP, 1, &[test_entry(1, 1, &text(1))]);
     wal.write(&mut batch).unwrap();
+
     let (reader, done) = (wal.reader(), std::sync::atomic::AtomicBool::new(false));
     std::thread::scope(|scope| {
         let reading = || {
@@ -233,6 +244,7 @@ fn concurrent_readers_get_intact_entries_or_a_compacted_error() {
             }
             read
         };
+
         let threads = [scope.spawn(reading), scope.spawn(reading)];
         for index in 2..3000 {
             batch.append(GROUP, index, &[test_entry(index, 1, &text(index))]);
@@ -245,10 +257,12 @@ fn concurrent_readers_get_intact_entries_or_a_compacted_error() {
             }
             wal.maintain(8192).unwrap();
         }
+
         done.store(true, std::sync::atomic::Ordering::Release);
         for thread in threads {
             assert!(thread.join().unwrap() > 0);
         }
     });
+
     assert!(wal.stats().rewrites > 10 && wal.stats().segments_freed > 50);
 }

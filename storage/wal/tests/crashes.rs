@@ -50,6 +50,7 @@ fn run_script(
             ScriptStep::Maintain(budget) => drop(wal.maintain(*budget)?),
         }
     }
+
     assert_reads(wal, &model);
     Ok(())
 }
@@ -94,6 +95,7 @@ fn run_with_crashes(
         synced: 0,
     };
     let mut random = Random::new(seed);
+
     for runs in 1.. {
         // Mix long runs, which let the script finish, with short ones, which leave stale batches
         // from the previous run after the tail.
@@ -102,6 +104,7 @@ fn run_with_crashes(
             _ => random.below(operations + 10 * runs),
         };
         disk.fail_power_after(operations_until_failure);
+
         match Wal::open(disk.clone(), OPTIONS) {
             Ok((mut wal, recovery)) => {
                 let state = recovered_model(&wal, &recovery);
@@ -110,16 +113,19 @@ fn run_with_crashes(
                     let synced = &states[0].0;
                     panic!("seed {seed}, {operations} operations: {state:?}, synced: {synced:?}");
                 };
+
                 // The recovered state is durable, so it is the new baseline.
                 counts.torn += u64::from(recovery.torn.is_some());
                 counts.lost_batches += (states.len() - 1 - position) as u64;
                 counts.kept_unsynced += position as u64;
                 history.states = vec![states[position].clone()];
                 history.synced = 0;
+
                 let result = run_script(&mut wal, script, &mut history);
                 counts.runs += 1;
                 counts.rewrites += wal.stats().rewrites;
                 counts.freed += wal.stats().segments_freed;
+
                 match result {
                     Ok(()) => {
                         counts.garbled = disk.counts().blocks_garbled;
@@ -136,6 +142,7 @@ fn run_with_crashes(
                 "seed {seed}, {operations}: {error}"
             ),
         }
+
         disk = match interruption {
             Interruption::PowerLoss => disk.crash(),
             Interruption::Garbling => disk.crash_garbling(),
@@ -156,6 +163,7 @@ fn synced_batches_survive_a_power_failure_at_every_point() {
         Interruption::KillOrPowerLoss,
     ] {
         let script = random_script(&mut random, 200, 3);
+
         let mut totals = EventCounts::default();
         for operations in 0.. {
             let counts = run_with_crashes(&script, operations, operations, interruption);
@@ -164,6 +172,7 @@ fn synced_batches_survive_a_power_failure_at_every_point() {
                 break;
             }
         }
+
         println!("{interruption:?}: {totals:?}");
         assert!(totals.rewrites > 100 && totals.freed > 100 && totals.kept_unsynced > 10);
         if interruption != Interruption::Kill {

@@ -17,6 +17,7 @@ fn run_script_with_syncs(disk: &SimDisk, script: &[ScriptStep]) -> (Model, Posit
     let (mut wal, _) = open_wal(disk).unwrap();
     let mut model = Model::new();
     let mut batch = Batch::new();
+
     for step in script {
         match step {
             ScriptStep::Write(ops) => {
@@ -28,13 +29,16 @@ fn run_script_with_syncs(disk: &SimDisk, script: &[ScriptStep]) -> (Model, Posit
         }
         wal.sync().unwrap();
     }
+
     // Prepare the next segment, so that a missing current segment is detectable.
     support::finish_maintenance(&mut wal);
     wal.sync().unwrap();
+
     let last = wal.end_position();
     batch.set_hard_state(GroupId(99), 1, b"the last batch");
     wal.write(&mut batch).unwrap();
     let end = wal.sync().unwrap();
+
     if last.segment != end.segment {
         let begin = Position {
             segment: end.segment,
@@ -42,6 +46,7 @@ fn run_script_with_syncs(disk: &SimDisk, script: &[ScriptStep]) -> (Model, Posit
         };
         return (model, begin, end);
     }
+
     (model, last, end)
 }
 
@@ -74,6 +79,7 @@ fn check_random_corruption(seed: u64) {
     let mut random = Random::new(seed);
     let disk = SimDisk::new(seed);
     let (mut model, last, end) = run_script_with_syncs(&disk, &random_script(&mut random, 120, 4));
+
     let without_last = model.clone();
     let batch = &mut Batch::new();
     support::Operation::HardState {
@@ -83,17 +89,20 @@ fn check_random_corruption(seed: u64) {
     }
     .apply(&mut model, batch);
     model.get_mut(&99).unwrap().hard_state = Some((1, b"the last batch".to_vec()));
+
     let (mut rejected, mut unharmed, mut repaired_headers, mut last_batch_lost) = (0, 0, 0, 0);
     let names = disk.names();
     for attempt in 0..2000 {
         let disk = copy_disk(&disk);
         let name = &names[random.below(names.len() as u64) as usize];
+
         // Aim half of the corruptions at headers.
         let mut offset = random.below(OPTIONS.segment_bytes.into());
         if attempt % 2 == 0 {
             offset = offset / 4096 * 4096 + random.below(120);
         }
         disk.corrupt(name, offset, 1 << random.below(8));
+
         match open_wal(&disk) {
             Ok((wal, recovery)) => {
                 let state = recovered_model(&wal, &recovery);
@@ -133,6 +142,7 @@ fn check_random_corruption(seed: u64) {
             Err(error) => panic!("seed {seed} {name} {offset}: {error}"),
         }
     }
+
     println!(
         "seed {seed}: refused {rejected}, unharmed {unharmed}, headers {repaired_headers}, last batch cut {last_batch_lost}"
     );
@@ -151,6 +161,7 @@ fn batches_after_a_truncated_tail_never_reappear() {
         for index in 2..6 {
             wal.write(&mut entry_batch(index, 10)).unwrap();
         }
+
         // Simulate a disk that lost the first of the four batches and kept the others.
         let disk = copy_disk(&disk);
         let name = disk.names().into_iter().next().unwrap();
@@ -164,11 +175,13 @@ fn batches_after_a_truncated_tail_never_reappear() {
         assert_eq!((torn.batches, torn.bytes), (3, 3 * 4096));
         assert_eq!((torn.file, torn.position.offset as usize), (name, lost));
         assert_eq!(wal.stats().torn_batches, 3);
+
         for index in 2..2 + rewritten_batches {
             wal.write(&mut entry_batch(index, 10)).unwrap();
             wal.sync().unwrap();
         }
         drop(wal);
+
         let (_, recovery) = open_wal(&disk).unwrap();
         assert_eq!(
             recovery.groups[&GroupId(1)].last.index,
@@ -189,6 +202,7 @@ fn corruption_in_a_segment_before_the_head_is_ignored() {
         ..OPTIONS
     };
     let (mut wal, _) = Wal::open(disk.current_handle(), options).unwrap();
+
     // Track the last entry of each segment.
     let (mut index, mut last_indexes) = (0, [0; 4]);
     while last_indexes[3] == 0 {
@@ -199,12 +213,14 @@ fn corruption_in_a_segment_before_the_head_is_ignored() {
         // Prepares the next segment and rewrites nothing.
         wal.maintain(0).unwrap();
     }
+
     let compact = |wal: &mut Wal<SimDisk>, index: u64| {
         let mut batch = Batch::new();
         batch.compact(GroupId(1), index, 1);
         wal.write(&mut batch).unwrap();
         wal.maintain(0).unwrap();
     };
+
     compact(&mut wal, last_indexes[1]);
     wal.write(&mut entry_batch(index + 1, 2_000)).unwrap();
     let durable = wal.sync().unwrap();
@@ -219,11 +235,13 @@ fn corruption_in_a_segment_before_the_head_is_ignored() {
             |name: &String| disk.content(name).unwrap()[24..32] == sequence.to_le_bytes();
         disk.names().into_iter().find(has_sequence).unwrap()
     };
+
     disk.corrupt(&name_of(1), 3 * 4096 + 200, 1);
     let name = name_of(durable.segment);
     let mut content = disk.content(&name).unwrap();
     content[durable.offset as usize..][..4096].fill(0);
     disk.put_file(&name, &content);
+
     let (_, recovery) = Wal::open(disk, options).unwrap();
     let group = &recovery.groups[&GroupId(1)];
     assert_eq!(
@@ -245,14 +263,17 @@ fn corruption_error_gives_the_location_and_a_remedy() {
         wal.write(&mut entry_batch(index, 10)).unwrap();
         wal.sync().unwrap();
     }
+
     let name = disk.names().into_iter().next().unwrap();
     disk.corrupt(&name, u64::from(position.offset) + 105, 1);
+
     // The reader also detects the corruption.
     let error = wal.reader().read(GroupId(1), 1..4, 1000).unwrap_err();
     assert!(
         matches!(error, Error::Corrupt { segment: 1, .. }),
         "{error}"
     );
+
     let error = open_wal(&disk).err().unwrap();
     assert_eq!(
         error.to_string(),
@@ -280,11 +301,13 @@ fn check_missing_truncated_and_duplicate_files(seed: u64) {
     let script = random_script(&mut Random::new(seed), 150, 40);
     let (_, last, end) = run_script_with_syncs(&disk, &script);
     assert!(end.segment > 6);
+
     let (wal, recovery) = open_wal(&copy_disk(&disk)).unwrap();
     let state = recovered_model(&wal, &recovery);
     // The batch written by opening may have started another segment.
     let used = wal.stats().segments - (wal.durable_position().segment - end.segment);
     assert!(used >= 2);
+
     let (mut rejected, mut unharmed) = (0, 0);
     for name in disk.names() {
         let damaged = copy_disk(&disk);
@@ -301,11 +324,13 @@ fn check_missing_truncated_and_duplicate_files(seed: u64) {
             Err(Error::Corrupt { .. }) => rejected += 1,
             Err(error) => panic!("{error}"),
         }
+
         let damaged = copy_disk(&disk);
         let content = disk.content(&name).unwrap();
         damaged.put_file(&name, &content[..content.len() - 512]);
         assert!(matches!(open_wal(&damaged), Err(Error::Corrupt { .. })));
     }
+
     // Only deleted spares go unnoticed. A missing tail segment is detected only if the next one was
     // prepared.
     let expected_rejections = used - u64::from(last.offset == 8192);
@@ -327,6 +352,7 @@ fn check_missing_truncated_and_duplicate_files(seed: u64) {
 fn read_only_disk_and_unsupported_version_are_rejected() {
     let disk = SimDisk::new(1);
     drop(open_wal(&disk).unwrap());
+
     disk.set_read_only(true);
     let error = open_wal(&disk).err().unwrap();
     assert!(
@@ -339,8 +365,10 @@ fn read_only_disk_and_unsupported_version_are_rejected() {
         ),
         "{error}"
     );
+
     disk.set_read_only(false);
     drop(open_wal(&disk).unwrap());
+
     // Change the version in both header copies and fix their checksums, as a later release would
     // write them.
     let name = disk.names().into_iter().next().unwrap();
@@ -351,6 +379,7 @@ fn read_only_disk_and_unsupported_version_are_rejected() {
         content[copy + 8..copy + 12].copy_from_slice(&checksum.to_le_bytes());
     }
     disk.put_file(&name, &content);
+
     let error = open_wal(&disk).err().unwrap();
     assert!(
         matches!(
@@ -375,6 +404,7 @@ fn a_failed_sync_or_write_stops_the_log() {
         wal.write(&mut entry_batch(1, 10_000)).unwrap();
         wal.sync().unwrap();
         let reader = wal.reader();
+
         if fails_sync {
             wal.write(&mut entry_batch(2, 10_000)).unwrap();
             disk.fail_syncs(1);
@@ -386,6 +416,7 @@ fn a_failed_sync_or_write_stops_the_log() {
                 Err(Error::Failed(_))
             ));
         }
+
         let counts_before = disk.counts();
         assert!(matches!(wal.sync(), Err(Error::Failed(_))));
         assert!(matches!(
@@ -398,6 +429,7 @@ fn a_failed_sync_or_write_stops_the_log() {
             Err(Error::Failed(_))
         ));
         assert_eq!(disk.counts(), counts_before, "nothing is tried again");
+
         let (_, recovery) = Wal::open(disk.crash(), OPTIONS).unwrap();
         assert!(recovery.groups[&GroupId(1)].last.index >= 1);
     }
@@ -417,6 +449,7 @@ fn misdirected_write_is_detected() {
             wal.write(&mut entry_batch(index, 100)).unwrap();
             wal.sync().unwrap();
         }
+
         let read = wal.reader().read(GroupId(1), 1..5, 1000);
         failed_reads += u64::from(read.is_err());
         match open_wal(&disk) {
@@ -426,6 +459,7 @@ fn misdirected_write_is_detected() {
         }
         assert_eq!(disk.counts().writes_misdirected, 1);
     }
+
     assert!(
         rejected >= 45 && failed_reads >= 45,
         "{rejected} {failed_reads}"

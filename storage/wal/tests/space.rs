@@ -37,6 +37,7 @@ fn disk_usage_stays_bounded_with_many_idle_groups() {
     let (mut wal, _) = Wal::open(disk.clone(), options).unwrap();
     let mut model = Model::new();
     let mut batch = Batch::new();
+
     for group in 1..=10_000 {
         Operation::HardState {
             group,
@@ -58,6 +59,7 @@ fn disk_usage_stays_bounded_with_many_idle_groups() {
             wal.maintain(32_000).unwrap();
         }
     }
+
     wal.write(&mut batch).unwrap();
     finish_maintenance(&mut wal);
     let idle_stats = wal.stats();
@@ -75,6 +77,7 @@ fn disk_usage_stays_bounded_with_many_idle_groups() {
             if busy_last_index > 40 {
                 batch.compact(GroupId(0), busy_last_index - 40, 1);
             }
+
             let bytes = batch.bytes();
             wal.write(&mut batch).unwrap();
             wal.sync().unwrap();
@@ -84,11 +87,13 @@ fn disk_usage_stays_bounded_with_many_idle_groups() {
                 wal.sync().unwrap();
                 wal.maintain(0).unwrap();
             }
+
             let stats = wal.stats();
             let bound = 2 * stats.live_bytes + 4 * u64::from(options.segment_bytes);
             assert!(stats.disk_bytes <= bound, "{stats:?}");
             assert!(disk.used_bytes() <= bound, "{} {bound}", disk.used_bytes());
         }
+
         let stats = wal.stats();
         assert_eq!(disk.used_bytes(), stats.disk_bytes);
         println!("{stats:?}");
@@ -99,6 +104,7 @@ fn disk_usage_stays_bounded_with_many_idle_groups() {
             "{stats:?}"
         );
         assert_eq!(stats.stalls, 0, "the next segment was always there");
+
         // Everything was synced, so nothing may be lost.
         let restarted_disk = if round == 1 {
             disk.crash()
@@ -111,6 +117,7 @@ fn disk_usage_stays_bounded_with_many_idle_groups() {
         assert_eq!(state.remove(&0).unwrap().last(), busy_last_index);
         assert!(state == model, "cold groups are as they were");
     }
+
     println!("{:?}", wal.stats());
     assert!(
         freed > 60 && rewritten > 2 * idle_stats.live_bytes,
@@ -125,11 +132,13 @@ fn a_log_that_deletes_free_segments_keeps_only_two_of_them() {
     let (mut wal, _) = Wal::open(disk.clone(), LARGE_SEGMENTS).unwrap();
     wal.delete_free_segments();
     let mut batch = Batch::new();
+
     for index in 1..=ENTRIES {
         batch.append(GroupId(0), index, &[entry_of_size(index, DENSE_BYTES)]);
         wal.write(&mut batch).unwrap();
         finish_maintenance(&mut wal);
     }
+
     for compacted in [ENTRIES / 2, ENTRIES - 1] {
         batch.compact(GroupId(0), compacted, 1);
         wal.write(&mut batch).unwrap();
@@ -138,6 +147,7 @@ fn a_log_that_deletes_free_segments_keeps_only_two_of_them() {
         let expected = (used + 2) * u64::from(LARGE_SEGMENTS.segment_bytes);
         assert_eq!(disk.used_bytes(), expected, "{:?}", wal.stats());
     }
+
     let (wal, recovery) = Wal::open(disk.crash(), LARGE_SEGMENTS).unwrap();
     assert_eq!(recovered_model(&wal, &recovery)[&0].last(), ENTRIES);
 }
@@ -149,6 +159,7 @@ fn full_disk_rejects_entries_but_accepts_other_writes() {
     let (mut wal, _) = Wal::open(disk.clone(), options).unwrap();
     let segment = u64::from(options.segment_bytes);
     disk.set_capacity(Some(6 * segment));
+
     let mut model = Model::new();
     let mut batch = Batch::new();
     let mut rejected_at = None;
@@ -174,9 +185,11 @@ fn full_disk_rejects_entries_but_accepts_other_writes() {
         wal.sync().unwrap();
         wal.maintain(1 << 20).unwrap();
     }
+
     let count = rejected_at.unwrap();
     assert!(count > 250, "{count}");
     assert!(wal.stats().full && disk.counts().writes_refused_full > 0);
+
     // Hard state writes keep succeeding through the reserve. Entries are rejected, and reads still
     // work.
     for term in 1..=4 {
@@ -199,6 +212,7 @@ fn full_disk_rejects_entries_but_accepts_other_writes() {
         batch.clear();
         assert_reads(&wal, &model);
     }
+
     // Exhaust the reserve. The log must still open.
     let crashed_disk = disk.crash();
     let (mut full_wal, _) = Wal::open(copy_disk(&crashed_disk), options).unwrap();
@@ -206,6 +220,7 @@ fn full_disk_rejects_entries_but_accepts_other_writes() {
     full_disk.set_capacity(Some(full_disk.used_bytes()));
     drop(full_wal);
     (full_wal, _) = Wal::open(full_disk.clone(), options).unwrap();
+
     let mut written = 0;
     loop {
         batch.set_hard_state(GroupId(1), 9, b"");
@@ -217,12 +232,14 @@ fn full_disk_rejects_entries_but_accepts_other_writes() {
     }
     batch.clear();
     assert!(written > 40, "{written}");
+
     for _ in 0..8 {
         let (wal, recovery) = Wal::open(full_disk.kill(), options).unwrap();
         let state = recovery.groups[&GroupId(1)].hard_state.clone().unwrap();
         assert_eq!(state.term, 9);
         assert_eq!(wal.stats().spares, 0);
     }
+
     // Opening also succeeds on the full disk.
     let (reopened, recovery) = Wal::open(crashed_disk, options).unwrap();
     wal = reopened;
@@ -234,6 +251,7 @@ fn full_disk_rejects_entries_but_accepts_other_writes() {
     );
     assert!(matches!(wal.write(&mut batch), Err(Error::Full)));
     batch.clear();
+
     // Truncation and compaction also succeed, and they free space without a larger disk.
     batch.append(GroupId(1), count, &[]);
     model.get_mut(&1).unwrap().entries.remove(&count);
@@ -246,6 +264,7 @@ fn full_disk_rejects_entries_but_accepts_other_writes() {
     wal.write(&mut batch).unwrap();
     finish_maintenance(&mut wal);
     wal.sync().unwrap();
+
     for _ in 0..100 {
         Operation::Append {
             group: 1,
@@ -260,6 +279,7 @@ fn full_disk_rejects_entries_but_accepts_other_writes() {
         wal.sync().unwrap();
         finish_maintenance(&mut wal);
     }
+
     assert!(!wal.stats().full);
     assert_reads(&wal, &model);
 }
@@ -272,6 +292,7 @@ fn a_full_disk_recovers_when_space_returns() {
     let (mut wal, _) = Wal::open(disk.clone(), options).unwrap();
     let mut next_index = 1;
     let mut batch = Batch::new();
+
     for capacity in [5, 8, 12] {
         disk.set_capacity(Some(capacity * u64::from(options.segment_bytes)));
         finish_maintenance(&mut wal);
@@ -289,6 +310,7 @@ fn a_full_disk_recovers_when_space_returns() {
             wal.sync().unwrap();
             wal.maintain(1 << 20).unwrap();
         }
+
         batch.clear();
         // All segments except the reserve are full.
         let full_segments = capacity - 1;
@@ -304,6 +326,7 @@ fn log_with_exhausted_reserve_recovers_when_space_returns() {
         salt: 1,
     };
     let mut exhausted = 0;
+
     for seed in 0..diwan_sim::sample_size(100) {
         let mut random = Random::new(seed);
         let mut disk = SimDisk::new(seed);
@@ -312,6 +335,7 @@ fn log_with_exhausted_reserve_recovers_when_space_returns() {
         let mut batch = Batch::new();
         let capacity = random.between(6, 20) * u64::from(options.segment_bytes);
         disk.set_capacity(Some(capacity));
+
         // Approximate number of live bytes per block.
         let live_bytes_per_block = random.between(100, 3_400) as usize;
         let mut rejected = 0;
@@ -336,6 +360,7 @@ fn log_with_exhausted_reserve_recovers_when_space_returns() {
                     term: 1,
                 },
             };
+
             let is_vote = matches!(op, Operation::HardState { .. });
             op.apply(&mut expected_model, &mut batch);
             match wal.write(&mut batch) {
@@ -347,6 +372,7 @@ fn log_with_exhausted_reserve_recovers_when_space_returns() {
                 }
                 Err(error) => panic!("seed {seed}: {error}"),
             }
+
             wal.sync().unwrap();
             wal.maintain(random.below(32 << 10)).unwrap();
             if random.chance(1, 200) {
@@ -363,11 +389,13 @@ fn log_with_exhausted_reserve_recovers_when_space_returns() {
                 };
             }
         }
+
         disk.set_capacity(None);
         for _ in 0..40 {
             wal.maintain(1 << 20).unwrap();
             wal.sync().unwrap();
         }
+
         Operation::Append {
             group: 9,
             back: 0,
@@ -376,6 +404,7 @@ fn log_with_exhausted_reserve_recovers_when_space_returns() {
             term: 1,
         }
         .apply(&mut model, &mut batch);
+
         let written = wal.write(&mut batch);
         assert!(
             written.is_ok(),
@@ -384,6 +413,7 @@ fn log_with_exhausted_reserve_recovers_when_space_returns() {
         );
         assert_reads(&wal, &model);
     }
+
     assert!(exhausted > diwan_sim::sample_size(1_000), "{exhausted}");
 }
 
@@ -393,6 +423,7 @@ fn log_can_be_reopened_with_a_different_segment_size() {
     let disk = SimDisk::new(1);
     let mut model = Model::new();
     let mut random = Random::new(9);
+
     for segment_bytes in [32 << 10, 128 << 10, 24 << 10, 64 << 10] {
         let options = Options {
             segment_bytes,
@@ -400,6 +431,7 @@ fn log_can_be_reopened_with_a_different_segment_size() {
         };
         let (mut wal, recovery) = Wal::open(disk.kill(), options).unwrap();
         assert_eq!(recovered_model(&wal, &recovery), model);
+
         let mut batch = Batch::new();
         for _ in 0..100 {
             support::random_op(&mut random, 5).apply(&mut model, &mut batch);
@@ -413,6 +445,7 @@ fn log_can_be_reopened_with_a_different_segment_size() {
             }
         }
         wal.write(&mut batch).unwrap();
+
         // Write the largest batch that the options allow.
         let max = segment_bytes as usize - 8192 - 64 - 36;
         let last = model.get(&3).map_or(0, support::GroupModel::last);
@@ -425,6 +458,7 @@ fn log_can_be_reopened_with_a_different_segment_size() {
         batch.append(GroupId(3), last + 1, std::slice::from_ref(&large));
         wal.write(&mut batch).unwrap();
         model.entry(3).or_default().entries.insert(last + 1, large);
+
         finish_maintenance(&mut wal);
         assert_reads(&wal, &model);
     }

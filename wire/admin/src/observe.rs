@@ -71,11 +71,13 @@ impl ObserveStatus {
         fn add_count(sum: &mut u64, addend: u64) {
             *sum = sum.saturating_add(addend);
         }
+
         fn add_counts(sums: &mut BTreeMap<String, u64>, addend: BTreeMap<String, u64>) {
             for (key, count) in addend {
                 add_count(sums.entry(key).or_default(), count);
             }
         }
+
         add_count(&mut self.kept.spans, other.kept.spans);
         add_count(&mut self.kept.bytes, other.kept.bytes);
         add_count(&mut self.kept.segments, other.kept.segments);
@@ -88,21 +90,25 @@ impl ObserveStatus {
             &mut self.nodes_whose_programs_hold,
             other.nodes_whose_programs_hold,
         );
+
         for (protocol, addend) in other.received {
             let sum = self.received.entry(protocol).or_default();
             add_count(&mut sum.requests, addend.requests);
             add_count(&mut sum.malformed, addend.malformed);
         }
+
         for (service, addend) in other.services {
             let sum = self.services.entry(service).or_default();
             add_count(&mut sum.spans, addend.spans);
             add_count(&mut sum.bytes, addend.bytes);
         }
+
         for (application, addend) in other.programs {
             let sum = self.programs.entry(application).or_default();
             add_count(&mut sum.sent, addend.sent);
             add_counts(&mut sum.dropped, addend.dropped);
         }
+
         self.nodes += 1;
     }
 }

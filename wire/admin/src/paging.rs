@@ -129,6 +129,7 @@ impl ListQuery {
             }
             match_count += 1;
         }
+
         Page {
             items,
             more: match_count > self.end(),
@@ -183,6 +184,7 @@ mod tests {
                 more,
                 total,
             };
+
             assert_eq!(query.page((0..5).collect()), page(Some(5)));
             assert_eq!(query.scan(&mut (0..5)), page((!more).then_some(5)));
             query.count = true;

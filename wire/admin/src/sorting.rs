@@ -45,11 +45,13 @@ impl SortOrder {
                 compare(left, right)
             }
         };
+
         let end = query.end().min(matches.len());
         if 0 < end && end < matches.len() {
             matches.select_nth_unstable_by(end, compare);
         }
         matches[..end].sort_unstable_by(compare);
+
         query.page(matches)
     }
 }
@@ -124,6 +126,7 @@ mod tests {
                 offset,
                 ..ListQuery::new("", Some(limit))
             };
+
             let order = SortOrder::parse(sort, &["size"]).unwrap();
             let page = order.page(&query, vec![3, 5, 1, 4, 2], i32::cmp);
             assert_eq!(

@@ -92,15 +92,18 @@ pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, Decod
         2 => (true, 2),
         other => return Err(DecodeError::Protocol(other)),
     };
+
     if is_v2
         && let Some(&version) = input.get(1)
         && !(1..=2).contains(&version)
     {
         return Err(DecodeError::Version(version));
     }
+
     let Some(&type_byte) = input.get(type_offset) else {
         return Ok(Decoded::Incomplete { bytes: 20 });
     };
+
     let field_offset = type_offset + 9 + usize::from(is_v2);
     let (field_bytes, head_bytes) = match type_byte {
         0 => (2, field_offset + 2 + 8),
@@ -112,6 +115,7 @@ pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, Decod
             });
         }
     };
+
     let Some(fixed_header) = input.get(..head_bytes) else {
         return Ok(Decoded::Incomplete { bytes: head_bytes });
     };
@@ -127,6 +131,7 @@ pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, Decod
             timeout_ms: read_i32_at(fixed_header, field_offset),
         },
     };
+
     let head = Head {
         version: match (is_v2, fixed_header[1]) {
             (false, _) => Version::V1,
@@ -160,12 +165,14 @@ pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, Decod
         lengths_offset + 4,
         "content",
     )?;
+
     let crc_bytes = if head.has_crc() { 4 } else { 0 };
     let crc_offset = head_bytes as u64 + class_bytes + header_bytes + content_bytes;
     let bytes = crc_offset + crc_bytes;
     if bytes > frame_bytes_max as u64 {
         return Ok(Decoded::TooLarge(RefusedFrame { head, bytes }));
     }
+
     // Bounded by `frame_bytes_max`, a usize.
     let (bytes, crc_offset) = (bytes as usize, crc_offset as usize);
     let Some(frame_bytes) = input.get(..bytes) else {
@@ -183,6 +190,7 @@ pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, Decod
             });
         }
     }
+
     let (class, rest) = frame_bytes[head_bytes..crc_offset].split_at(class_bytes as usize);
     let (header, content) = rest.split_at(header_bytes as usize);
     Ok(Decoded::Frame {

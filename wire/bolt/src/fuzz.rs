@@ -14,6 +14,7 @@ pub fn fuzz_frames(data: &[u8]) {
         writer
             .finish()
             .expect("a decoded frame fits its length fields");
+
         let Ok(Decoded::Frame {
             frame: redecoded, ..
         }) = decode(&out, 1 << 20)
@@ -21,6 +22,7 @@ pub fn fuzz_frames(data: &[u8]) {
             panic!("a re-encoded frame failed to decode");
         };
         assert_eq!(redecoded, frame);
+
         let _ = HeaderMap::new(frame.header).iter().count();
         input = &input[bytes..];
     }

@@ -97,11 +97,13 @@ fn read_nullable_string<'a>(
             left: remaining,
         });
     };
+
     *position += 4;
     // SOFARPC treats every negative length as null.
     let Ok(length) = usize::try_from(i32::from_be_bytes(*prefix)) else {
         return Ok(None);
     };
+
     let Some(text) = block[*position..].get(..length) else {
         return Err(HeaderError::Truncated {
             offset: *position,
@@ -109,6 +111,7 @@ fn read_nullable_string<'a>(
             left: block.len() - *position,
         });
     };
+
     *position += length;
     Ok(Some(text))
 }
@@ -131,6 +134,7 @@ mod tests {
         write_entry(&mut block, "service", "com.x.Hello:1.0");
         write_entry(&mut block, "", "");
         write_entry(&mut block, "service", "com.x.Other:1.0");
+
         let pairs: Vec<_> = HeaderMap::new(&block)
             .iter()
             .collect::<Result<_, _>>()
@@ -143,6 +147,7 @@ mod tests {
                 ("service", "com.x.Other:1.0")
             ]
         );
+
         assert_eq!(
             HeaderMap::new(&block).get("service"),
             Some("com.x.Other:1.0")
@@ -187,6 +192,7 @@ mod tests {
             ),
             (b"\0\0\0\x01\xff\0\0\0\0", HeaderError::Utf8 { offset: 4 }),
         ];
+
         for (block, expected) in cases {
             let results: Vec<_> = HeaderMap::new(block).iter().collect();
             assert_eq!(results, [Err(expected)], "{block:02x?}");

@@ -39,6 +39,7 @@ impl<'a> FrameWriter<'a> {
             fixed_header[fixed_len..fixed_len + bytes.len()].copy_from_slice(bytes);
             fixed_len += bytes.len();
         };
+
         match head.version {
             Version::V1 => append(&[1]),
             Version::V2 => append(&[2, 1]),
@@ -49,6 +50,7 @@ impl<'a> FrameWriter<'a> {
             Kind::Request { .. } => 1,
             Kind::Oneway { .. } => 2,
         }]);
+
         append(&head.command.code().to_be_bytes());
         append(&[1]);
         append(&head.id.to_be_bytes());
@@ -56,17 +58,22 @@ impl<'a> FrameWriter<'a> {
         if head.version != Version::V1 {
             append(&[head.switch]);
         }
+
         match head.kind {
             Kind::Response { status } => append(&status.to_be_bytes()),
             Kind::Request { timeout_ms } | Kind::Oneway { timeout_ms } => {
                 append(&timeout_ms.to_be_bytes());
             }
         }
+
+        // The three length fields are filled in by `finish`.
         append(&[0; 8]);
         out.extend_from_slice(&fixed_header[..fixed_len]);
+
         let class_offset = out.len();
         out.extend_from_slice(class);
         let header_offset = out.len();
+
         Self {
             out,
             head,
@@ -105,6 +112,7 @@ impl<'a> FrameWriter<'a> {
         let class_len = self.header_offset - self.class_offset;
         let header_len = self.content_offset - self.header_offset;
         let content_len = end - self.content_offset;
+
         for (part, bytes, max) in [
             ("class name", class_len, i16::MAX as usize),
             ("header", header_len, i16::MAX as usize),
@@ -115,10 +123,12 @@ impl<'a> FrameWriter<'a> {
                 return Err(FrameTooLarge { part, bytes, max });
             }
         }
+
         let lengths = &mut self.out[self.class_offset - 8..self.class_offset];
         lengths[..2].copy_from_slice(&(class_len as u16).to_be_bytes());
         lengths[2..4].copy_from_slice(&(header_len as u16).to_be_bytes());
         lengths[4..].copy_from_slice(&(content_len as u32).to_be_bytes());
+
         if self.head.has_crc() {
             let crc = crc32fast::hash(&self.out[self.start..]);
             self.out.extend_from_slice(&crc.to_be_bytes());

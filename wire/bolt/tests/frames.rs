@@ -41,6 +41,7 @@ fn encode_frame(head: Head, class: &[u8], header: &[u8], content: &[u8]) -> Vec<
 fn a_captured_nodejs_request_round_trips() {
     let input = decode_hex(NODE_REQUEST);
     let request = decode_whole_frame(&input);
+
     assert_eq!(request.head, Head::request(1, 1, 3000));
     assert_eq!(
         request.class,
@@ -51,6 +52,7 @@ fn a_captured_nodejs_request_round_trips() {
         Some("com.nodejs.test.TestService:1.0")
     );
     assert_eq!(request.content.len(), 0xef);
+
     assert_eq!(
         encode_frame(request.head, request.class, request.header, request.content),
         input
@@ -108,8 +110,10 @@ fn a_wrong_crc_is_an_error() {
         switch: 1,
         ..Head::request(7, 1, 100)
     };
+
     let valid = encode_frame(head, b"C", b"", b"content");
     assert_eq!(decode_whole_frame(&valid).content, b"content");
+
     for offset in 24..valid.len() {
         let mut corrupted = valid.clone();
         corrupted[offset] ^= 0x40;
@@ -147,6 +151,7 @@ fn invalid_header_fields_return_specific_errors() {
         corrupted[offset..offset + value.len()].copy_from_slice(value);
         corrupted
     };
+
     let cases: [(&str, Vec<u8>, DecodeError); 6] = [
         ("protocol", patched(0, &[13]), DecodeError::Protocol(13)),
         (
@@ -186,6 +191,7 @@ fn invalid_header_fields_return_specific_errors() {
             },
         ),
     ];
+
     for (name, input, expected) in cases {
         assert_eq!(
             decode(&input, FRAME_BYTES_MAX_DEFAULT),
@@ -211,6 +217,7 @@ fn an_oversized_header_fails_and_restores_the_buffer() {
     let mut out = b"before".to_vec();
     let mut writer = FrameWriter::begin(&mut out, Head::request(1, 1, 0), b"C");
     writer.header(|out| out.resize(out.len() + 32768, 0));
+
     assert_eq!(
         writer.finish(),
         Err(FrameTooLarge {

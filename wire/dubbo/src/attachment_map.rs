@@ -28,7 +28,10 @@ impl<'a> AttachmentMap<'a> {
         if frame.head.serialization != HESSIAN2 {
             return None;
         }
+
         let mut decoder = Decoder::with(frame.body, Some(Dialect::Final), Limits::default());
+
+        // The attachments follow the arguments or the result, so count the values to skip.
         let values_to_skip = match frame.head.kind {
             Kind::Request { .. } => {
                 for _ in 0..4 {
@@ -45,9 +48,11 @@ impl<'a> AttachmentMap<'a> {
             }
             _ => return None,
         };
+
         for _ in 0..values_to_skip {
             decoder.skip().ok()?;
         }
+
         let mut map = decoder.map_begin().ok()??;
         let mut entries = Vec::new();
         loop {
@@ -59,7 +64,10 @@ impl<'a> AttachmentMap<'a> {
                     end: start,
                 });
             }
+
             let key = decoder.str().ok()?.unwrap_or_default();
+
+            // These are the tags of Hessian strings.
             if matches!(
                 frame.body.get(decoder.position()),
                 Some(0x00..=0x1f | 0x30..=0x33 | b'R' | b'S')
@@ -88,18 +96,21 @@ impl<'a> AttachmentMap<'a> {
         let body = self.frame.body;
         let mut out = Vec::with_capacity(HEAD_BYTES + body.len());
         self.frame.head.write(&mut out);
+
         let mut copied_until = 0;
         for (_, _, range) in &self.entries {
             out.extend_from_slice(&body[copied_until..range.start]);
             copied_until = range.end;
         }
         out.extend_from_slice(&body[copied_until..self.end]);
+
         let mut encoder = Encoder::new(Dialect::Final, &mut out);
         for (key, value) in attachments {
             encoder.str(key);
             encoder.str(value);
         }
         out.extend_from_slice(&body[self.end..]);
+
         let length = (out.len() - HEAD_BYTES) as u32;
         out[HEAD_BYTES - 4..HEAD_BYTES].copy_from_slice(&length.to_be_bytes());
         out

@@ -41,17 +41,20 @@ impl<'a> Invocation<'a> {
         let [protocol, path, version, method] = read_hessian_head_fields(&mut decoder)?;
         let descriptor = decoder.str()?.unwrap_or_default();
         let count = count_parameters(&descriptor)?;
+
         let start = decoder.position();
         for _ in 0..count {
             decoder.skip()?;
         }
         let arguments = &body[start..decoder.position()];
+
         read_attachments(body, &mut decoder, on_attachment)?;
         let version = if version.is_empty() {
             NO_VERSION.into()
         } else {
             version
         };
+
         Ok(Self {
             head: RequestHead {
                 protocol,
@@ -82,6 +85,7 @@ fn read_attachments<'a>(
     let Some(mut map) = decoder.map_begin()? else {
         return Ok(());
     };
+
     while decoder.map_more(&mut map)? {
         let key = decoder.str()?.unwrap_or_default();
         match body.get(decoder.position()) {
@@ -130,11 +134,13 @@ pub fn write_invocation<'t>(
         serialization: HESSIAN2,
         id,
     };
+
     write_frame(out, frame_head, |out| {
         let mut encoder = Encoder::new(Dialect::Final, out);
         for field in [&head.protocol, &head.path, &head.version, &head.method] {
             encoder.str(field);
         }
+
         encoder.str(descriptor);
         arguments(&mut encoder);
         write_attachments(&mut encoder, attachments);
@@ -172,14 +178,18 @@ pub fn write_result(
         serialization: HESSIAN2,
         id,
     };
+
     write_frame(out, frame_head, |out| {
         let type_offset = out.len();
         out.push(HESSIAN_INT_ZERO + kind as u8);
         result(&mut Encoder::new(Dialect::Final, out));
+
+        // Dubbo reports a null result with a result type of its own, and no value follows it.
         if kind == ResultKind::Value && out[type_offset + 1..] == *b"N" {
             out.pop();
             out[type_offset] = HESSIAN_INT_ZERO + NULL_RESULT;
         }
+
         if !attachments.is_empty() {
             out[type_offset] += WITH_ATTACHMENTS;
             // A map of strings refers to nothing, so it does not need the result's encoder.
@@ -210,12 +220,14 @@ pub fn read_result<'a>(
     on_attachment: impl FnMut(Cow<'a, str>, Cow<'a, str>),
 ) -> Result<CallResult<'a>, Error> {
     let mut decoder = Decoder::with(body, Some(Dialect::Final), limits);
+
     let code = u8::try_from(decoder.int()?).ok();
     let code = code.filter(|code| *code <= NULL_RESULT + WITH_ATTACHMENTS);
     let code = code.ok_or(Error::Range {
         offset: 0,
         wanted: "result type",
     })?;
+
     let start = decoder.position();
     let value = if code % WITH_ATTACHMENTS == NULL_RESULT {
         b"N"
@@ -223,9 +235,11 @@ pub fn read_result<'a>(
         decoder.skip()?;
         &body[start..decoder.position()]
     };
+
     if code >= WITH_ATTACHMENTS {
         read_attachments(body, &mut decoder, on_attachment)?;
     }
+
     let kind = if code % WITH_ATTACHMENTS == ResultKind::Exception as u8 {
         ResultKind::Exception
     } else {

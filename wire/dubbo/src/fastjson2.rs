@@ -54,6 +54,7 @@ impl<'a> ValueCursor<'a> {
         let (length, rest) = rest.split_first_chunk::<4>().ok_or(truncated)?;
         let length = u32::from_be_bytes(*length) as usize;
         let value = rest.get(..length).ok_or(truncated)?;
+
         let offset = self.position + 4;
         self.position = offset + length;
         Ok(ValueReader {
@@ -78,11 +79,13 @@ impl<'a> ValueCursor<'a> {
             map.position += 1;
             map.read_key()?;
         }
+
         match map.read_byte()? {
             NULL => return Ok(None),
             OBJECT => {}
             tag => return Err(map.unexpected_tag(tag, "a map")),
         }
+
         while map.peek()? != OBJECT_END {
             let name = map.read_key()?;
             let value = map.read_string()?;
@@ -159,6 +162,7 @@ impl<'a> ValueReader<'a> {
             ASCII | UTF8 | UTF16_LE => self.read_length()?,
             _ => return Err(self.unexpected_tag(tag, "a string")),
         };
+
         let bytes = self.read_bytes(length)?;
         Ok(Some(match tag {
             UTF8 => String::from_utf8_lossy(bytes),

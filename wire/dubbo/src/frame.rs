@@ -139,9 +139,11 @@ pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, Decod
             return Err(DecodeError::Magic { offset, value });
         }
     }
+
     let Some(fixed_header) = input.first_chunk::<HEAD_BYTES>() else {
         return Ok(Decoded::Incomplete { bytes: HEAD_BYTES });
     };
+
     let [_, _, flag, status, id @ .., l0, l1, l2, l3] = *fixed_header;
     let kind = match (flag & REQUEST != 0, flag & EVENT != 0) {
         (true, false) => Kind::Request {
@@ -153,19 +155,23 @@ pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, Decod
         (false, false) => Kind::Response { status },
         (false, true) => Kind::EventResponse { status },
     };
+
     let head = Head {
         kind,
         serialization: flag & SERIALIZATION,
         id: u64::from_be_bytes(id),
     };
+
     let length = i32::from_be_bytes([l0, l1, l2, l3]);
     let Ok(length) = u64::try_from(length) else {
         return Err(DecodeError::NegativeLength(length));
     };
+
     let bytes = HEAD_BYTES as u64 + length;
     if bytes > frame_bytes_max as u64 {
         return Ok(Decoded::TooLarge(OversizedFrame { head, bytes }));
     }
+
     // Bounded by `frame_bytes_max`, a usize.
     let bytes = bytes as usize;
     Ok(match input.get(HEAD_BYTES..bytes) {

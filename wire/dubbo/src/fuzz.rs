@@ -22,6 +22,7 @@ pub fn fuzz_frames(data: &[u8]) {
             head.id,
             frame.body,
         );
+
         assert_eq!(
             decode(&encoded, 1 << 20),
             Ok(Decoded::Frame {
@@ -29,6 +30,7 @@ pub fn fuzz_frames(data: &[u8]) {
                 bytes: encoded.len()
             })
         );
+
         if matches!(head.kind, Kind::Request { .. }) {
             let body = RequestBody::new(head.serialization, frame.body);
             if let Ok(request_head) = body.head() {
@@ -46,6 +48,7 @@ pub fn fuzz_frames(data: &[u8]) {
                     Ok(Decoded::Frame { .. })
                 ));
             }
+
             let _ = body.attachment("group");
             if let Ok(invocation) = Invocation::read(frame.body, Limits::default(), |_, _| ()) {
                 assert!(invocation.arguments.len() >= invocation.count);
@@ -53,6 +56,7 @@ pub fn fuzz_frames(data: &[u8]) {
         } else if let Ok(result) = read_result(frame.body, Limits::default(), |_, _| ()) {
             assert!(!result.value.is_empty());
         }
+
         input = &input[bytes..];
     }
 }
@@ -71,6 +75,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         );
         out
     };
+
     let mut hessian = Vec::new();
     for field in [
         "2.0.2",
@@ -84,6 +89,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         hessian.extend_from_slice(field.as_bytes());
     }
     hessian.extend_from_slice(b"\x91H\x05group\x01g\x07timeout\xd4\x00\x00Z");
+
     let mut fastjson2 = Vec::new();
     for field in [
         "2.0.2",
@@ -97,9 +103,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
         fastjson2.push(73 + field.len() as u8);
         fastjson2.extend_from_slice(field.as_bytes());
     }
+
     let map = b"\xa6\x7f\x4egroup\x00\x4ag\xa5";
     fastjson2.extend_from_slice(&(map.len() as u32).to_be_bytes());
     fastjson2.extend_from_slice(map);
+
     let mut other_frames = Vec::new();
     crate::write_heartbeat(&mut other_frames, 1);
     crate::write_readonly(&mut other_frames, 2);
@@ -118,6 +126,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         |encoder| encoder.str("hi"),
         &attachments,
     );
+
     vec![
         request_frame(2, &hessian),
         request_frame(23, &fastjson2),

@@ -80,6 +80,7 @@ impl<'a> RequestBody<'a> {
             }
             other => return Err(BodyError::Serialization(other)),
         }
+
         let [protocol, path, mut version, method] = fields;
         if version.is_empty() {
             version = Cow::Borrowed("0.0.0");
@@ -106,10 +107,12 @@ impl<'a> RequestBody<'a> {
                 for _ in 0..4 {
                     values.next_string()?;
                 }
+
                 let types = values.next_string()?.unwrap_or_default();
                 for _ in 0..count_parameters(&types)? {
                     values.next_value()?;
                 }
+
                 Ok(values.find_in_next_map(key)?)
             }
             other => Err(BodyError::Serialization(other)),
@@ -123,13 +126,16 @@ impl<'a> RequestBody<'a> {
     fn find_hessian_attachment(&self, key: &str) -> Result<Option<Cow<'a, str>>, BodyError> {
         let mut decoder = self.hessian_decoder();
         read_hessian_head_fields(&mut decoder)?;
+
         let types = decoder.str()?.unwrap_or_default();
         for _ in 0..count_parameters(&types)? {
             decoder.skip()?;
         }
+
         let Some(mut map) = decoder.map_begin()? else {
             return Ok(None);
         };
+
         let mut attachment = None;
         while decoder.map_more(&mut map)? {
             let is_requested_key = decoder.str()?.as_deref() == Some(key);
@@ -178,6 +184,7 @@ fn read_short_ascii<'a>(body: &'a [u8], position: &mut usize) -> Option<&'a str>
 pub(crate) fn count_parameters(types: &str) -> Result<usize, BodyError> {
     let mut rest = types.as_bytes();
     let mut count = 0;
+
     while let Some((&first, tail)) = rest.split_first() {
         rest = tail;
         match first {

@@ -11,6 +11,7 @@ pub fn write_error(out: &mut Vec<u8>, serialization: u8, id: u64, status: Status
         FASTJSON2 => FASTJSON2,
         _ => HESSIAN2,
     };
+
     let head = Head {
         kind: Kind::Response {
             status: status as u8,
@@ -18,10 +19,12 @@ pub fn write_error(out: &mut Vec<u8>, serialization: u8, id: u64, status: Status
         serialization,
         id,
     };
+
     write_frame(out, head, |out| {
         if serialization == HESSIAN2 {
             return Encoder::new(Dialect::Final, out).str(text);
         }
+
         // Layout: length of the whole value, UTF-8 string tag, four-byte int length, bytes.
         let text = text.as_bytes();
         out.extend_from_slice(&(text.len() as u32 + 6).to_be_bytes());

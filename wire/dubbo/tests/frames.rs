@@ -37,6 +37,7 @@ fn an_error_response_uses_the_request_id_and_serialization() {
             Status::ServiceNotFound,
             "404|né",
         );
+
         let Ok(Decoded::Frame { frame, .. }) = decode(&out, FRAME_BYTES_MAX) else {
             panic!("not read");
         };
@@ -45,12 +46,14 @@ fn an_error_response_uses_the_request_id_and_serialization() {
             (77, serialization)
         );
         assert_eq!(frame.head.kind, Kind::Response { status: 60 });
+
         let text: &[u8] = match serialization {
             2 => b"\x06404|n\xc3\xa9",
             _ => b"\0\0\0\x0d\x7a\x48\0\0\0\x07404|n\xc3\xa9",
         };
         assert_eq!(frame.body, text);
     }
+
     let mut fallback = Vec::new();
     write_error(&mut fallback, 27, 1, Status::ServiceNotFound, "x");
     assert_eq!(
@@ -69,6 +72,7 @@ fn truncated_and_invalid_frames_are_detected() {
         };
         assert!(bytes > prefix_len && bytes <= request.len());
     }
+
     assert_eq!(
         decode(b"GET /", FRAME_BYTES_MAX),
         Err(DecodeError::Magic {
@@ -83,12 +87,14 @@ fn truncated_and_invalid_frames_are_detected() {
             value: 0xbc
         })
     );
+
     let mut oversized = request.clone();
     oversized[12] = 0x70;
     let Ok(Decoded::TooLarge(rejected)) = decode(&oversized, FRAME_BYTES_MAX) else {
         panic!("taken");
     };
     assert_eq!((rejected.head.id, rejected.bytes >> 24), (7, 0x70));
+
     oversized[12] = 0xff;
     assert!(matches!(
         decode(&oversized, FRAME_BYTES_MAX),
@@ -103,10 +109,12 @@ fn set_id_changes_only_the_request_id() {
         panic!("not read");
     };
     let (kind, body) = (frame.head.kind, frame.body.to_vec());
+
     set_id(&mut request, u64::MAX - 1);
     let Ok(Decoded::Frame { frame, .. }) = decode(&request, FRAME_BYTES_MAX) else {
         panic!("not read");
     };
+
     assert_eq!(
         (frame.head.id, frame.head.kind, frame.body),
         (u64::MAX - 1, kind, &body[..])

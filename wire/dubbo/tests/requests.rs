@@ -17,6 +17,7 @@ fn head_and_attachments_are_read_in_both_serializations() {
             ["2.0.2", "com.x.Echo", "1.0.0", "echo"],
             "{serialization}"
         );
+
         assert_eq!(
             body.attachment("group").unwrap().as_deref(),
             Some("g"),
@@ -24,6 +25,7 @@ fn head_and_attachments_are_read_in_both_serializations() {
         );
         assert_eq!(body.attachment("nothing").unwrap(), None);
     }
+
     // A numeric attachment is not returned as a string.
     assert_eq!(
         decode_request_body(&fuzz::seeds()[0])
@@ -39,10 +41,12 @@ fn arguments_of_any_type_are_skipped() {
     let types = "Lcom/t/P;[J[[Ljava/lang/String;Z";
     body.extend_from_slice(&[0x30, types.len() as u8]);
     body.extend_from_slice(types.as_bytes());
+
     // The arguments: an object with two fields, the second of which refers to the object itself; a
     // list; null; true.
     body.extend_from_slice(b"C\x07com.t.P\x92\x01a\x01b`\x91Q\x90r\x05[long\xe1\xe2NT");
     body.extend_from_slice(b"M\x11java.util.HashMap\x05group\x01g\x04path\x07com.t.SZ");
+
     let body = RequestBody::new(HESSIAN2, &body);
     assert_eq!(body.head().unwrap().path, "com.t.S");
     assert_eq!(body.attachment("group").unwrap().as_deref(), Some("g"));
@@ -71,6 +75,7 @@ fn malformed_bodies_return_specific_errors() {
         read_head(FASTJSON2, b"\0\0\0\x09I"),
         Err(BodyError::Fastjson2(_))
     ));
+
     let body = RequestBody::new(HESSIAN2, b"\x052.0.2\x01s\x011\x01m\x03Q;;HZ");
     assert_eq!(
         body.attachment("group"),

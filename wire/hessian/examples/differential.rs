@@ -16,6 +16,7 @@ use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Error, Limits, Value};
 fn main() -> io::Result<()> {
     let arguments: Vec<String> = env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+
     let mut out = BufWriter::new(io::stdout().lock());
     match arguments[..] {
         ["reencode", dialect] => {
@@ -30,6 +31,7 @@ fn main() -> io::Result<()> {
         ["generate", dialect, seed, count, ref rest @ ..] => {
             let parse_number = |text: &str| text.parse::<u64>().map_err(io::Error::other);
             let (seed, count) = (parse_number(seed)?, parse_number(count)?);
+
             for index in 0..count {
                 let seed = seed.wrapping_add(index);
                 let readable = rest.contains(&"--readable");
@@ -38,6 +40,7 @@ fn main() -> io::Result<()> {
                 } else {
                     generate(seed)
                 };
+
                 if rest.contains(&"--describe") {
                     writeln!(out, "{}", value.describe())?
                 } else {
@@ -53,6 +56,7 @@ fn main() -> io::Result<()> {
             std::process::exit(2);
         }
     }
+
     out.flush()
 }
 
@@ -119,12 +123,14 @@ fn for_each_input_frame(mut on_frame: impl FnMut(&[u8]) -> io::Result<()>) -> io
     while !input.fill_buf()?.is_empty() {
         let mut length = [0; 4];
         input.read_exact(&mut length)?;
+
         let mut body = Vec::new();
         let length = u64::from(u32::from_be_bytes(length));
         input.by_ref().take(length).read_to_end(&mut body)?;
         if (body.len() as u64) < length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         on_frame(&body)?;
     }
     Ok(())

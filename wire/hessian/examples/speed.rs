@@ -65,6 +65,7 @@ fn main() {
         .nth(2)
         .and_then(|iterations| iterations.parse().ok())
         .unwrap_or(50_000);
+
     let measure = |name: &str, body: &mut dyn FnMut()| {
         if name_filter
             .as_ref()
@@ -76,21 +77,25 @@ fn main() {
             );
         }
     };
+
     let order = Order::sample();
     // Baseline for the allocation cost of a typed decode.
     measure("clone and drop", &mut || {
         black_box(black_box(&order).clone());
     });
+
     measure("reader of a null", &mut || {
         let mut d = Decoder::with(black_box(b"N"), Some(Dialect::Draft), Limits::default());
         black_box(d.take_null().expect("a null"));
     });
+
     let mut null = Vec::with_capacity(16);
     measure("writer of a null", &mut || {
         null.clear();
         Encoder::new(black_box(Dialect::Draft), &mut null).null();
         black_box(&null);
     });
+
     for dialect in [Dialect::Draft, Dialect::Final] {
         let mut bytes = Vec::new();
         order.encode(&mut Encoder::new(dialect, &mut bytes));
@@ -102,6 +107,7 @@ fn main() {
             black_box(&order).encode(&mut Encoder::new(dialect, &mut out));
             black_box(&out);
         });
+
         let decoder = || Decoder::with(black_box(&bytes), Some(dialect), Limits::default());
         measure(&format!("{dialect:?} decode typed"), &mut || {
             black_box(Order::decode(&mut decoder()).expect("an order"));
@@ -115,6 +121,7 @@ fn main() {
         measure(&format!("{dialect:?} skip"), &mut || {
             decoder().skip().expect("a value");
         });
+
         let value = decoder().value().expect("a value");
         measure(&format!("{dialect:?} encode value"), &mut || {
             out.clear();
@@ -122,6 +129,7 @@ fn main() {
             black_box(&out);
         });
     }
+
     for (name, frame) in [
         (
             "echo100",
@@ -133,6 +141,7 @@ fn main() {
         ),
     ] {
         let content = bolt_content(frame);
+
         measure(&format!("SofaRequest {name} typed"), &mut || {
             let mut d = Decoder::with(black_box(content), Some(Dialect::Draft), Limits::default());
             black_box(SofaRequest::decode(&mut d).expect("a request"));

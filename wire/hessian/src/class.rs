@@ -52,14 +52,17 @@ pub const fn definition<const N: usize>(draft: bool, name: &str, fields: &[&str]
         out[0] = b'C';
         position = put_string_head(&mut out, position, false, name.len());
     }
+
     position = put_str(&mut out, position, name);
     position = put_int(&mut out, position, fields.len());
+
     let mut i = 0;
     while i < fields.len() {
         position = put_string_head(&mut out, position, draft, fields[i].len());
         position = put_str(&mut out, position, fields[i]);
         i += 1;
     }
+
     assert!(position == N);
     out
 }
@@ -70,6 +73,7 @@ pub const fn definition<const N: usize>(draft: bool, name: &str, fields: &[&str]
 pub const fn concat_names<const N: usize>(parts: &[&[&'static str]]) -> [&'static str; N] {
     let mut out = [""; N];
     let (mut position, mut part_index) = (0, 0);
+
     while part_index < parts.len() {
         let mut i = 0;
         while i < parts[part_index].len() {
@@ -79,6 +83,7 @@ pub const fn concat_names<const N: usize>(parts: &[&[&'static str]]) -> [&'stati
         }
         part_index += 1;
     }
+
     assert!(position == N);
     out
 }
@@ -138,15 +143,18 @@ const fn put_string_head<const N: usize>(
     match units {
         0..=0x1f => {
             out[position] = units as u8;
+
             position + 1
         }
         0x20..=0x3ff if !draft => {
             out[position] = 0x30 + (units >> 8) as u8;
             out[position + 1] = units as u8;
+
             position + 2
         }
         _ => {
             assert!(units <= 0x8000);
+
             out[position] = b'S';
             out[position + 1] = (units >> 8) as u8;
             out[position + 2] = units as u8;

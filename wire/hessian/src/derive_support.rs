@@ -84,6 +84,7 @@ pub fn read_entries<'de, T: ReadFields<'de>>(
 ) -> Result<T> {
     let mut slots = T::Slots::default();
     let mut guess = 0;
+
     while d.map_more(&mut head)? {
         let name = d.read_string_or_skip()?;
         let is_read = match &name {
@@ -101,6 +102,7 @@ pub fn read_entries<'de, T: ReadFields<'de>>(
             d.skip()?;
         }
     }
+
     T::finish(slots, d)
 }
 
@@ -233,6 +235,7 @@ where
 {
     let offset = d.position();
     let class = typed.class.name;
+
     let find_constant = |name: &str| {
         let constant = constants.iter().find(|(constant, _)| *constant == name);
         constant
@@ -243,18 +246,21 @@ where
                 text: name.into(),
             })
     };
+
     if let Some(name) = d.read_plain_text()? {
         // A Java name cannot start with a digit, so a number is an ordinal.
         let ordinal = name.parse::<usize>().ok().filter(|_| d.is_schemaless());
         let constant = ordinal.and_then(|ordinal| constants.get(ordinal));
         return constant.map_or_else(|| find_constant(&name), |(_, value)| Ok(*value));
     }
+
     let Some(head) = d.object_begin()? else {
         return Err(null(offset, class));
     };
     if !accepts_constant(&d.class_name(head), class) {
         return Err(d.other_class(head, class));
     }
+
     let mut decoded = None;
     for index in 0..d.field_count(head) {
         if d.field_bytes(head, index) != b"name" {
@@ -263,6 +269,7 @@ where
         }
         decoded = Some(find_constant(&d.str()?.unwrap_or_default())?);
     }
+
     d.object_end(head)?;
     decoded.ok_or(Error::Missing {
         offset,

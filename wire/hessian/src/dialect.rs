@@ -94,6 +94,7 @@ impl Dialect {
             | tag::DOUBLE
             | tag::STRING
             | tag::BYTES => None,
+
             // The draft marks a list's type with `t` and its length with `n` or `l`. In the final
             // dialect, the type follows as a plain string.
             tag::LIST => match next_byte {
@@ -102,8 +103,10 @@ impl Dialect {
                 }
                 _ => Some(Dialect::Draft),
             },
+
             // An untyped draft map is as common as a typed final map, so default to the draft.
             tag::MAP => Some(Dialect::Draft),
+
             0x30..=0x37 | last::BYTES_CHUNK | last::CLASS | last::MAP_UNTYPED => {
                 Some(Dialect::Final)
             }

@@ -98,6 +98,7 @@ mod tests {
             assert_eq!(element_of(array), Some(element));
             assert_eq!(array_class(element), class);
         }
+
         assert_eq!(element_of("com.x.Y"), None);
     }
 }

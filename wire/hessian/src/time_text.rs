@@ -351,6 +351,7 @@ pub fn instant_ms(text: &str) -> Option<i64> {
 
 fn parse_duration(text: &str) -> Option<(i64, i64)> {
     let mut rest = text.strip_prefix("PT")?;
+
     let mut seconds = 0_i64;
     for (unit, unit_seconds) in [('H', 3_600), ('M', 60)] {
         if let Some((number, after)) = rest.split_once(unit) {
@@ -359,6 +360,7 @@ fn parse_duration(text: &str) -> Option<(i64, i64)> {
             rest = after;
         }
     }
+
     if rest.is_empty() {
         return Some((seconds, 0));
     }
@@ -366,6 +368,7 @@ fn parse_duration(text: &str) -> Option<(i64, i64)> {
         .strip_suffix('S')?
         .split_once('.')
         .unwrap_or((rest.strip_suffix('S')?, ""));
+
     let seconds = seconds.checked_add(whole.parse().ok()?)?;
     match parse_fraction(fraction)? {
         nano @ 1.. if whole.starts_with('-') => {
@@ -415,6 +418,7 @@ mod tests {
                 assert_eq!(formatted.unwrap().1, *text);
             }
         }
+
         assert_eq!(
             instant_ms("2020-09-13T20:26:40.123+08:00"),
             Some(1_600_000_000_123)

@@ -42,6 +42,7 @@ pub(crate) fn ascii_len(bytes: &[u8]) -> usize {
         }
         offset += 32;
     }
+
     while let Some(block) = bytes[offset..].first_chunk::<16>() {
         let non_ascii_bits = u128::from_le_bytes(*block) & HIGH_BITS_128;
         if non_ascii_bits != 0 {
@@ -49,6 +50,7 @@ pub(crate) fn ascii_len(bytes: &[u8]) -> usize {
         }
         offset += 16;
     }
+
     let rest = bytes[offset..].iter();
     offset + rest.take_while(|byte| byte.is_ascii()).count()
 }
@@ -90,6 +92,7 @@ mod tests {
                     assert_eq!(count_four_byte_leads(word), usize::from(byte >= 0xf0));
                 }
             }
+
             let repeated_word = u64::from_le_bytes([byte; 8]);
             assert_eq!(
                 count_continuation_bytes(repeated_word),

@@ -79,6 +79,7 @@ fn deep_nesting_fails_with_a_depth_error() {
         (FINAL, b"H".repeat(100_000)),
         (FINAL, object_final),
     ];
+
     for (dialect, input) in cases {
         for error in [value_error(*dialect, input), skip_error(*dialect, input)] {
             assert!(
@@ -87,6 +88,7 @@ fn deep_nesting_fails_with_a_depth_error() {
             );
         }
     }
+
     assert!(matches!(
         typed_error::<Nested>(FINAL, &b"\x79".repeat(100_000)),
         Error::Depth { .. }
@@ -107,11 +109,13 @@ fn deep_values_do_not_overflow_the_stack() {
         node = b.list(None, &[node]);
     }
     let value = b.finish(node);
+
     let mut out = Vec::new();
     value.encode(&mut Encoder::new(Dialect::Final, &mut out));
     assert_eq!(out.len(), 100_001);
     assert_eq!(value, value.clone().into_owned());
     assert_eq!(value.describe().len(), 300_001);
+
     let copied = Value::list(None, [value]);
     drop(copied);
 }
@@ -129,6 +133,7 @@ fn cycles_decode_only_as_dynamic_or_shared_values() {
         assert_eq!(format!("{value:?}"), value.describe());
         assert_eq!(value, value.clone().into_owned());
         assert!(value.get("next").expect("a field").ptr_eq(value.root()));
+
         let mut reencoded = Vec::new();
         value.encode(&mut Encoder::new(dialect.expect("given"), &mut reencoded));
         assert_eq!(reencoded, input);
@@ -148,6 +153,7 @@ fn cycles_decode_only_as_dynamic_or_shared_values() {
         drop(node);
         assert!(next.get().is_none());
     }
+
     // Lists and maps that contain themselves.
     for (dialect, input) in [
         (DRAFT, &b"V\x6e\x01\x4a\x00z"[..]),
@@ -166,6 +172,7 @@ fn cycles_decode_only_as_dynamic_or_shared_values() {
             .skip()
             .expect("references are not followed");
     }
+
     assert!(matches!(
         typed_error::<Nested>(FINAL, b"\x79Q\x90"),
         Error::Cycle { target: 0, .. }
@@ -212,6 +219,7 @@ fn exponential_references_exhaust_the_element_budget() {
         }
         Ok(Bomb::List(items))
     }
+
     let mut d = Decoder::with(
         &input,
         FINAL,
@@ -220,6 +228,7 @@ fn exponential_references_exhaust_the_element_budget() {
             ..Limits::default()
         },
     );
+
     let mut head = d.list_begin().expect("a list").expect("not null");
     let mut error = None;
     for level in 1..=100 {
@@ -229,6 +238,7 @@ fn exponential_references_exhaust_the_element_budget() {
             break;
         }
     }
+
     assert!(
         matches!(
             error,
@@ -258,6 +268,7 @@ fn repeated_string_references_exhaust_the_element_budget() {
     struct Holder {
         text: String,
     }
+
     let text = "x".repeat(30_000);
     let mut input = Vec::new();
     let count = 20_000u32;
@@ -268,10 +279,12 @@ fn repeated_string_references_exhaust_the_element_budget() {
         e.object_dyn("com.x.Other", &[]);
     }
     e.list_end();
+
     // The other objects become references to the first one.
     let objects = input.len() - (count as usize - 1);
     let mut bomb = input[..objects - b"C\x0bcom.x.Other\x90".len()].to_vec();
     bomb.extend(b"Q\x91".repeat(count as usize - 1));
+
     // 20,000 x 30,000 bytes would be 600 MB.
     let error = typed_error::<Vec<Holder>>(FINAL, &bomb);
     assert!(matches!(error, Error::Elements { .. }), "{error}");
@@ -297,17 +310,20 @@ fn lengths_that_do_not_match_the_input_are_rejected() {
         (FINAL, b"\x37\xffabc"),
         (FINAL, b"A\xff\xffabc"),
     ];
+
     for (dialect, input) in cases {
         for error in [value_error(*dialect, input), skip_error(*dialect, input)] {
             assert!(matches!(error, Error::Length { .. }), "{input:x?}: {error}");
             assert!(error.offset() <= input.len(), "{input:x?}: {error}");
         }
     }
+
     // A length that is not followed by the end of the list.
     assert!(matches!(
         value_error(DRAFT, b"V\x6e\x01\x90\x91z"),
         Error::Tag { offset: 4, .. }
     ));
+
     // A class with 65,535 valid field names, and an object that is truncated.
     let mut input = b"C\x07com.x.A\xd4\xff\xff".to_vec();
     input.extend(b"\x00".repeat(0xffff));
@@ -326,6 +342,7 @@ fn negative_lengths_are_rejected() {
         (FINAL, b"V\x04[int\x8f"),
         (FINAL, b"C\x01x\x8f\x60"),
     ];
+
     for (dialect, input) in cases {
         let mut d = new_decoder(*dialect, input);
         let error = d.value().and_then(|_| d.value()).expect_err("bad input");
@@ -333,6 +350,7 @@ fn negative_lengths_are_rejected() {
             matches!(error, Error::Length { length: -1, .. }),
             "{input:x?}: {error}"
         );
+
         let mut d = new_decoder(*dialect, input);
         let error = d.skip().and_then(|()| d.skip()).expect_err("bad input");
         assert!(
@@ -364,6 +382,7 @@ fn undefined_class_type_and_reference_indexes_are_rejected() {
         value_error(FINAL, b"OI\x7f\xff\xff\xff"),
         Error::ClassIndex { .. }
     ));
+
     assert!(matches!(
         value_error(DRAFT, b"\x4a\x00"),
         Error::Reference {
@@ -388,6 +407,7 @@ fn undefined_class_type_and_reference_indexes_are_rejected() {
         value_error(FINAL, b"Q\x8f"),
         Error::Reference { index: -1, .. }
     ));
+
     assert!(matches!(
         value_error(DRAFT, b"v\x90\x90"),
         Error::TypeIndex {
@@ -422,6 +442,7 @@ fn gadget_classes_are_plain_data_and_can_be_denied() {
         "java.lang.ProcessBuilder",
         "javax.naming.",
     ]);
+
     for gadget in gadgets {
         for dialect in [Dialect::Draft, Dialect::Final] {
             let object = Value::object(gadget, [("command", Value::str("rm -rf /"))]);
@@ -434,6 +455,7 @@ fn gadget_classes_are_plain_data_and_can_be_denied() {
                     [Value::map(None, [(Value::str("k"), object.clone())])],
                 ),
             ];
+
             for carrier in carriers {
                 let mut input = Vec::new();
                 carrier.encode(&mut Encoder::new(dialect, &mut input));
@@ -441,6 +463,7 @@ fn gadget_classes_are_plain_data_and_can_be_denied() {
                     new_decoder(Some(dialect), &input).value().as_ref(),
                     Ok(&carrier)
                 );
+
                 for read in [
                     |d: &mut Decoder<'_>| d.skip(),
                     |d: &mut Decoder<'_>| d.value().map(drop),
@@ -454,6 +477,7 @@ fn gadget_classes_are_plain_data_and_can_be_denied() {
                     );
                 }
             }
+
             let mut input = Vec::new();
             object.encode(&mut Encoder::new(dialect, &mut input));
             let error = typed_error::<Node>(Some(dialect), &input);
@@ -463,6 +487,7 @@ fn gadget_classes_are_plain_data_and_can_be_denied() {
             );
         }
     }
+
     assert!(
         !deny_list.denies("java.lang.ProcessBuilderFactory"),
         "a name is no prefix"
@@ -505,6 +530,7 @@ fn invalid_utf8_and_lone_surrogates_are_rejected() {
             "{input:x?}: {error}"
         );
     }
+
     // A lone surrogate is valid in a `Value`, but not in a Rust string.
     let lone = b"\x03a\xed\xa0\xbdb";
     let value = new_decoder(DRAFT, lone).value().expect("kept");
@@ -513,16 +539,19 @@ fn invalid_utf8_and_lone_surrogates_are_rejected() {
         typed_error::<String>(DRAFT, lone),
         Error::Surrogate { offset: 0 }
     );
+
     // A lone surrogate is not valid in a name.
     assert!(matches!(
         value_error(FINAL, b"C\x01\xed\xa0\xbd\x90\x60"),
         Error::Surrogate { .. }
     ));
+
     // A name that needs two chunks is too long for a class file.
     assert!(matches!(
         value_error(FINAL, b"CR\x00\x01a\x01b\x90\x60"),
         Error::Name { .. }
     ));
+
     // A surrogate pair is valid in both strings and names.
     assert_eq!(
         new_decoder(DRAFT, b"\x02\xed\xa0\xbd\xed\xb8\x80")
@@ -584,11 +613,13 @@ fn cyclic_map_keys_and_throwable_causes_are_detected() {
         typed_error::<JavaMap<Nested, i32>>(FINAL, b"HQ\x90\x91Z"),
         Error::Cycle { .. } | Error::Tag { .. }
     ));
+
     let mut input = b"C\x01E\x91\x05cause\x60\x60Q\x90".to_vec();
     assert!(matches!(
         typed_error::<Throwable>(FINAL, &input),
         Error::Cycle { .. }
     ));
+
     // A throwable that is its own cause has no cause.
     input.truncate(input.len() - 3);
     input.extend(b"Q\x90");
@@ -605,9 +636,11 @@ fn large_flat_input_is_decoded_in_linear_time() {
     input.extend(b"\x78".repeat(1_000_000));
     let value = new_decoder(FINAL, &input).value().expect("a list");
     assert_eq!(value.items().len(), 1_000_000);
+
     let mut reencoded = Vec::new();
     value.encode(&mut Encoder::new(Dialect::Final, &mut reencoded));
     assert_eq!(reencoded, input);
+
     // Ten million elements exceed the default limit.
     let mut input = vec![b'X', b'I', 0x00, 0x98, 0x96, 0x80];
     input.extend(b"\x90".repeat(10_000_000));

@@ -39,6 +39,7 @@ enum ExpectedEncoding {
 fn every_file_decodes_and_encodes_to_the_same_bytes() {
     let files = read_conformance_files();
     assert!(files.len() > 100, "only {} files", files.len());
+
     let mut failures = Vec::new();
     for (name, bytes) in &files {
         let expected = EXCEPTIONS
@@ -50,6 +51,7 @@ fn every_file_decodes_and_encodes_to_the_same_bytes() {
         } else {
             Dialect::Final
         };
+
         let mut d = Decoder::with(bytes, Some(dialect), Limits::default());
         let value = match d.value() {
             Ok(value) => value,
@@ -58,6 +60,7 @@ fn every_file_decodes_and_encodes_to_the_same_bytes() {
                 continue;
             }
         };
+
         let mut reencoded = Vec::new();
         value.encode(&mut Encoder::new(dialect, &mut reencoded));
         let is_as_expected = match expected {
@@ -72,6 +75,7 @@ fn every_file_decodes_and_encodes_to_the_same_bytes() {
             ));
         }
     }
+
     assert!(
         failures.is_empty(),
         "{} of {} files:\n{}",
@@ -95,6 +99,7 @@ fn every_file_can_be_skipped() {
         } else {
             Dialect::Final
         };
+
         let mut d = Decoder::with(&bytes, Some(dialect), Limits::default());
         assert_eq!(d.skip(), Ok(()), "{name}");
         assert!(d.is_empty(), "{name}");
@@ -105,6 +110,7 @@ fn every_file_can_be_skipped() {
 fn read_conformance_files() -> Vec<(String, Vec<u8>)> {
     let root = env::var_os("HESSIAN_CONFORMANCE").expect("HESSIAN_CONFORMANCE is set");
     let directories = fs::read_dir(&root).expect("a readable directory");
+
     let mut files = Vec::new();
     for directory in directories.map(|entry| entry.expect("a readable folder").path()) {
         for file in fs::read_dir(&directory)
@@ -122,6 +128,7 @@ fn read_conformance_files() -> Vec<(String, Vec<u8>)> {
             }
         }
     }
+
     files.sort();
     files
 }

@@ -91,6 +91,7 @@ fn unknown_fields_are_skipped_and_missing_fields_get_defaults() {
             ("itemId", Value::int(7)),
         ],
     );
+
     for dialect in BOTH_DIALECTS {
         let expected = Item {
             tags: vec!["a".into(), String::new()],
@@ -103,6 +104,7 @@ fn unknown_fields_are_skipped_and_missing_fields_get_defaults() {
             Ok(expected)
         );
     }
+
     let other_object = Value::object("com.x.Other", []);
     let error = decode_exact::<Item>(
         Dialect::Draft,
@@ -118,6 +120,7 @@ fn unknown_fields_are_skipped_and_missing_fields_get_defaults() {
         ),
         "{error:?}"
     );
+
     assert!(matches!(
         decode_exact::<Item>(Dialect::Draft, b"N"),
         Err(Error::Null {
@@ -179,6 +182,7 @@ fn missing_field_without_a_default_is_an_error() {
         count: Count(42),
     };
     assert_eq!(decode_exact::<Strict>(Dialect::Final, &bytes), Ok(expected));
+
     let bytes = encode_to_bytes(Dialect::Final, &Value::object("com.x.Strict", []));
     let error = decode_exact::<Strict>(Dialect::Final, &bytes);
     assert!(
@@ -211,6 +215,7 @@ fn unit_enums_round_trip_as_java_enum_constants() {
     let blue = b"C\x12hessian.Main$Color\x91\x04name\x60\x04BLUE";
     assert_eq!(decode_exact::<Color>(Dialect::Final, blue), Ok(Color::Blue));
     assert_eq!(encode_to_bytes(Dialect::Final, &Color::Blue), blue);
+
     for dialect in BOTH_DIALECTS {
         let colors = vec![
             Color::Red,
@@ -226,18 +231,21 @@ fn unit_enums_round_trip_as_java_enum_constants() {
                 .contains(r#"{"name"="DARK_RED"},O"hessian.Main$Color"{"name"="off_white"}"#)
         );
         assert_eq!(decode_exact::<Vec<Color>>(dialect, &bytes), Ok(colors));
+
         // An enum constant with a body has its own Java class.
         let body = Value::object("hessian.Main$Color$1", [("name", Value::str("RED"))]);
         assert_eq!(
             decode_exact::<Color>(dialect, &encode_to_bytes(dialect, &body)),
             Ok(Color::Red)
         );
+
         let unknown = Value::object("hessian.Main$Color", [("name", Value::str("PINK"))]);
         let error = decode_exact::<Color>(dialect, &encode_to_bytes(dialect, &unknown));
         assert!(
             matches!(&error, Err(Error::Invalid { text, .. }) if **text == *"PINK"),
             "{error:?}"
         );
+
         // A constant used twice in Java is one object.
         let mut b = diwan_hessian::Builder::new();
         let name = b.str("RED");
@@ -369,6 +377,7 @@ fn superclasses_are_flattened() {
             },
         },
     };
+
     for dialect in BOTH_DIALECTS {
         let bytes = encode_to_bytes(dialect, &admin);
         let text = concat!(
@@ -405,6 +414,7 @@ fn generic_and_borrowing_structs_round_trip() {
             decode_exact::<Page<Item>>(dialect, &encode_to_bytes(dialect, &page)),
             Ok(page)
         );
+
         let bytes = encode_to_bytes(
             dialect,
             &Borrowed {
@@ -486,11 +496,13 @@ fn reused_address_is_not_encoded_as_a_back_reference() {
         Shared::new(vec![index]).encode(&mut e);
     }
     e.list_end();
+
     let decoded: Vec<Vec<i32>> = decode_exact(Dialect::Final, &bytes).expect("lists");
     assert_eq!(
         decoded,
         (0..50).map(|index| vec![index]).collect::<Vec<_>>()
     );
+
     // Strings have no reference number, so the second occurrence is written in full.
     let text = Shared::new("text".to_string());
     assert_eq!(
@@ -537,6 +549,7 @@ fn derived_exceptions_round_trip_as_java_throwables() {
         cause: Some(Box::new(Throwable::new("java.io.IOException", "disk"))),
         stack: vec![frame.clone()],
     };
+
     for dialect in BOTH_DIALECTS {
         let bytes = encode_to_bytes(dialect, &exception);
         let text = concat!(
@@ -597,6 +610,7 @@ fn rust_types_report_their_java_type_names() {
         (<Shared<Item>>::java_type(), "com.x.Item"),
         (<()>::java_type(), "void"),
     ];
+
     for (found, expected) in cases {
         assert_eq!(found, expected);
     }
@@ -611,6 +625,7 @@ fn back_references_into_skipped_fields_are_resolved() {
         second: Vec<JavaMap<String, i32>>,
         third: JavaMap<String, i32>,
     }
+
     for dialect in BOTH_DIALECTS {
         let mut b = diwan_hessian::Builder::new();
         let (key, value) = (b.str("k"), b.int(1));
@@ -621,6 +636,7 @@ fn back_references_into_skipped_fields_are_resolved() {
             "com.x.Pair",
             &[("first", list), ("second", list), ("third", map)],
         );
+
         let bytes = encode_to_bytes(dialect, &b.finish(pair));
         let map = JavaMap(vec![("k".to_string(), 1)]);
         assert_eq!(
@@ -666,9 +682,11 @@ fn values_are_send_and_encode_is_object_safe() {
     assert_send_sync_clone::<Value<'static>>();
     assert_send_sync_clone::<Shared<Tree>>();
     assert_send_sync_clone::<Throwable>();
+
     fn assert_send<T: Send>() {}
     assert_send::<Encoder<'_>>();
     assert_send::<Decoder<'_>>();
+
     // `Encode` is object safe, so call arguments can be a list of trait objects.
     let arguments: Vec<Box<dyn Encode>> = vec![Box::new(1), Box::new("a"), Box::new(sample_item())];
     let mut bytes = Vec::new();
@@ -694,12 +712,14 @@ fn map_decodes_as_an_object_with_keys_as_field_names() {
         let other_list = b.list(None, &[other_class_map]);
         let root = b.list(None, &[list, untyped, other_list]);
         let root = b.finish(root);
+
         let bytes = |path: &[usize]| {
             let node = path.iter().fold(root.root(), |node, &index| {
                 node.items().nth(index).expect("an item")
             });
             encode_to_bytes(dialect, &root.at(node).expect("a node"))
         };
+
         let circle = Circle { radius: 1.5 };
         assert_eq!(
             decode_exact::<Circle>(dialect, &bytes(&[0, 0])),
@@ -718,8 +738,10 @@ fn map_decodes_as_an_object_with_keys_as_field_names() {
             decode_exact::<Vec<Shape>>(dialect, &bytes(&[0])),
             Ok(vec![Shape::Circle(circle.clone()); 3])
         );
+
         let shared = decode_exact::<Vec<Shared<Circle>>>(dialect, &bytes(&[0])).expect("circles");
         assert!(Shared::ptr_eq(&shared[0], &shared[2]));
+
         let result = decode_exact::<Vec<Circle>>(dialect, &bytes(&[2]));
         assert!(
             matches!(&result, Err(Error::Class { found, .. }) if &**found == "com.x.Pan"),
@@ -748,6 +770,7 @@ fn subclasses_decode_as_the_declared_type() {
         fields.iter().for_each(|(_, value)| bytes.extend(*value));
         bytes
     }
+
     let date = encode_to_bytes(Dialect::Draft, &Date(1_600_000_000_123));
     for class in ["java.sql.Timestamp", "java.sql.Date", "java.sql.Time"] {
         let bytes = encode_draft_object(class, &[("value", &date)]);
@@ -771,12 +794,14 @@ fn subclasses_decode_as_the_declared_type() {
             Ok(vec![Date(1_600_000_000_123); 3])
         );
     }
+
     // Bytes recorded from SOFARPC's client.
     let recorded = b"O\xa2java.sql.Timestamp\x91\x05valueo\x90d\x00\x00\x01\x74\x87\x6e\x80\x7b";
     assert_eq!(
         decode_exact(Dialect::Draft, recorded),
         Ok(Date(1_600_000_000_123))
     );
+
     let other_object = encode_draft_object("com.x.Item", &[("url", b"N")]);
     let error = decode_exact::<Date>(Dialect::Draft, &other_object)
         .unwrap_err()
@@ -832,6 +857,7 @@ fn four_byte_characters_may_count_as_one_or_two_length_units() {
             assert_eq!(d.get::<i32>(), Ok(1));
             assert_eq!(d.get::<String>().as_deref(), Ok(text));
             assert!(d.is_empty());
+
             // The same string inside a list, followed by the list's end tag.
             let list = [vec![b'V', 0x6e, 2], string.clone(), string, vec![b'z']].concat();
             assert_eq!(

@@ -57,6 +57,7 @@ fn first_distinguishing_tag_selects_the_dialect() {
         (b"A\x00\x01\x01\x21\x02", FINAL, "b0102"),
         (b"\x34\x01\x01", FINAL, "b01"),
     ];
+
     for (bytes, dialect, text) in cases {
         let mut d = Decoder::new(bytes);
         let value = d
@@ -68,6 +69,7 @@ fn first_distinguishing_tag_selects_the_dialect() {
             (*text, *dialect),
             "{bytes:x?}"
         );
+
         let mut d = Decoder::new(bytes);
         d.skip()
             .unwrap_or_else(|error| panic!("{bytes:x?}: {error}"));
@@ -76,6 +78,7 @@ fn first_distinguishing_tag_selects_the_dialect() {
             (true, *dialect),
             "skip {bytes:x?}"
         );
+
         // Specifying the dialect up front gives the same result.
         let mut d = Decoder::with(bytes, dialect.or(FINAL), Limits::default());
         assert_eq!(
@@ -132,11 +135,13 @@ fn many_classes_and_types_are_each_defined_once() {
         };
         let list =
             |index: i32| Value::list(Some(&format!("[com.x.C{}", index % 40)), [object(index)]);
+
         let mut bytes = Vec::new();
         let mut e = Encoder::new(dialect, &mut bytes);
         for index in 0..120 {
             list(index).encode(&mut e);
         }
+
         let count_occurrences = |needle: &[u8]| {
             bytes
                 .windows(needle.len())
@@ -149,6 +154,7 @@ fn many_classes_and_types_are_each_defined_once() {
             "{dialect:?}: one definition and one type name"
         );
         assert_eq!(count_occurrences(b"com.x.C39"), 2, "{dialect:?}");
+
         let mut d = Decoder::with(&bytes, Some(dialect), Limits::default());
         for index in 0..120 {
             assert_eq!(d.value().as_ref(), Ok(&list(index)), "{dialect:?} {index}");

@@ -55,6 +55,7 @@ fn corpus_and_its_mutations_pass_the_fuzz_targets() {
         "dubbo".into(),
         include_bytes!("golden/dubbo-order.bin")[16..].to_vec(),
     ));
+
     for (name, bytes) in &corpus {
         // Long strings and byte arrays gain little from many mutations.
         let seed_count = if bytes.len() > 4096 { 4 } else { 60 };
@@ -64,6 +65,7 @@ fn corpus_and_its_mutations_pass_the_fuzz_targets() {
             if seed > 0 {
                 mutate(&mut corrupted, &mut Random::new(seed));
             }
+
             fuzz_draft(&corrupted);
             fuzz_final(&corrupted);
         }

@@ -46,11 +46,13 @@ fn dynamic_values_reencode_to_the_java_bytes() {
                     .unwrap_or_else(|error| panic!("{dialect:?} {name}: {error}"));
                 values += 1;
             }
+
             let mut d = Decoder::with(&bytes, Some(dialect), Limits::default());
             let values = d
                 .values(values)
                 .unwrap_or_else(|error| panic!("{dialect:?} {name}: {error}"));
             assert!(d.is_empty(), "{dialect:?} {name}");
+
             let mut encoded = Vec::new();
             let mut e = Encoder::new(dialect, &mut encoded);
             values.iter().for_each(|value| value.encode(&mut e));
@@ -60,6 +62,7 @@ fn dynamic_values_reencode_to_the_java_bytes() {
             );
             count += 1;
         }
+
         assert!(count > 100, "only {count} cases");
     }
 }
@@ -82,6 +85,7 @@ fn typed_values_encode_to_the_java_bytes() {
             assert_decodes_to(dialect, name, &value);
         }
     }
+
     for i in [
         0,
         -16,
@@ -101,6 +105,7 @@ fn typed_values_encode_to_the_java_bytes() {
     ] {
         assert_matches_golden(&format!("int:{i}"), i);
     }
+
     for l in [
         -8,
         -9,
@@ -114,6 +119,7 @@ fn typed_values_encode_to_the_java_bytes() {
     ] {
         assert_matches_golden(&format!("long:{l}"), l);
     }
+
     for (name, d) in [
         ("0.5", 0.5),
         ("0.1", 0.1),
@@ -123,26 +129,32 @@ fn typed_values_encode_to_the_java_bytes() {
     ] {
         assert_matches_golden(&format!("double:{name}"), d);
     }
+
     for t in [0, 60_000, 894_621_091_000, -1, 128_849_018_880_000] {
         assert_matches_golden(&format!("date:{t}"), Date(t));
     }
+
     for n in [0, 31, 32, 1024, 32_769, 65_537] {
         assert_matches_golden(&format!("string:{n}"), "a".repeat(n));
     }
     assert_matches_golden("string:pairs", "😀".repeat(20_000));
     assert_matches_golden("string:odd-pairs", format!("a{}", "😀".repeat(20_000)));
+
     for n in [0, 15, 16, 1024, 4094, 32_769] {
         assert_matches_golden(&format!("bytes:{n}"), Bytes(vec![1; n]));
     }
+
     assert_matches_golden("list:ints", vec![1, 2, 3]);
     assert_matches_golden("list:256", vec![1; 256]);
     assert_matches_golden("array:date", JavaArray(vec![Date(0)]));
+
     for dialect in [Dialect::Draft, Dialect::Final] {
         let mut bytes = Vec::new();
         let mut e = Encoder::new(dialect, &mut bytes);
         e.value(&JavaArray(vec![JavaArray(vec![1]), JavaArray(vec![2])]));
         e.value(&JavaArray(vec![JavaArray(vec!["a"])]));
         assert_eq!(bytes, golden_bytes(dialect, "array:nested"), "{dialect:?}");
+
         bytes.clear();
         let mut e = Encoder::new(dialect, &mut bytes);
         e.value(&JavaArray(vec![1i64]));
@@ -173,6 +185,7 @@ fn typed_values_decode_from_the_java_bytes() {
         time: time.clone(),
     };
     let offset = ZoneOffset { seconds: 28_800 };
+
     for dialect in [Dialect::Draft, Dialect::Final] {
         assert_decodes_to(dialect, "local-date", &date);
         assert_decodes_to(dialect, "local-time", &time);
@@ -212,6 +225,7 @@ fn typed_values_decode_from_the_java_bytes() {
             },
         );
         assert_decodes_to(dialect, "month-day", &MonthDay { month: 3, day: 27 });
+
         assert_decodes_to(dialect, "zone-offset", &offset);
         assert_decodes_to(
             dialect,
@@ -242,6 +256,7 @@ fn typed_values_decode_from_the_java_bytes() {
             offset: offset.clone(),
         };
         assert_decodes_to(dialect, "zoned-date-time", &zoned);
+
         assert_decodes_to(
             dialect,
             "decimal",
@@ -252,12 +267,14 @@ fn typed_values_decode_from_the_java_bytes() {
             .expect("an integer");
         assert_decodes_to(dialect, "integer:big", &big);
         assert_eq!(big.to_string(), "-123456789012345678901234567890");
+
         assert_decodes_to(dialect, "locale", &Locale::new("zh_CN").expect("a locale"));
         assert_decodes_to(
             dialect,
             "class",
             &JavaClass::new("java.lang.String").expect("a class"),
         );
+
         assert_decodes_to(dialect, "array:int", &JavaArray(vec![1, 2]));
         assert_decodes_to(
             dialect,
@@ -279,6 +296,7 @@ fn typed_values_decode_from_the_java_bytes() {
             (throwable.cause, throwable.stack[0].line_number),
             (None, 12)
         );
+
         let throwable: Throwable = decode_case(dialect, "exception:cause");
         assert_eq!(throwable.to_string(), "Golden$OrderException: no stock");
         assert_eq!(
@@ -338,6 +356,7 @@ fn derived_structs_match_the_java_bytes() {
         any: Value::str("o"),
         raw: Bytes(vec![1, 2]),
     };
+
     let numbers = Numbers {
         b: 1,
         s: 2,
@@ -348,13 +367,16 @@ fn derived_structs_match_the_java_bytes() {
         z: true,
         c: 'x',
     };
+
     for dialect in [Dialect::Draft, Dialect::Final] {
         assert_decodes_to(dialect, "user", &user);
         assert_decodes_to(dialect, "numbers", &numbers);
     }
+
     let mut bytes = Vec::new();
     user.encode(&mut Encoder::new(Dialect::Draft, &mut bytes));
     assert_eq!(bytes, golden_bytes(Dialect::Draft, "user"));
+
     bytes.clear();
     numbers.encode(&mut Encoder::new(Dialect::Draft, &mut bytes));
     assert_eq!(bytes, golden_bytes(Dialect::Draft, "numbers"));
@@ -379,9 +401,11 @@ fn recorded_dubbo_request_is_decoded() {
             "Lcom/diwan/bench/Order;"
         ]
     );
+
     assert_eq!(d.dialect(), None, "strings tell nothing");
     assert_eq!(Order::decode(&mut d).expect("an order"), Order::sample());
     assert_eq!(d.dialect(), Some(Dialect::Final));
+
     let attachments: JavaMap<String, String> = d.get().expect("attachments");
     assert!(attachments.0.contains(&("timeout".into(), "3000".into())));
     assert!(d.is_empty());

@@ -97,6 +97,7 @@ fn any_throwable() -> impl Strategy<Value = Throwable> {
             line_number,
         },
     );
+
     let single_throwable = (
         "[a-zA-Z.]{1,40}",
         of(any_string()),
@@ -114,6 +115,7 @@ fn any_throwable() -> impl Strategy<Value = Throwable> {
                 .collect(),
             ..Throwable::default()
         });
+
     vec(single_throwable, 1..4).prop_map(|chain| {
         let wrap_cause = |cause: Option<Box<Throwable>>, throwable| {
             Some(Box::new(Throwable { cause, ..throwable }))
@@ -136,6 +138,7 @@ fn any_all_types() -> impl Strategy<Value = Everything> {
         any_double(),
         any::<char>(),
     );
+
     let strings_and_bytes = (
         any_string(),
         of(any_string()),
@@ -144,6 +147,7 @@ fn any_all_types() -> impl Strategy<Value = Everything> {
         "-?[0-9]{1,30}(\\.[0-9]{1,10})?",
         any::<i128>(),
     );
+
     let lists = (
         vec(of(any::<i64>()), 0..20),
         vec(any::<i32>(), 0..300),
@@ -152,6 +156,7 @@ fn any_all_types() -> impl Strategy<Value = Everything> {
         btree_map(any_string(), any_double(), 0..10),
         vec((any::<i32>(), vec(any::<bool>(), 0..4)), 0..5),
     );
+
     let objects = (
         any::<[i32; 3]>(),
         any::<[i32; 4]>(),
@@ -161,12 +166,14 @@ fn any_all_types() -> impl Strategy<Value = Everything> {
         of(any_throwable()),
         any::<u64>(),
     );
+
     (scalars, strings_and_bytes, lists, objects).prop_map(
         |(scalars, strings_and_bytes, lists, objects)| {
             let (flag, byte, short, int, long, float, double, letter) = scalars;
             let (text, maybe, date, raw, decimal, integer) = strings_and_bytes;
             let (list, array, nested, set, map, pairs) = lists;
             let (day, time, seconds, green, shape, error, seed) = objects;
+
             let local_date = LocalDate {
                 year: day[0],
                 month: day[1],
@@ -178,6 +185,7 @@ fn any_all_types() -> impl Strategy<Value = Everything> {
                 second: time[2],
                 nano: time[3],
             };
+
             Everything {
                 flag,
                 byte,

@@ -28,6 +28,7 @@ fn random_values_round_trip_in_both_dialects() {
             let decoded = d
                 .value()
                 .unwrap_or_else(|error| panic!("seed {seed} {dialect:?}: {error}"));
+
             assert!(d.is_empty(), "seed {seed} {dialect:?}");
             assert_eq!(decoded, value, "seed {seed} {dialect:?}");
             assert_eq!(
@@ -45,6 +46,7 @@ fn random_values_round_trip_in_both_dialects() {
                 value,
                 "seed {seed} {dialect:?}: owned"
             );
+
             let mut d = Decoder::with(&bytes, Some(dialect), Limits::default());
             assert_eq!(d.skip(), Ok(()), "seed {seed} {dialect:?}: skip");
             assert!(d.is_empty(), "seed {seed} {dialect:?}: skip ends elsewhere");
@@ -63,6 +65,7 @@ fn bodies_with_several_values_round_trip() {
             generate(seed),
             generate(seed + 2),
         ];
+
         for dialect in [Dialect::Draft, Dialect::Final] {
             let mut bytes = Vec::new();
             let mut e = Encoder::new(dialect, &mut bytes);
@@ -72,6 +75,7 @@ fn bodies_with_several_values_round_trip() {
                 .iter()
                 .chain([&values[0]])
                 .for_each(|value| value.encode(&mut e));
+
             let mut d = Decoder::with(&bytes, Some(dialect), Limits::default());
             let decoded = d
                 .values(5)
@@ -79,6 +83,7 @@ fn bodies_with_several_values_round_trip() {
             assert!(d.is_empty());
             assert_eq!(decoded[..4], values, "seed {seed} {dialect:?}");
             assert_eq!(decoded[4], values[0], "seed {seed} {dialect:?}");
+
             let mut reencoded = Vec::new();
             let mut e = Encoder::new(dialect, &mut reencoded);
             decoded.iter().for_each(|value| value.encode(&mut e));

@@ -36,6 +36,7 @@ fn dynamic_values_round_trip_the_java_bytes() {
         let mut d = Decoder::new(content);
         let values = d.values(2).unwrap();
         assert!(d.is_empty());
+
         let mut bytes = Vec::new();
         let mut e = Encoder::new(Dialect::Draft, &mut bytes);
         values.iter().for_each(|value| value.encode(&mut e));

@@ -135,6 +135,7 @@ impl GenericConverter {
             self.charge_bytes(class.len() + map.len())?;
             return self.write_fields(class, fields.collect(), true, encoder, depth);
         }
+
         encoder.map_begin(map.class_name());
         for (key, value) in map.entries() {
             self.write_value(key, encoder, depth)?;
@@ -154,6 +155,7 @@ impl GenericConverter {
     ) -> Result<(), TooComplex> {
         let names: Vec<&str> = fields.iter().map(|(name, _)| *name).collect();
         self.charge_bytes(names.iter().map(|name| name.len()).sum())?;
+
         if as_object {
             encoder.object_dyn(class, &names);
         } else {
@@ -161,6 +163,7 @@ impl GenericConverter {
             encoder.str(CLASS_KEY);
             encoder.str(class);
         }
+
         for (name, value) in fields {
             if !as_object {
                 encoder.str(name);

@@ -28,6 +28,7 @@ const fn build_crc_tables() -> [[u64; 256]; 8] {
         tables[0][byte] = crc;
         byte += 1;
     }
+
     let mut table_index = 1;
     while table_index < 8 {
         let mut byte = 0;
@@ -38,6 +39,7 @@ const fn build_crc_tables() -> [[u64; 256]; 8] {
         }
         table_index += 1;
     }
+
     tables
 }
 
@@ -60,6 +62,7 @@ pub fn entry_checksum(index: i64, meta: &EntryMeta, data: &[u8]) -> i64 {
     let mut log_id = [0; 16];
     log_id[..8].copy_from_slice(&index.to_be_bytes());
     log_id[8..].copy_from_slice(&meta.term.to_be_bytes());
+
     let members = [
         &meta.peers,
         &meta.old_peers,
@@ -68,6 +71,7 @@ pub fn entry_checksum(index: i64, meta: &EntryMeta, data: &[u8]) -> i64 {
     ];
     let members = members.into_iter().flatten();
     let members = members.fold(0, |sum, name| sum ^ crc64(name.as_bytes()));
+
     i64::from(meta.kind) ^ (crc64(&log_id) ^ members ^ crc64(data)).cast_signed()
 }
 
@@ -101,10 +105,12 @@ mod tests {
         assert_eq!(crc64(b"123456789"), 0x6c40_df5f_0b49_7347);
         let long_input: Vec<u8> = (0..1000).map(|index| (index * 7) as u8).collect();
         assert_eq!(crc64(&long_input), 0x0e28_3990_c7ea_fa41);
+
         let data = entry_checksum(5, &entry_meta(EntryType::Data, 1), b"hello");
         assert_eq!(data, 1_190_752_416_463_884_307);
         let no_op = entry_checksum(9, &entry_meta(EntryType::NoOp, 7), b"");
         assert_eq!(no_op, -6_595_071_398_807_758_739);
+
         let names = |names: &[&str]| names.iter().map(ToString::to_string).collect();
         let configuration = EntryMeta {
             peers: names(&["127.0.0.1:8701", "127.0.0.1:8702:1", "127.0.0.1:8703::10"]),

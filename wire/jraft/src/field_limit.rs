@@ -38,6 +38,7 @@ fn charge_fields(mut content: &[u8], nested: &[u32], fields_left: &mut usize) ->
             },
             WireType::StartGroup | WireType::EndGroup => 0,
         };
+
         let Some(inner) = content.get(..field_length) else {
             break;
         };
@@ -64,11 +65,13 @@ mod tests {
         let entries = |count: usize| Bytes::from(b"\x3a\x00".repeat(count));
         assert!(Message::decode(APPEND_ENTRIES_CLASS, entries(FIELDS_MAX)).is_ok());
         assert!(Message::decode(APPEND_ENTRIES_CLASS, entries(FIELDS_MAX + 1)).is_err());
+
         // The limit also applies to peer names inside a single entry.
         let mut names = b"\x3a\x82\xea\x30".to_vec();
         names.extend(b"\x1a\x00".repeat(FIELDS_MAX + 1));
         assert_eq!(names.len(), 4 + 800_002);
         assert!(Message::decode(APPEND_ENTRIES_CLASS, names.into()).is_err());
+
         let files = Bytes::from(b"\x12\x00".repeat(FIELDS_MAX + 1));
         assert!(matches!(
             SnapshotFiles::read(files),

@@ -75,6 +75,7 @@ impl SnapshotFiles {
         if !field_limit::is_within_field_limit(&content, &NESTED_MESSAGE_FIELDS) {
             return Err(MetaError::Damaged(format!("more than {FIELDS_MAX} fields")));
         }
+
         let files = Self::decode(content).map_err(|error| MetaError::Damaged(error.to_string()))?;
         if files.meta.is_none() {
             return Err(MetaError::NoMeta);
@@ -82,6 +83,7 @@ impl SnapshotFiles {
         if files.files.len() > FILES_MAX {
             return Err(MetaError::TooMany(files.files.len()));
         }
+
         let mut names = std::collections::BTreeSet::new();
         for file in &files.files {
             let name = &file.name;
@@ -93,6 +95,7 @@ impl SnapshotFiles {
                 return Err(MetaError::Name(name.chars().take(120).collect()));
             }
         }
+
         Ok(files)
     }
 
@@ -118,7 +121,9 @@ mod tests {
                 })
                 .collect(),
         };
+
         assert!(SnapshotFiles::read(list(&["data", "rocks/000001.sst"]).write()).is_ok());
+
         for invalid_name in [
             "",
             "/etc/passwd",
@@ -135,6 +140,7 @@ mod tests {
                 "{invalid_name}"
             );
         }
+
         assert!(SnapshotFiles::read(list(&["data", "data"]).write()).is_err());
         assert_eq!(SnapshotFiles::read(Bytes::new()), Err(MetaError::NoMeta));
         assert!(matches!(

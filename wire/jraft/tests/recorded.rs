@@ -18,6 +18,7 @@ fn recorded_frames() -> Vec<Vec<u8>> {
             .map(|offset| u8::from_str_radix(&line[offset..offset + 2], 16).unwrap())
             .collect()
     };
+
     text.lines()
         .filter(|line| !line.starts_with('#') && !line.is_empty())
         .map(decode_hex)
@@ -34,12 +35,15 @@ fn every_recorded_frame_round_trips_to_the_same_bytes() {
         if frame.class.starts_with(b"harness.") {
             continue;
         }
+
         let content = Bytes::copy_from_slice(frame.content);
         let message = Message::decode(frame.class, content.clone()).unwrap();
         assert_eq!(message.class().as_bytes(), frame.class);
+
         let mut encoded = BytesMut::new();
         message.encode(&mut encoded);
         assert_eq!(encoded.freeze(), content, "{message:?}");
+
         if let Message::AppendEntriesRequest(request) = &message {
             let header = AppendEntriesRequestHeader {
                 group_id: request.group_id.clone(),
@@ -48,8 +52,10 @@ fn every_recorded_frame_round_trips_to_the_same_bytes() {
             };
             assert_eq!(header.encode_to_vec(), frame.header);
         }
+
         classes.insert(message.class());
     }
+
     assert!(classes.len() >= 20, "{classes:?}");
 }
 

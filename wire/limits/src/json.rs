@@ -36,6 +36,7 @@ fn estimate_json_bytes(text: &[u8], costs: &MemoryCosts) -> usize {
             is_escaped = !is_escaped && byte == b'\\';
             continue;
         }
+
         in_string = byte == b'"';
         total = total.saturating_add(match byte {
             b'{' => costs.object,
@@ -45,6 +46,7 @@ fn estimate_json_bytes(text: &[u8], costs: &MemoryCosts) -> usize {
             _ => 0,
         });
     }
+
     total
 }
 

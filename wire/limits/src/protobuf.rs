@@ -33,6 +33,7 @@ fn estimate_message_bytes(message: &[u8], opaque: &[u64], depth: usize) -> usize
     } else {
         NESTED_COST
     };
+
     let mut total = 0_usize;
     for (number, content) in protobuf_fields(message) {
         let nested_bytes = match opaque {
@@ -45,6 +46,7 @@ fn estimate_message_bytes(message: &[u8], opaque: &[u64], depth: usize) -> usize
         };
         total = total.saturating_add(cost).saturating_add(nested_bytes);
     }
+
     total
 }
 
@@ -61,6 +63,7 @@ fn next_delimited_field<'a>(rest: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
             5 => 4,
             _ => return None,
         };
+
         let content = rest.split_off(..length)?;
         if key & 7 == 2 {
             return Some((key >> 3, content));

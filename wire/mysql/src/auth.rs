@@ -30,9 +30,11 @@ pub fn compute_auth_response(plugin: &[u8], password: &[u8], salt: &[u8]) -> Opt
         b"caching_sha2_password" => (&SHA256, false),
         _ => return None,
     };
+
     if password.is_empty() {
         return Some(Vec::new());
     }
+
     let password_hash = hash_parts(algorithm, &[password]);
     let double_hash = hash_parts(algorithm, &[&password_hash]);
     let salted_hash = if is_native {
@@ -85,6 +87,7 @@ mod tests {
                 && !verify_native_auth_response(b"x", &salt, b"")
                 && !verify_native_auth_response(b"", &salt, b"x")
         );
+
         assert_eq!(
             compute_auth_response(CACHING_SHA2.as_bytes(), b"x", &salt)
                 .unwrap()

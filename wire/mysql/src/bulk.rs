@@ -39,12 +39,15 @@ impl<'a> BulkExecute<'a> {
         previous_types: &[(u8, bool)],
     ) -> Result<Self, MalformedPacket> {
         let mut reader = PayloadReader::new("bulk execute", payload);
+
+        // The command code and the statement ID are skipped.
         reader.take(5)?;
         let types = match reader.read_uint(2)? {
             0 => previous_types.to_vec(),
             WITH_TYPES => reader.read_parameter_types(count)?,
             _ => return reader.malformed_error(),
         };
+
         if count > 0 && types.len() == count {
             Ok(Self { types, reader })
         } else {
@@ -62,6 +65,7 @@ impl<'a> BulkExecute<'a> {
         if self.reader.is_empty() {
             return Ok(None);
         }
+
         let parameters = self.types.iter().map(|&(kind, is_unsigned)| {
             let value = match self.reader.read_uint(1)? as u8 {
                 VALUE_INDICATOR if kind != ColumnType::NULL => {

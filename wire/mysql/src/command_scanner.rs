@@ -37,12 +37,14 @@ impl CommandScanner {
             let payload_bytes = self.payload_left.min(bytes.len() - result.bytes);
             self.payload_left -= payload_bytes;
             result.bytes += payload_bytes;
+
             let Some((header, rest)) = bytes[result.bytes..].split_first_chunk::<HEADER_BYTES>()
             else {
                 return result;
             };
             let [low, middle, high, sequence] = *header;
             let length = usize::from(low) | usize::from(middle) << 8 | usize::from(high) << 16;
+
             let (previous_sequence, previous_length) = self.previous_packet;
             // Sequence numbers wrap after 255, so 0 does not always start a command. A `LOAD DATA`
             // upload can have more packets, and ends with an empty one.
@@ -58,6 +60,7 @@ impl CommandScanner {
                     Some(_) => self.commands += 1,
                 }
             }
+
             self.previous_packet = (sequence, length);
             self.payload_left = length;
             result.bytes += HEADER_BYTES;

@@ -91,6 +91,7 @@ pub fn read_binary_row(
     reader.take(1)?;
     // The first two bits of the NULL bitmap are reserved.
     let null_bitmap = reader.take((types.len() + 2).div_ceil(8))?;
+
     let value = |(index, &(kind, is_unsigned)): (usize, &(u8, bool))| {
         let is_null = null_bitmap[(index + 2) / 8] >> ((index + 2) % 8) & 1 != 0;
         let value = if is_null {
@@ -161,7 +162,10 @@ impl ExecuteRequest {
         reader.take(1)?;
         let statement = reader.read_uint(4)? as u32;
         let flags = reader.read_uint(1)? as u8;
+
+        // The iteration count is always 1.
         reader.take(4)?;
+
         if count == 0 {
             return Ok(Self {
                 statement,
@@ -170,6 +174,7 @@ impl ExecuteRequest {
                 parameters: Vec::new(),
             });
         }
+
         let null_bitmap = reader.take(count.div_ceil(8))?;
         let types = match reader.read_uint(1)? {
             0 => None,
@@ -179,6 +184,7 @@ impl ExecuteRequest {
         if effective_types.len() != count {
             return reader.malformed_error();
         }
+
         let mut parameters = Vec::with_capacity(count);
         for (index, (&(kind, is_unsigned), long_data)) in
             effective_types.iter().zip(long_data).enumerate()
@@ -204,6 +210,7 @@ impl ExecuteRequest {
                 value,
             });
         }
+
         Ok(Self {
             statement,
             flags,
@@ -218,15 +225,21 @@ impl ExecuteRequest {
         let sizes = parameters
             .iter()
             .map(|parameter| 3 + parameter.value.as_ref().map_or(0, Vec::len));
+
         let mut out = Vec::with_capacity(11 + sizes.sum::<usize>());
         out.push(Command::STMT_EXECUTE);
         out.extend_from_slice(&statement.to_le_bytes());
+
+        // No cursor flags, and an iteration count of 1.
         out.extend_from_slice(&[0, 1, 0, 0, 0]);
         if parameters.is_empty() {
             return out;
         }
+
         let bitmap_offset = out.len();
         out.resize(bitmap_offset + parameters.len().div_ceil(8), 0);
+
+        // This flag announces that the parameter types follow.
         out.push(1);
         for (index, parameter) in parameters.iter().enumerate() {
             if parameter.value.is_none() {
@@ -235,6 +248,7 @@ impl ExecuteRequest {
             let sign = if parameter.is_unsigned { 0x80 } else { 0 };
             out.extend_from_slice(&[parameter.kind, sign]);
         }
+
         for parameter in parameters {
             out.extend_from_slice(parameter.value.as_deref().unwrap_or_default());
         }
@@ -266,6 +280,7 @@ impl PrepareResponse {
         if reader.read_uint(1)? != 0 {
             return reader.malformed_error();
         }
+
         let statement = reader.read_uint(4)? as u32;
         let columns = reader.read_uint(2)? as u16;
         let parameters = reader.read_uint(2)? as u16;
@@ -275,6 +290,7 @@ impl PrepareResponse {
         } else {
             reader.read_uint(2)? as u16
         };
+
         Ok(Self {
             statement,
             columns,
@@ -321,6 +337,7 @@ mod tests {
             is_unsigned: false,
             value: Some(vec![4, 0xea, 7, 12, 21]),
         };
+
         let parameters = [number, null, text, date_time];
         let payload = ExecuteRequest::write(9, &parameters.iter().collect::<Vec<_>>());
         let request = ExecuteRequest::read(&payload, &[None, None, None, None], &[]).unwrap();

@@ -16,6 +16,7 @@ pub fn fuzz_all(data: &[u8]) {
     if let Ok(handshake) = ServerHandshake::read(data) {
         assert_eq!(ServerHandshake::read(&handshake.write()), Ok(handshake));
     }
+
     if let Ok(login) = Login::read(data) {
         let encoded = Login::read(&login.write());
         assert!(
@@ -23,6 +24,7 @@ pub fn fuzz_all(data: &[u8]) {
                 && reparsed.auth_response == login.auth_response)
         );
     }
+
     let _ = AuthReply::read(data);
     if let Ok(ok_packet) = OkPacket::read(data) {
         let reparsed = OkPacket::read(&ok_packet.write(false, true));
@@ -30,19 +32,24 @@ pub fn fuzz_all(data: &[u8]) {
             |reparsed| reparsed.changes == ok_packet.changes && reparsed.info == ok_packet.info
         ));
     }
+
     if let Ok(error) = ServerError::read(data) {
         assert_eq!(ServerError::read(&error.write()), Ok(error));
     }
+
     if let Ok(prepared) = PrepareResponse::read(data) {
         assert_eq!(PrepareResponse::read(&prepared.write()), Ok(prepared));
     }
+
     if let Ok(row) = read_text_row(data) {
         assert_eq!(read_text_row(&write_text_row(&row)), Ok(row));
     }
+
     let _ = (read_column_count(data), ChangeUser::read(data));
     if let Ok(fetch) = FetchRequest::read(data) {
         assert_eq!(FetchRequest::read(&fetch.write()), Ok(fetch));
     }
+
     let long_data = [None, Some(b"long".to_vec()), None];
     for count in 0..=long_data.len() {
         if let Ok(mut bulk) = BulkExecute::read(data, count, &[]) {
@@ -59,6 +66,7 @@ pub fn fuzz_all(data: &[u8]) {
             assert!(reparsed.is_ok_and(|reparsed| reparsed.parameters == execute.parameters));
         }
     }
+
     let _ = (CommandScanner::default().scan(data), PublicKey::read(data));
 }
 
@@ -74,6 +82,7 @@ pub fn seed_packets() -> Vec<Vec<u8>> {
         salt: *b"abcdefghijklmnopqrst",
         plugin: b"mysql_native_password".to_vec(),
     };
+
     let login = Login {
         capabilities: 0x00ba_f3cf,
         packet_bytes_max: 1 << 24,
@@ -85,6 +94,7 @@ pub fn seed_packets() -> Vec<Vec<u8>> {
         attributes: b"\x0c_client_name\x05mysql".to_vec(),
         ..Login::default()
     };
+
     vec![
         handshake.write(),
         login.write(),

@@ -86,11 +86,13 @@ impl ServerHandshake {
         if reader.read_uint(1)? != PROTOCOL_VERSION {
             return reader.malformed_error();
         }
+
         let version = reader.read_zero_terminated()?.to_vec();
         let connection = reader.read_uint(4)? as u32;
         let mut salt = [0; SALT_BYTES];
         salt[..8].copy_from_slice(reader.take(8)?);
         reader.take(1)?;
+
         let low_capabilities = reader.read_uint(2)?;
         let charset = reader.read_uint(1)? as u8;
         let status = reader.read_uint(2)? as u16;
@@ -98,11 +100,14 @@ impl ServerHandshake {
         if capabilities & Capabilities::PROTOCOL_41 == 0 {
             return reader.malformed_error();
         }
+
+        // The second part of the salt has at least 13 bytes, including its terminating zero.
         let salt_rest_length = reader.read_uint(1)?.max(21) - 8;
         reader.take(6)?;
         let extended_capabilities = reader.read_uint(4)? as u32;
         let salt_rest = reader.take(usize::try_from(salt_rest_length).unwrap_or(usize::MAX))?;
         salt[8..].copy_from_slice(&salt_rest[..SALT_BYTES - 8]);
+
         let plugin = if reader.is_empty() {
             NATIVE_PASSWORD.as_bytes()
         } else {
@@ -110,6 +115,7 @@ impl ServerHandshake {
             reader.take_rest()
         };
         let plugin = plugin.split(|byte| *byte == 0).next().unwrap_or_default();
+
         Ok(Self {
             version,
             connection,
@@ -134,16 +140,19 @@ impl ServerHandshake {
         out.extend_from_slice(&self.connection.to_le_bytes());
         out.extend_from_slice(&self.salt[..8]);
         out.push(0);
+
         let capabilities = self.capabilities.to_le_bytes();
         out.extend_from_slice(&capabilities[..2]);
         out.push(self.charset);
         out.extend_from_slice(&self.status.to_le_bytes());
         out.extend_from_slice(&capabilities[2..]);
+
         out.push(SALT_BYTES as u8 + 1);
         out.extend_from_slice(&[0; 6]);
         out.extend_from_slice(&self.extended_capabilities.to_le_bytes());
         out.extend_from_slice(&self.salt[8..]);
         out.push(0);
+
         out.extend_from_slice(&self.plugin);
         out.push(0);
         out

@@ -42,10 +42,12 @@ impl Login {
         if !has_capability(Capabilities::PROTOCOL_41) {
             return reader.malformed_error();
         }
+
         let packet_bytes_max = reader.read_uint(4)? as u32;
         let charset = reader.read_uint(1)? as u8;
         reader.take(19)?;
         let extended_capabilities = reader.read_uint(4)? as u32;
+
         let user = reader.read_zero_terminated()?.to_vec();
         let auth_response = if has_capability(Capabilities::PLUGIN_AUTH_LENGTH_ENCODED) {
             reader.read_length_encoded_bytes()?
@@ -55,6 +57,7 @@ impl Login {
         } else {
             reader.read_zero_terminated()?
         };
+
         let mut read_optional_name = |is_present: bool| {
             if is_present && !reader.is_empty() {
                 reader.read_zero_terminated()
@@ -69,6 +72,7 @@ impl Login {
         } else {
             &[]
         };
+
         Ok(Self {
             capabilities,
             packet_bytes_max,
@@ -114,11 +118,13 @@ impl Login {
         set_capability(Capabilities::DATABASE, !self.database.is_empty());
         set_capability(Capabilities::ATTRIBUTES, !self.attributes.is_empty());
         set_capability(Capabilities::PLUGIN_AUTH_LENGTH_ENCODED, true);
+
         let mut out = capabilities.to_le_bytes().to_vec();
         out.extend_from_slice(&self.packet_bytes_max.to_le_bytes());
         out.push(self.charset);
         out.extend_from_slice(&[0; 19]);
         out.extend_from_slice(&self.extended_capabilities.to_le_bytes());
+
         out.extend_from_slice(&self.user);
         out.push(0);
         write_length_encoded_bytes(&mut out, &self.auth_response);
@@ -126,6 +132,7 @@ impl Login {
             out.extend_from_slice(&self.database);
             out.push(0);
         }
+
         out.extend_from_slice(&self.plugin);
         out.push(0);
         if !self.attributes.is_empty() {
@@ -160,10 +167,12 @@ impl ChangeUser {
     pub fn read(payload: &[u8]) -> Result<Self, MalformedPacket> {
         let mut reader = PayloadReader::new("change user", payload);
         reader.take(1)?;
+
         let user = reader.read_zero_terminated()?.to_vec();
         let length = reader.read_uint(1)?;
         reader.take(usize::try_from(length).unwrap_or(usize::MAX))?;
         let database = reader.read_zero_terminated()?.to_vec();
+
         let charset = if reader.is_empty() {
             None
         } else {
@@ -174,6 +183,7 @@ impl ChangeUser {
         } else {
             reader.read_zero_terminated()?
         };
+
         Ok(Self {
             user,
             database,
@@ -189,9 +199,11 @@ impl ChangeUser {
         let mut out = vec![COM_CHANGE_USER];
         out.extend_from_slice(&self.user);
         out.push(0);
+
         // An authentication response has at most 32 bytes.
         out.push(auth_response.len() as u8);
         out.extend_from_slice(auth_response);
+
         out.extend_from_slice(&self.database);
         out.push(0);
         let charset = self.charset.unwrap_or(UTF8MB4);

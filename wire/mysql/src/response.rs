@@ -90,6 +90,7 @@ impl OkPacket {
         if !matches!(reader.read_uint(1)?, 0x00 | 0xfe) {
             return reader.malformed_error();
         }
+
         let mut packet = Self {
             affected_rows: reader.read_length_encoded_int()?,
             insert_id: reader.read_length_encoded_int()?,
@@ -100,6 +101,7 @@ impl OkPacket {
         if !reader.is_empty() {
             packet.info = reader.read_length_encoded_bytes()?.to_vec();
         }
+
         if packet.status & ServerStatus::STATE_CHANGED != 0 && !reader.is_empty() {
             let mut changes =
                 PayloadReader::new("session state", reader.read_length_encoded_bytes()?);
@@ -129,6 +131,7 @@ impl OkPacket {
                 }
             }
         }
+
         Ok(packet)
     }
 
@@ -140,6 +143,7 @@ impl OkPacket {
         let mut out = vec![if ends_rows { 0xfe } else { 0x00 }];
         write_length_encoded_int(&mut out, self.affected_rows);
         write_length_encoded_int(&mut out, self.insert_id);
+
         let has_changes = tracks_session && !self.changes.is_empty();
         let status = if has_changes {
             self.status | ServerStatus::STATE_CHANGED
@@ -148,9 +152,11 @@ impl OkPacket {
         };
         out.extend_from_slice(&status.to_le_bytes());
         out.extend_from_slice(&self.warnings.to_le_bytes());
+
         if has_changes || !self.info.is_empty() {
             write_length_encoded_bytes(&mut out, &self.info);
         }
+
         if has_changes {
             let mut encoded_changes = Vec::new();
             for change in &self.changes {
@@ -179,6 +185,7 @@ impl OkPacket {
             }
             write_length_encoded_bytes(&mut out, &encoded_changes);
         }
+
         out
     }
 
@@ -223,12 +230,14 @@ impl ServerError {
         if reader.read_uint(1)? != 0xff {
             return reader.malformed_error();
         }
+
         let number = reader.read_uint(2)? as u16;
         let rest = reader.take_rest();
         let (state, text) = match rest.split_first() {
             Some((b'#', rest)) if rest.len() >= 5 => rest.split_at(5),
             _ => (&b"HY000"[..], rest),
         };
+
         let mut sql_state = [0; 5];
         sql_state.copy_from_slice(state);
         Ok(Self {
@@ -314,6 +323,7 @@ mod tests {
         let change = SessionChange::Variable(b"tx_isolation".to_vec(), b"READ-COMMITTED".to_vec());
         assert_eq!(packet.changes, [change]);
         assert_eq!(packet.write(false, true), set_response);
+
         let update_response = b"\x00\x01\x00\x03@\x00\x00(Rows matched: 1  Changed: 1  Warnings: 0\x0b\x05\t\x08T___W___";
         let packet = OkPacket::read(update_response).unwrap();
         assert_eq!((packet.affected_rows, packet.status), (1, 0x4003));
@@ -325,9 +335,11 @@ mod tests {
             SessionChange::has_written(b"T___W___") && !SessionChange::has_written(b"T_R___S_")
         );
         assert_eq!(packet.write(false, true), update_response);
+
         let untracked_response =
             b"\x00\x01\x00\x03\x00\x00\x00(Rows matched: 1  Changed: 1  Warnings: 0";
         assert_eq!(packet.write(false, false), untracked_response);
+
         let end_of_rows = b"\xfe\x00\x00\x03@\x00\x00\x00\x0b\x05\t\x08T_R___S_";
         assert!(OkPacket::ends_rows(end_of_rows));
         assert_eq!(

@@ -49,6 +49,7 @@ fn decode_public_key_info(der: &[u8]) -> ASN1Result<Option<(Vec<u8>, u32)>> {
             Ok((algorithm, info.next().read_bitvec_bytes()?))
         })
     })?;
+
     let ((modulus, is_positive), exponent) = yasna::parse_der(&key, |reader| {
         reader.read_sequence(|key| Ok((key.next().read_bigint_bytes()?, key.next().read_u32()?)))
     })?;
@@ -63,6 +64,7 @@ impl PublicKey {
         let pem = pem::parse(pem).ok().filter(|pem| pem.tag() == "PUBLIC KEY");
         let numbers = pem.and_then(|pem| decode_public_key_info(pem.contents()).ok()?);
         let (modulus, exponent) = numbers.ok_or(KeyError::Malformed)?;
+
         let modulus = modulus.strip_prefix(&[0]).unwrap_or(&modulus);
         let leading_zero_bits = modulus.first().map_or(0, |byte| byte.leading_zeros());
         let bits = modulus.len() * 8 - leading_zero_bits as usize;
@@ -72,6 +74,7 @@ impl PublicKey {
         if exponent < 3 || exponent.is_multiple_of(2) {
             return Err(KeyError::Exponent(exponent));
         }
+
         let modulus = Odd::new(BoxedUint::from_be_slice_vartime(modulus)).into_option();
         let modulus = modulus.ok_or(KeyError::Malformed)?;
         Ok(Self { modulus, exponent })
@@ -91,15 +94,18 @@ impl PublicKey {
             .zip(salt.iter().cycle())
             .map(|(byte, salt_byte)| byte ^ salt_byte)
             .collect();
+
         let modulus_bytes = self.modulus.bit_width().div_ceil(8) as usize;
         let padding = modulus_bytes.checked_sub(message.len() + 2 * SEED_BYTES + 2)?;
         let mut block = sha1_digest(&[]);
         block.resize(SEED_BYTES + padding, 0);
         block.push(1);
         block.extend_from_slice(&message);
+
         apply_mgf1_mask(&mut block, seed);
         let mut masked_seed = seed.to_vec();
         apply_mgf1_mask(&mut masked_seed, &block);
+
         // The leading zero byte keeps the number smaller than the modulus.
         let padded = [vec![0], masked_seed, block].concat();
         let padded = BoxedUint::from_be_slice(&padded, self.modulus.bits_precision()).ok()?;
@@ -178,6 +184,7 @@ OQIDAQAB
                 key.next().write_u32(exponent);
             });
         });
+
         let info = yasna::construct_der(|writer| {
             writer.write_sequence(|info| {
                 let oid = RSA_OID.to_vec().into();
@@ -186,6 +193,7 @@ OQIDAQAB
                 info.next().write_bitvec_bytes(&key, key.len() * 8);
             });
         });
+
         PublicKey::read(pem::encode(&pem::Pem::new("PUBLIC KEY", info)).as_bytes())
     }
 

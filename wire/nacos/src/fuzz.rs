@@ -13,10 +13,12 @@ pub fn fuzz_messages(data: &[u8]) {
         let _ = Request::read(&payload);
         assert_eq!(Payload::decode(&payload.encode_to_vec()[..]), Ok(payload));
     }
+
     let parameter = String::from_utf8_lossy(data);
     let _ = crate::read_beat(&parameter);
     let _ = crate::read_instances(&parameter);
     let _ = crate::read_metadata(&parameter);
+
     let text = Parameters::new(None, data)
         .get("Listening-Configs")
         .to_owned();
@@ -46,6 +48,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             r#"{"type":"registerInstance","serviceName":"s","instance":{"ip":"10.0.0.1","port":80,"weight":1.5,"metadata":{"a":"b"}}}"#,
         ),
     ];
+
     let messages = requests.map(|(class, json)| Payload::new(class, json.into()).encode_to_vec());
     let poll = b"Listening-Configs=d%02g%02m%01e%02g%02%02t%01".to_vec();
     let beat = br#"{"ip":"127.0.0.1","port":"80","cluster":"a","metadata":{"a":1}}"#.to_vec();

@@ -51,6 +51,7 @@ pub fn read_listening(text: &str) -> Result<Vec<ListenedKey>, ListeningError> {
         if keys.len() == KEYS_MAX {
             return Err(ListeningError::TooMany);
         }
+
         let mut parts = line.split(PART_SEPARATOR).map(str::to_owned);
         let (Some(data_id), Some(group), Some(md5), tenant, None) = (
             parts.next(),
@@ -64,6 +65,7 @@ pub fn read_listening(text: &str) -> Result<Vec<ListenedKey>, ListeningError> {
                 parts: line.split(PART_SEPARATOR).count(),
             });
         };
+
         keys.push(ListenedKey {
             data_id,
             group,

@@ -39,11 +39,13 @@ async fn collect_parts(mut form: Multipart<'_>, count_max: usize) -> multer::Res
     {
         let name = field.name().unwrap_or_default().to_owned();
         let is_file = name == "file" || field.file_name().is_some();
+
         // The content normally is one chunk, which shares the parser's buffer.
         let mut content = field.chunk().await?.unwrap_or_default();
         while let Some(chunk) = field.chunk().await? {
             content = [content, chunk].concat().into();
         }
+
         parts.push(FormPart {
             name,
             is_file,
@@ -94,6 +96,7 @@ mod tests {
                 Parameters::check_count(form.as_bytes()).is_ok(),
                 is_accepted
             );
+
             let form = "--x\r\nA: b\r\n\r\n\r\n".repeat(count) + "--x--";
             assert_eq!(
                 Parameters::check_count(form.as_bytes()).is_ok(),

@@ -40,6 +40,7 @@ pub fn read_metadata(text: &str) -> Option<BTreeMap<String, Option<String>>> {
         Some(Value::Null) => return Some(BTreeMap::new()),
         _ => {}
     }
+
     let pairs = text.split(',').filter(|pair| !pair.trim().is_empty());
     let pairs = pairs.map(|pair| {
         let (name, value) = pair.split_once('=')?;
@@ -52,6 +53,7 @@ fn parse_instance(value: &Value) -> Option<Instance> {
     let object = value.as_object()?;
     let text = |name: &str| scalar_to_string(object.get(name)?)?;
     let cluster = text("cluster").filter(|cluster| !cluster.is_empty());
+
     Some(Instance {
         ip: text("ip")?,
         port: text("port")?.parse().ok()?,
@@ -93,12 +95,14 @@ mod tests {
             ("a".to_owned(), Some("1".to_owned())),
             ("b".to_owned(), Some("true".to_owned())),
         ]);
+
         for text in ["a=1,b=true", r#"{"a":1,"b":true}"#] {
             assert_eq!(read_metadata(text).as_ref(), Some(&expected));
         }
         for text in ["a", r#"{"a":{}}"#, "[1]"] {
             assert_eq!(read_metadata(text), None, "{text}");
         }
+
         let beat = r#"{"ip":"::1","port":"80","cluster":"east","metadata":{"a":1,"b":true}}"#;
         let beat = read_beat(beat).unwrap();
         assert_eq!((beat.port, &*beat.cluster_name), (80, "east"));

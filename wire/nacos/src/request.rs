@@ -219,6 +219,7 @@ impl Request {
         let Some(class) = class.filter(|class| !class.is_empty()) else {
             return Err(RequestError::NoClass);
         };
+
         Ok(match class {
             "ServerCheckRequest" => Self::ServerCheck,
             "HealthCheckRequest" => Self::HealthCheck,

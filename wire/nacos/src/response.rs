@@ -84,6 +84,7 @@ pub fn response_payload<T: Serialize>(class: &str, result: Result<T, Failure>) -
         Ok(content) => (Some(content), None),
         Err(failure) => (None, Some(failure)),
     };
+
     let response = ResponseEnvelope {
         result_code: if failure.is_some() { 500 } else { 200 },
         error_code: failure

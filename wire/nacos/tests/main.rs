@@ -23,6 +23,7 @@ fn missing_and_null_fields_get_defaults() {
         (&*context.data_id, &*context.md5, &*context.tenant),
         ("d", "", "")
     );
+
     let json = r#"{"type":"registerInstance","instance":{"ip":"10.0.0.1","port":80,"metadata":{"a":null}}}"#;
     let Request::Instance(registration) = parse_request("InstanceRequest", json).unwrap() else {
         panic!();
@@ -39,12 +40,14 @@ fn errors_name_the_invalid_request_class() {
             .to_string()
             .starts_with("ConfigQueryRequest: invalid type")
     );
+
     let unknown = parse_request("McpRequest", "{}").unwrap_err();
     assert!(unknown.to_string().contains("McpRequest"));
     assert!(matches!(
         Request::read(&Payload::default()),
         Err(RequestError::NoClass)
     ));
+
     let deep = "[".repeat(100_000);
     assert!(parse_request("ConfigQueryRequest", &deep).is_err());
 }
@@ -69,6 +72,7 @@ fn key_list_is_parsed_completely_or_rejected() {
     let keys = read_listening("a\u{2}g\u{2}m\u{1}b\u{2}g\u{2}\u{2}t\u{1}").unwrap();
     assert_eq!((keys.len(), keys[1].tenant.as_deref()), (2, Some("t")));
     assert_eq!(write_changed(&keys), "a\u{2}g\u{1}b\u{2}g\u{2}t\u{1}");
+
     let result = read_listening("a\u{2}g\u{2}m\u{1}b\u{2}g\u{1}");
     assert_eq!(
         result,
@@ -77,6 +81,7 @@ fn key_list_is_parsed_completely_or_rejected() {
             parts: 2
         })
     );
+
     assert_eq!(
         read_listening(&"a\u{2}g\u{2}\u{1}".repeat(10_001)),
         Err(ListeningError::TooMany)

@@ -61,6 +61,7 @@ impl MessageType {
             (Self::Span, 15) => (Self::Status, 0),
             (Self::Span, 11) => (Self::Event, 1),
             (Self::Span, 13) => (Self::Link, 1),
+
             (Self::Resource | Self::KeyValueList, 1)
             | (Self::Scope | Self::Event, 3)
             | (Self::Link, 4)
@@ -69,6 +70,7 @@ impl MessageType {
             (Self::AnyValue, 5) => (Self::ArrayValue, 0),
             (Self::AnyValue, 6) => (Self::KeyValueList, 0),
             (Self::ArrayValue, 1) => (Self::AnyValue, 1),
+
             (Self::MetricsRequest, 1) => (Self::ResourceMetrics, ELEMENTS_PER_SPAN),
             (Self::ResourceMetrics, 1) => (Self::Resource, 0),
             (Self::ResourceMetrics, 2) => (Self::ScopeMetrics, 1),
@@ -79,6 +81,7 @@ impl MessageType {
             (Self::Histogram, 1) => (Self::HistogramPoint, 3),
             (Self::NumberPoint, 7) | (Self::HistogramPoint, 9) => (Self::KeyValue, 1),
             (Self::NumberPoint, 5 | 6) | (Self::HistogramPoint, 8) => (Self::Plain, 2),
+
             (Self::ZipkinSpans, 1) => (Self::ZipkinSpan, ELEMENTS_PER_SPAN),
             (Self::ZipkinSpan, 8 | 9) => (Self::ZipkinEndpoint, 0),
             (Self::ZipkinSpan, 10) => (Self::ZipkinAnnotation, 1),
@@ -180,12 +183,14 @@ impl ElementBudget {
     ) -> Result<(), Error> {
         let (mut depth, mut in_string, mut is_escaped) = (0_usize, false, false);
         let mut list_levels = 0_u128;
+
         for &byte in text {
             if in_string {
                 in_string = is_escaped || byte != b'"';
                 is_escaped = !is_escaped && byte == b'\\';
                 continue;
             }
+
             // Serde also accepts an array of field values for a struct, so arrays count like
             // objects.
             match byte {
@@ -209,6 +214,7 @@ impl ElementBudget {
                 _ => {}
             }
         }
+
         Ok(())
     }
 }
@@ -232,11 +238,13 @@ mod tests {
             let resource_spans = vec![ResourceSpans::new(Default::default(), spans)];
             ExportTraceServiceRequest { resource_spans }.encode_to_vec()
         };
+
         let span_with_events = Span {
             events: vec![Event::default(); 1_000],
             ..Span::default()
         };
         let zipkin = [0x0a, 0].repeat(200_000);
+
         let errors = [
             read_json(otlp(&list("{}", 200_000)).as_bytes()).err(),
             read_zipkin_json(format!("[{}]", list("[]", 200_000)).as_bytes()).err(),
@@ -247,6 +255,7 @@ mod tests {
         for (index, error) in errors.iter().enumerate() {
             assert!(matches!(error, Some(Error::TooMany)), "{index}: {error:?}");
         }
+
         let braces = format!(r#"{{"name":"\\\"{}"}}"#, "{".repeat(1_600_000));
         assert!(read_json(otlp(&braces).as_bytes()).is_ok());
         assert!(read_protobuf(request(vec![Span::default(); 100_000]).into()).is_ok());

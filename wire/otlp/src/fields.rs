@@ -54,6 +54,7 @@ impl<'b> Fields<'b> {
             5 => Field::Fixed32(u32::from_le_bytes(self.read_array()?)),
             _ => return None,
         };
+
         (key >> 3 > 0).then_some((key >> 3, field))
     }
 }

@@ -14,6 +14,7 @@ pub fn fuzz_spans(data: &[u8]) {
     for encoding in [Encoding::Protobuf, Encoding::Json] {
         let _ = crate::count_log_records(data, encoding);
     }
+
     // A repair is complete, so a second one changes nothing.
     for shape in [MessageType::Request, MessageType::ZipkinSpans] {
         let repaired = repair_protobuf(shape, data);
@@ -22,8 +23,10 @@ pub fn fuzz_spans(data: &[u8]) {
             None
         );
     }
+
     let repaired = crate::repair_json(data);
     assert!(repaired.is_none_or(|repair| str::from_utf8(&repair.bytes).is_ok()));
+
     if let Ok(request) = crate::read_protobuf(bytes) {
         let encoded = request.encode_to_vec();
         let decoded = crate::read_protobuf(encoded.clone().into());

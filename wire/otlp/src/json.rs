@@ -80,6 +80,7 @@ pub(crate) mod id {
         if text.is_empty() {
             return Ok(Bytes::new());
         }
+
         // The ID has 8 or 16 bytes, depending on the number of digits. The caller validates its
         // length.
         let id = match text.len() {
@@ -175,6 +176,7 @@ impl From<AnyValueJson> for AnyValue {
             JsonDouble::Number(number) => number,
             JsonDouble::Text(text) => text.parse().unwrap_or(f64::NAN),
         });
+
         let bytes = json.bytes_value;
         let value = (json.string_value.map(Value::String))
             .or(json.bool_value.map(Value::Bool))

@@ -105,6 +105,7 @@ mod tests {
         );
         assert_eq!(span.attributes[0].value(), Some(&Value::Int(-7)));
         assert!(span.is_error() && span.parent_span_id.is_empty());
+
         let decoded = read_protobuf(request.encode_to_vec().into()).unwrap();
         assert_eq!(decoded, request);
         let json = serde_json::to_vec(&request).unwrap();

@@ -38,6 +38,7 @@ pub fn read_repaired<T>(
         Err(Error::TooMany) => return Err(Error::TooMany),
         Err(error) => error,
     };
+
     let repaired = match encoding {
         Encoding::Protobuf => repair_protobuf(shape, &request),
         Encoding::Json => repair_json(&request),
@@ -79,6 +80,7 @@ fn repair_message(
         let Field::Bytes(content) = field else {
             continue;
         };
+
         let repaired = match shape.nested_message(number) {
             Some((nested_shape, _)) if depth < DEPTH_MAX => {
                 repair_message(nested_shape, content, depth + 1, repaired_count)
@@ -90,6 +92,7 @@ fn repair_message(
             }
             _ => None,
         };
+
         if let Some(repaired) = repaired {
             out.extend_from_slice(&message[copied_end..message.len() - rest.len()]);
             encode_varint(number << 3 | 2, &mut out);
@@ -98,6 +101,7 @@ fn repair_message(
             copied_end = message.len() - fields.0.len();
         }
     }
+
     (copied_end > 0).then(|| {
         out.extend_from_slice(&message[copied_end..]);
         out
@@ -115,6 +119,7 @@ pub fn repair_json(json: &[u8]) -> Option<RepairedRequest> {
     const ESCAPE_BYTES: usize = 6;
     let mut rest = json.strip_prefix(BYTE_ORDER_MARK).unwrap_or(json);
     let has_byte_order_mark = rest.len() < json.len();
+
     let (mut repaired, mut is_changed) = (RepairedRequest::default(), false);
     while let Some(&first) = rest.first() {
         let out = &mut repaired.bytes;
@@ -155,8 +160,10 @@ pub fn repair_json(json: &[u8]) -> Option<RepairedRequest> {
                 length
             }
         };
+
         rest = &rest[length..];
     }
+
     (has_byte_order_mark || repaired.strings > 0).then_some(repaired)
 }
 

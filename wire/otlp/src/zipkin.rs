@@ -145,6 +145,7 @@ pub fn read_zipkin_protobuf(bytes: Bytes) -> Result<Vec<ResourceSpans>, Error> {
 fn group_by_service(spans: Vec<ZipkinSpan>) -> Vec<ResourceSpans> {
     let mut index_by_service = HashMap::new();
     let mut resources = Vec::new();
+
     for mut span in spans {
         let local = span.local_endpoint.as_mut();
         let service = local
@@ -157,6 +158,7 @@ fn group_by_service(spans: Vec<ZipkinSpan>) -> Vec<ResourceSpans> {
         });
         resources[index].scope_spans[0].spans.push(span.into());
     }
+
     resources
 }
 
@@ -173,6 +175,7 @@ impl From<ZipkinSpan> for Span {
         let start = inferred_start
             .unwrap_or(span.timestamp)
             .saturating_mul(1_000);
+
         let mut attributes: Vec<KeyValue> = Vec::new();
         for (side, endpoint) in [
             ("peer", span.remote_endpoint),
@@ -191,6 +194,7 @@ impl From<ZipkinSpan> for Span {
         }
         // A tag replaces the attribute that was derived under its name.
         attributes.retain(|derived| !span.tags.contains_key(&derived.key));
+
         let error_message = match span.tags.get("error").map(String::as_str) {
             Some("true") => Some(String::new()),
             Some(error_message) if error_message != "false" => Some(error_message.to_owned()),
@@ -207,6 +211,7 @@ impl From<ZipkinSpan> for Span {
             message,
             code: status::ERROR,
         });
+
         let tags = span.tags.into_iter().filter(|(key, _)| key != "error");
         attributes.extend(tags.map(|(key, value)| KeyValue::text(&key, value)));
         let event = |annotation: Annotation| Event {
@@ -214,6 +219,7 @@ impl From<ZipkinSpan> for Span {
             name: annotation.value,
             ..Event::default()
         };
+
         Self {
             trace_id: pad_id::<16>(span.trace_id),
             span_id: pad_id::<8>(span.id),
@@ -256,6 +262,7 @@ impl Endpoint {
         let v4 = self.ipv4.or(v4.map(|ip| Ipv4Addr::from(ip).to_string()));
         let mut v6 = self.ipv6.or(v6.map(|ip| Ipv6Addr::from(ip).to_string()));
         let address = v4.or_else(|| v6.take());
+
         let key = |name: &str| format!("network.{side}.{name}");
         let port = self.port.filter(|port| *port > 0);
         [
@@ -283,6 +290,7 @@ mod tests {
             {"traceId":"5af7183fb1d4cf5f","id":"352bff9a74ca9ad2","kind":"SERVER","shared":true,"localEndpoint":{"serviceName":"backend"}}]"#;
         let spans = read_zipkin_json(json).unwrap();
         assert_eq!(spans.len(), 2);
+
         let client = &spans[0].scope_spans[0].spans[0];
         assert_eq!(
             crate::to_hex(&client.trace_id),

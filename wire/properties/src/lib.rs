@@ -69,11 +69,13 @@ fn read_key_or_value(chars: &mut Peekable<Chars<'_>>, is_key: bool) -> String {
     // Collect `\u` escapes as UTF-16 units, because a character outside the Basic Multilingual
     // Plane is written as a surrogate pair.
     let mut units: Vec<u16> = Vec::new();
+
     let is_terminator = |candidate: &char| match candidate {
         '\n' | '\r' => true,
         ' ' | '\t' | '\u{c}' | '=' | ':' => is_key,
         _ => false,
     };
+
     while let Some(character) = chars.next_if(|candidate| !is_terminator(candidate)) {
         let escaped = match character {
             '\\' => chars.next(),
@@ -86,6 +88,7 @@ fn read_key_or_value(chars: &mut Peekable<Chars<'_>>, is_key: bool) -> String {
             units.push(u16::from_str_radix(&digits, 16).unwrap_or(0xfffd));
             continue;
         }
+
         text += &String::from_utf16_lossy(&units);
         units.clear();
         match (character, escaped) {
@@ -104,6 +107,7 @@ fn read_key_or_value(chars: &mut Peekable<Chars<'_>>, is_key: bool) -> String {
             _ => text.push(character),
         }
     }
+
     text + &String::from_utf16_lossy(&units)
 }
 
@@ -129,6 +133,7 @@ mod tests {
             ("g", "=q"),
         ];
         assert_eq!(pairs, expected);
+
         assert_eq!(parse("a\\").len(), 1);
         let original = parse(text);
         assert_eq!(parse(&write(&original)), original);

@@ -17,6 +17,7 @@ pub fn fuzz_messages(data: &[u8]) {
         [_, serializer, content @ ..] => (*serializer, content),
         _ => return,
     };
+
     macro_rules! check {
         ($($kind:ident)*) => {$(
             if let Ok((message, codec)) = $kind::decode(class, serializer, content) {

@@ -116,6 +116,7 @@ fn decode_hessian<'a, T: Decode<'a>>(
     if !decoder.is_empty() {
         return Err(malformed("trailing bytes after the message".into()));
     }
+
     // The dialects encode objects differently, so decoding a message detects the dialect.
     let dialect = decoder.dialect().unwrap_or(Dialect::Draft);
     Ok((message, dialect))

@@ -168,12 +168,14 @@ mod tests {
         let mut out = Vec::new();
         let compressed = ReceivedData::encode_compressed("zstd", b"body", 9);
         head.encode_with(&compressed, Codec::Protobuf, &mut out);
+
         let decoded = CompressedPb::decode(out.as_slice()).unwrap();
         assert_eq!(
             (decoded.encoding.as_str(), decoded.body.as_slice()),
             ("zstd", &b"body"[..])
         );
         assert_eq!(decoded.origin_body_size, 9);
+
         let class = "com.alipay.sofa.registry.common.model.client.pb.ReceivedDataPb";
         let (decoded, _) = Push::decode(class.as_bytes(), 11, &out).unwrap();
         let Push::ReceivedData(decoded) = decoded else {

@@ -29,6 +29,7 @@ fn parse_recorded_frames(text: &str) -> Vec<RecordedFrame> {
                 .step_by(2)
                 .map(|offset| u8::from_str_radix(&hex[offset..offset + 2], 16).unwrap())
                 .collect();
+
             let Decoded::Frame { frame, .. } = decode(&bytes, 1 << 20).unwrap() else {
                 panic!("a whole frame")
             };
@@ -55,6 +56,7 @@ fn every_recorded_frame_round_trips() {
     {
         for RecordedFrame { class, content } in parse_recorded_frames(file) {
             let mut written = Vec::new();
+
             macro_rules! check {
                 ($kind:ident) => {{
                     let (message, codec) = $kind::decode(&class, 1, &content).unwrap();
@@ -64,6 +66,7 @@ fn every_recorded_frame_round_trips() {
                     assert_eq!($kind::decode(&class, 1, &written).unwrap().0, message);
                 }};
             }
+
             match simple_class_name(&class) {
                 "RegisterResponse" | "Result" => check!(Answer),
                 "ReceivedData" => check!(Push),
@@ -72,6 +75,7 @@ fn every_recorded_frame_round_trips() {
             identical_count += usize::from(written == content);
         }
     }
+
     // The npm client and Diwan's push each use a different field order.
     assert_eq!(identical_count, 13, "of 16");
 }
@@ -83,6 +87,7 @@ fn recorded_registrations_decode_to_the_expected_fields() {
     let Request::PublisherRegister(publisher) = request else {
         panic!("{request:?}")
     };
+
     let base = &publisher.base;
     assert_eq!(base.data_id.as_deref(), Some("com.x.Svc:1.0@DEFAULT"));
     assert_eq!(
@@ -120,6 +125,7 @@ fn unknown_classes_and_serializers_are_rejected() {
         decode_error("com.alipay.sofa.registry.core.model.PublisherRegister", 11)
             .contains("unknown registry message class")
     );
+
     // Empty content is a valid message in protobuf, but not in Hessian.
     let class = "com.alipay.sofa.registry.common.model.client.pb.PublisherRegisterPb";
     assert!(Request::decode(class.as_bytes(), 11, b"").is_ok());

@@ -191,9 +191,12 @@ pub fn decode(input: &[u8]) -> Result<Decoded<'_>, FrameError> {
     let Some(length) = read_i32_at(input, 0) else {
         return Ok(Decoded::Incomplete { bytes: 8 });
     };
+
     let command_bytes = usize::try_from(length).ok();
     let command_bytes = command_bytes.filter(|bytes| (4..=COMMAND_BYTES_MAX).contains(bytes));
     let command_bytes = command_bytes.ok_or(FrameError::Length(length.into()))?;
+
+    // This field holds the header's format in its high byte, and its length in the other three.
     let Some(header_field) = read_i32_at(input, 4) else {
         return Ok(Decoded::Incomplete {
             bytes: 4 + command_bytes,
@@ -206,6 +209,7 @@ pub fn decode(input: &[u8]) -> Result<Decoded<'_>, FrameError> {
             command: command_bytes,
         });
     }
+
     let Some(rest) = input.get(8..4 + command_bytes) else {
         return Ok(Decoded::Incomplete {
             bytes: 4 + command_bytes,
@@ -217,6 +221,7 @@ pub fn decode(input: &[u8]) -> Result<Decoded<'_>, FrameError> {
         1 => read_binary_header(header)?,
         other => return Err(FrameError::Form(other)),
     };
+
     Ok(Decoded::Whole {
         command,
         body,
@@ -354,11 +359,13 @@ fn read_json_header(header: &[u8]) -> Result<Command, FrameError> {
         at: 8,
         what: error.to_string(),
     })?;
+
     let parsed: JsonHeader<'_> =
         serde_json::from_slice(header).map_err(|error| FrameError::Header {
             at: 8 + error.column().saturating_sub(1),
             what: error.to_string(),
         })?;
+
     Ok(Command {
         code: parsed.code,
         language: parsed
@@ -432,11 +439,13 @@ fn read_binary_header(header: &[u8]) -> Result<Command, FrameError> {
         form: Form::Binary,
         ..Command::default()
     };
+
     let remark = cursor.read_length()?;
     command.remark = match remark {
         0 => None,
         bytes => Some(cursor.read_str(bytes)?.to_owned()),
     };
+
     let end = cursor.read_length()?;
     let end = cursor.position.saturating_add(end).min(header.len());
     while cursor.position < end {
@@ -494,7 +503,10 @@ impl Command {
     /// Appends the encoded command with its body.
     pub fn write(&self, body: &[u8], out: &mut Vec<u8>) {
         let start = out.len();
+
+        // The two length fields are filled in once the header and the body have been written.
         out.extend([0; 8]);
+
         let fits_binary = i16::try_from(self.code).is_ok() && i16::try_from(self.version).is_ok();
         let form = match self.form {
             Form::Binary if fits_binary => {
@@ -506,6 +518,7 @@ impl Command {
                 0
             }
         };
+
         let header = (out.len() - start - 8) as u32;
         out.extend_from_slice(body);
         let length = (out.len() - start - 4) as u32;
@@ -519,9 +532,11 @@ impl Command {
         out.extend((self.version as i16).to_be_bytes());
         out.extend(self.opaque.to_be_bytes());
         out.extend(self.flag.to_be_bytes());
+
         let remark = self.remark.as_deref().unwrap_or_default();
         out.extend((remark.len() as u32).to_be_bytes());
         out.extend(remark.as_bytes());
+
         let length_offset = out.len();
         out.extend([0; 4]);
         for (name, value) in self.fields.iter() {
@@ -530,6 +545,7 @@ impl Command {
             out.extend((value.len() as u32).to_be_bytes());
             out.extend(value.as_bytes());
         }
+
         let bytes = (out.len() - length_offset - 4) as u32;
         out[length_offset..length_offset + 4].copy_from_slice(&bytes.to_be_bytes());
     }
@@ -537,6 +553,7 @@ impl Command {
     fn write_json_header(&self, out: &mut Vec<u8>) {
         // Writing to a `Vec` cannot fail.
         let _ = write!(out, "{{\"code\":{}", self.code);
+
         let mut has_fields = false;
         for (name, value) in self.fields.iter() {
             out.extend(if has_fields {
@@ -552,6 +569,7 @@ impl Command {
         if has_fields {
             out.push(b'}');
         }
+
         let _ = write!(
             out,
             ",\"flag\":{},\"language\":\"{}\",\"opaque\":{}",

@@ -56,6 +56,7 @@ impl Compression {
                     .map_err(|error| io::Error::other(error.to_string()))?,
             ),
         };
+
         let mut decompressed = Vec::new();
         reader.take(window + 1).read_to_end(&mut decompressed)?;
         if decompressed.len() > bytes_max {
@@ -89,6 +90,7 @@ mod tests {
             &plain[..],
             ruzstd::encoding::CompressionLevel::Fastest,
         );
+
         for (flags, body) in [(1, &zlib), (0x301, &zlib), (0x101, &lz4), (0x201, &zstd)] {
             let compression = Compression::from_flags(flags).unwrap();
             let limit = 1 << 20;
@@ -101,6 +103,7 @@ mod tests {
             assert!(!error.to_string().is_empty());
             compression.decompress(b"garbage", limit).unwrap_err();
         }
+
         assert_eq!(Compression::from_flags(0x100), None);
     }
 }

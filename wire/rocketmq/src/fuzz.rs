@@ -32,6 +32,7 @@ pub fn fuzz_commands(data: &[u8]) {
                 ..command.clone()
             };
             command.write(body, &mut encoded);
+
             let Ok(Decoded::Whole {
                 command: decoded,
                 body: decoded_body,
@@ -47,6 +48,7 @@ pub fn fuzz_commands(data: &[u8]) {
             );
             assert_eq!(decoded.fields, command.fields);
         }
+
         let _ = json::parse(body);
     }
 }
@@ -59,23 +61,28 @@ pub fn fuzz_messages(data: &[u8]) {
         message.write(&mut encoded);
         assert_eq!(Message::read(&encoded), Ok((message, encoded.len())));
     }
+
     if let Ok(messages) = split_batch(data) {
         assert!(messages.len() <= data.len() / 22);
     }
+
     if let Ok(text) = std::str::from_utf8(data) {
         let properties = Properties::read(text);
         assert_eq!(Properties::read(&properties.write()), properties);
         let _ = text.parse::<crate::OffsetId>();
     }
+
     for kind in [Compression::Zlib, Compression::Lz4, Compression::Zstd] {
         if let Ok(unpacked) = kind.decompress(data, UNPACKED_BYTES_MAX) {
             assert!(unpacked.len() <= UNPACKED_BYTES_MAX);
         }
     }
+
     if let Ok(acks) = batch_ack::parse_acks(data) {
         let count: usize = acks.iter().map(|ack| ack.offsets.len()).sum();
         assert!(count <= batch_ack::OFFSETS_MAX);
     }
+
     let _ = Route::read(data);
     let _ = json::parse(data);
     let _ = proto::SendMessageRequest::decode(data);
@@ -97,6 +104,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         command.write(br#"{"t":{{"queueId":0}:1,0:2}}"#, &mut out);
         seeds.push(out);
     }
+
     let host = std::net::SocketAddr::from(([127, 0, 0, 1], 10911));
     let mut out = Vec::new();
     Message {
@@ -117,9 +125,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
     }
     .write(&mut out);
     seeds.push(out);
+
     let mut batch_entry = vec![0; 16];
     batch_entry.extend([0, 0, 0, 1, b'x', 0, 0]);
     seeds.push(batch_entry.repeat(2));
+
     let acks = br#"{"acks":[{"c":"g","t":"t","r":"0","q":0,"so":1,"pt":2,"it":3,"b":"BQ=="}]}"#;
     seeds.push(acks.to_vec());
     seeds

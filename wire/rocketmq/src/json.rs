@@ -26,10 +26,12 @@ pub fn parse(text: &[u8]) -> Result<Value, JsonError> {
         at: 0,
         what: "too many elements: decoding them would exceed the limit of 48 MiB of memory",
     })?;
+
     // Most clients send standard JSON.
     if let Ok(value) = serde_json::from_slice(text) {
         return Ok(value);
     }
+
     let mut reader = LenientParser {
         text,
         position: 0,
@@ -81,9 +83,11 @@ impl<'a> LenientParser<'a> {
         if depth == DEPTH_MAX {
             return Err(self.syntax_error("nested too deeply"));
         }
+
         if self.consume_byte(b'{') {
             return self.read_object(depth);
         }
+
         if self.consume_byte(b'[') {
             let mut list = Vec::new();
             while !self.consume_byte(b']') {
@@ -94,6 +98,7 @@ impl<'a> LenientParser<'a> {
             }
             return Ok(Value::Array(list));
         }
+
         match self.peek() {
             Some(b'"') => Ok(Value::String(self.read_string()?)),
             _ => self.read_word().map(|word| match word {
@@ -125,12 +130,14 @@ impl<'a> LenientParser<'a> {
             if !object.is_empty() && !self.consume_byte(b',') {
                 return Err(self.syntax_error("neither , nor }"));
             }
+
             self.skip_whitespace();
             let key = match self.peek() {
                 Some(b'"') => self.read_string()?,
                 Some(b'{') => self.read_object_key(depth)?,
                 _ => self.read_word()?.to_owned(),
             };
+
             if !self.consume_byte(b':') {
                 return Err(self.syntax_error("expected `:` after a key"));
             }
@@ -162,6 +169,7 @@ impl<'a> LenientParser<'a> {
                 None => return Err(self.syntax_error("unterminated string")),
             }
         }
+
         let string = serde_json::from_slice(&self.text[self.position..=end]);
         let string = string.map_err(|_| self.syntax_error("invalid string"))?;
         self.position = end + 1;

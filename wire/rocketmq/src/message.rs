@@ -79,6 +79,8 @@ impl<'a> Message<'a> {
     pub fn write(&self, out: &mut Vec<u8>) {
         let start = out.len();
         let has_long_topic = self.topic.len() > TOPIC_BYTES_MAX;
+
+        // The total length is filled in at the end.
         out.extend([0; 4]);
         out.extend(MAGIC[usize::from(has_long_topic)].to_be_bytes());
         out.extend(body_crc(self.body).to_be_bytes());
@@ -86,6 +88,7 @@ impl<'a> Message<'a> {
         out.extend(self.flag.to_be_bytes());
         out.extend(self.queue_offset.to_be_bytes());
         out.extend(self.physical_offset.to_be_bytes());
+
         let mut flags = self.sys_flag & !(sys_flag::BORN_HOST_V6 | sys_flag::STORE_HOST_V6);
         if self.born_host.is_ipv6() {
             flags |= sys_flag::BORN_HOST_V6;
@@ -94,12 +97,14 @@ impl<'a> Message<'a> {
             flags |= sys_flag::STORE_HOST_V6;
         }
         out.extend(flags.to_be_bytes());
+
         out.extend(self.born_ms.to_be_bytes());
         write_host(self.born_host, out);
         out.extend(self.stored_ms.to_be_bytes());
         write_host(self.store_host, out);
         out.extend(self.reconsume_times.to_be_bytes());
         out.extend(self.prepared_offset.to_be_bytes());
+
         out.extend((self.body.len() as u32).to_be_bytes());
         out.extend_from_slice(self.body);
         if has_long_topic {
@@ -110,6 +115,7 @@ impl<'a> Message<'a> {
         out.extend_from_slice(self.topic.as_bytes());
         out.extend((self.properties.len() as u16).to_be_bytes());
         out.extend_from_slice(self.properties.as_bytes());
+
         let bytes = (out.len() - start) as u32;
         out[start..start + 4].copy_from_slice(&bytes.to_be_bytes());
     }
@@ -126,11 +132,14 @@ impl<'a> Message<'a> {
             at: 0,
             bytes: length,
         })?;
+
         let magic = cursor.read_i32()? as u32;
         let has_long_topic = match MAGIC.iter().position(|candidate| *candidate == magic) {
             Some(index) => index == 1,
             None => return Err(MessageError::Magic(magic)),
         };
+
+        // The checksum of the body is skipped.
         cursor.read_i32()?;
         let (queue_id, flag) = (cursor.read_i32()?, cursor.read_i32()?);
         let (queue_offset, physical_offset) = (cursor.read_i64()?, cursor.read_i64()?);
@@ -140,6 +149,7 @@ impl<'a> Message<'a> {
         let stored_ms = cursor.read_i64()?;
         let store_host = cursor.read_host(flags & sys_flag::STORE_HOST_V6 != 0)?;
         let (reconsume_times, prepared_offset) = (cursor.read_i32()?, cursor.read_i64()?);
+
         let body = cursor.read_i32()? as u32 as usize;
         let body = cursor.take(body)?;
         let topic = if has_long_topic {
@@ -150,6 +160,7 @@ impl<'a> Message<'a> {
         let topic = cursor.read_str(topic)?;
         let properties = cursor.read_u16()?;
         let properties = cursor.read_str(properties)?;
+
         let message = Self {
             topic,
             queue_id,
@@ -241,6 +252,7 @@ pub fn split_batch(bytes: &[u8]) -> Result<Vec<BatchedMessage<'_>>, BatchError> 
     // Estimated memory of a message and of a property while a broker handles the batch.
     const MESSAGE_COST: usize = 512;
     const PROPERTY_COST: usize = 128;
+
     let mut cursor = MessageCursor { bytes, position: 0 };
     let (mut messages, mut cost) = (Vec::new(), 0);
     while cursor.position < bytes.len() {
@@ -251,10 +263,12 @@ pub fn split_batch(bytes: &[u8]) -> Result<Vec<BatchedMessage<'_>>, BatchError> 
         let body = cursor.take(body)?;
         let properties = cursor.read_u16()?;
         let properties = cursor.read_str(properties)?;
+
         cost += MESSAGE_COST + PROPERTY_COST * properties.matches('\u{1}').count();
         diwan_limits::check_estimate(bytes, cost)?;
         messages.push((flag, body, properties));
     }
+
     Ok(messages)
 }
 
@@ -289,6 +303,7 @@ impl FromStr for OffsetId {
             hex::FromHexError::InvalidHexCharacter { index, .. } => MessageError::Text(index & !1),
             _ => MessageError::Text(text.len() & !1),
         })?;
+
         let mut cursor = MessageCursor {
             bytes: &bytes,
             position: 0,

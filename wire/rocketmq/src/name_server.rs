@@ -136,6 +136,7 @@ impl TopicTable {
                 ..body.topic_config_serialize_wrapper
             });
         }
+
         let records = Compression::Zlib.decompress(body, COMMAND_BYTES_MAX);
         Self::read_records(&records.map_err(|error| BodyError::Compression(error.to_string()))?)
     }
@@ -145,6 +146,7 @@ impl TopicTable {
     fn read_records(bytes: &[u8]) -> Result<Self, BodyError> {
         let mut records = RecordReader { bytes, position: 0 };
         let version = read_body(records.read_record().ok_or(BodyError::Record(0))?)?;
+
         let mut topics = BTreeMap::new();
         for _ in 0..records
             .read_u32()
@@ -154,6 +156,7 @@ impl TopicTable {
             let (name, queues) = records.read_topic().ok_or(BodyError::Record(offset))?;
             topics.insert(name.to_owned(), queues);
         }
+
         Ok(Self {
             version,
             topics,
@@ -185,6 +188,7 @@ impl TopicTable {
             data_version: self.version,
             topic_config_table: topics.collect(),
         };
+
         let filter_servers = write_grpc_address(self.grpc_address.as_deref());
         let start =
             format!(r#"{{"filterServerList":{filter_servers},"topicConfigSerializeWrapper":"#);
@@ -328,10 +332,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
         grpc_address: Some("127.0.0.1:8081".to_owned()),
         ..TopicTable::default()
     };
+
     let broker = Broker {
         addresses: [(0, "127.0.0.1:10911".to_owned())].into(),
         ..Broker::default()
     };
+
     vec![
         table.write(),
         b"\0\0\0\x02{}\0\0\0\x01\0\0\0\x07t 4 4 6".to_vec(),

@@ -71,6 +71,7 @@ fn check_name(kind: &'static str, name: &str, limit: usize) -> Result<(), NameEr
             limit,
         });
     }
+
     if name.bytes().all(is_allowed) {
         Ok(())
     } else {

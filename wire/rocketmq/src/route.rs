@@ -63,6 +63,7 @@ impl Broker {
             // Writing to a `String` cannot fail.
             let _ = write!(out, "{comma}{quote}{number}{quote}:{address}");
         }
+
         let (name, cluster) = (Value::from(&*self.name), Value::from(&*self.cluster));
         let _ = write!(
             out,
@@ -124,6 +125,7 @@ impl Route {
         let body = crate::json::parse(body).ok()?;
         let text = |value: &Value| value.as_str().map(str::to_owned);
         let number = |value: &Value| u32::try_from(value.as_u64()?).ok();
+
         let brokers = body["brokerDatas"].as_array()?.iter().map(Broker::read);
         let queues = body["queueDatas"].as_array()?.iter().map(|queue| {
             Some((
@@ -133,10 +135,12 @@ impl Route {
                 number(&queue["perm"])?,
             ))
         });
+
         let filter_servers = body["filterServerTable"].as_object().into_iter().flatten();
         let grpc_addresses = filter_servers.filter_map(|(address, list)| {
             Some((address.clone(), read_grpc_address(list[0].as_str()?)?))
         });
+
         Some(Self {
             grpc_addresses: grpc_addresses.collect(),
             brokers: brokers.collect::<Option<_>>()?,
@@ -151,6 +155,7 @@ impl Route {
             out.push_str(if index > 0 { "," } else { "" });
             broker.write(is_standard_json, &mut out);
         }
+
         let queues = self.queues.iter().map(|(name, read, write, perm)| {
             json!({"brokerName": name, "perm": perm, "readQueueNums": read, "topicSysFlag": 0, "writeQueueNums": write})
         });
@@ -159,6 +164,7 @@ impl Route {
         let filter_servers: Value = filter_servers
             .map(|(address, grpc)| (address.clone(), write_grpc_address(Some(grpc))))
             .collect();
+
         let _ = write!(
             out,
             "],\"filterServerTable\":{filter_servers},\"queueDatas\":{queues}}}"
@@ -188,11 +194,13 @@ mod tests {
             brokers: vec![broker],
             grpc_addresses: [("[::1]:1".into(), "[::1]:2".into())].into(),
         };
+
         assert_eq!(route.grpc_address("b"), Some("[::1]:2"));
         for is_standard_json in [true, false] {
             let body = route.write(is_standard_json);
             assert_eq!(Route::read(body.as_bytes()), Some(route.clone()));
         }
+
         for invalid_body in ["", "{}", "{\"brokerDatas\":[1],\"queueDatas\":[]}"] {
             assert_eq!(Route::read(invalid_body.as_bytes()), None, "{invalid_body}");
         }

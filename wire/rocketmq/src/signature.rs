@@ -17,11 +17,13 @@ impl Command {
             // Source: apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/RocketMQSerializable.java
             self.fields = self.fields.without_empty();
         }
+
         self.fields.add("AccessKey", access_key);
         let mut fields: Vec<(&str, &str)> = self.fields.iter().collect();
         fields.sort_unstable();
         let mut content: Vec<u8> = fields.iter().flat_map(|(_, value)| value.bytes()).collect();
         content.extend_from_slice(body);
+
         let key = Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
         self.fields
             .add("Signature", STANDARD.encode(sign(&key, &content)));

@@ -42,6 +42,7 @@ fn rocketmq_send_response_round_trips() {
     assert!(command.is_response() && !command.is_oneway() && body.is_empty());
     assert_eq!((command.code, command.opaque, command.version), (0, 7, 513));
     assert_eq!(command.fields.get("transactionId"), Some("ABC"));
+
     let id: OffsetId = command.fields.get("msgId").unwrap().parse().unwrap();
     let host: SocketAddr = "127.0.0.1:10911".parse().unwrap();
     assert_eq!(
@@ -52,6 +53,7 @@ fn rocketmq_send_response_round_trips() {
         }
     );
     assert_eq!(id.to_string(), "7F00000100002A9F0000000000000403");
+
     let mut encoded = Vec::new();
     command.write(&body, &mut encoded);
     assert_eq!(
@@ -69,9 +71,11 @@ fn rocketmq_pulled_message_round_trips() {
     assert_eq!((message.topic, message.body), ("Probe", &b"hello"[..]));
     assert_eq!(message.physical_offset, 0x403);
     assert_eq!(Properties::find(message.properties, key::TAGS), Some("a"));
+
     let mut encoded = Vec::new();
     message.write(&mut encoded);
     assert_eq!(encoded, bytes);
+
     for cut in 0..bytes.len() {
         Message::read(&bytes[..cut]).unwrap_err();
     }
@@ -89,6 +93,7 @@ fn route_keys_are_quoted_only_for_new_clients() {
         queues: vec![("broker-a".into(), 1, 1, 6)],
         ..Route::default()
     };
+
     let legacy_json = r#"{"brokerDatas":[{"brokerAddrs":{0:"127.0.0.1:10911"},"brokerName":"broker-a","cluster":"DefaultCluster","enableActingMaster":false}],"filterServerTable":{},"queueDatas":[{"brokerName":"broker-a","perm":6,"readQueueNums":1,"topicSysFlag":0,"writeQueueNums":1}]}"#;
     assert_eq!(route.write(false), legacy_json);
     assert_eq!(route.write(true), legacy_json.replace("{0:", "{\"0\":"));
@@ -101,12 +106,14 @@ fn invalid_lengths_and_headers_are_rejected() {
     assert_eq!(decode_error(&[0xff; 4]), FrameError::Length(-1));
     let too_long = [1, 0, 0, 1, 0, 0, 0, 0];
     assert_eq!(decode_error(&too_long), FrameError::Length((16 << 20) + 1));
+
     let header = decode_error(&[0, 0, 0, 8, 0, 0, 0, 5, 0, 0, 0, 0]);
     let expected = FrameError::HeaderLength {
         header: 5,
         command: 8,
     };
     assert_eq!(header, expected);
+
     assert_eq!(
         decode_error(&build_frame(2, b"{}", b"")),
         FrameError::Form(2)
@@ -122,10 +129,12 @@ fn invalid_lengths_and_headers_are_rejected() {
             FrameError::Header { .. }
         ));
     }
+
     assert!(matches!(
         decode_error(&build_frame(1, &[0; 12], b"")),
         FrameError::Header { at: 17, .. }
     ));
+
     // The length of the remark exceeds the header.
     let mut binary = vec![0; 21];
     binary[13] = 0x7f;
@@ -146,6 +155,7 @@ fn rocketmq_batch_is_split_into_messages() {
         out.extend(properties);
         out
     };
+
     let body_of_two = [
         encode_message(1, b"a", b"x\x01y\x02"),
         encode_message(2, b"", b""),

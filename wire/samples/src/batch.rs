@@ -107,6 +107,7 @@ impl Batch {
             }
             (None, _) => Some("a series has no metric name".to_owned()),
         };
+
         match self.invalid_reason {
             Some(_) => self.keys.truncate(start.key as usize),
             None => self.starts.push(start),

@@ -34,6 +34,7 @@ fn unescape_text(text: &str) -> Cow<'_, str> {
     if !text.contains('\\') {
         return text.into();
     }
+
     let (mut unescaped, mut characters) = (String::new(), text.chars());
     while let Some(character) = characters.next() {
         match (character == '\\').then(|| characters.next()) {
@@ -140,10 +141,12 @@ impl<'a> MetricFamily<'a> {
         else {
             return;
         };
+
         if name != self.name {
             std::mem::take(self).write_metadata(batch);
             self.name = name;
         }
+
         let text = line.0.trim_ascii();
         match keyword {
             "TYPE" => {
@@ -191,8 +194,10 @@ fn read_series<'a>(
     if line.consume_char('{') {
         line.read_labels(labels)?;
     }
+
     let unit_ms = if scrape.is_open_metrics { 1e3 } else { 1.0 };
     let sample = line.read_sample(scrape.time_ms, unit_ms)?;
+
     for (name, value) in scrape.labels {
         if let Some(index) = labels.iter().position(|(label_name, _)| label_name == name) {
             let mut renamed = format!("exported_{name}");
@@ -203,8 +208,10 @@ fn read_series<'a>(
         }
         labels.push((name.into(), value.into()));
     }
+
     batch.start(&mut labels_as_bytes(labels));
     batch.push(sample);
+
     if line.consume_char('#') && line.consume_char('{') {
         labels.clear();
         line.read_labels(labels)?;
@@ -213,6 +220,7 @@ fn read_series<'a>(
             line.read_sample(sample.time_ms, 1e3)?,
         );
     }
+
     if line.0.trim_ascii().is_empty() {
         Ok(())
     } else {
@@ -230,6 +238,7 @@ pub fn decode(body: &[u8], scrape: Scrape<'_>) -> Result<Batch, Error> {
     let (mut batch, mut labels, mut family) =
         (Batch::default(), Vec::new(), MetricFamily::default());
     let mut last_line = (0, "");
+
     for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
         let line = line.trim_ascii();
         if line.is_empty() {
@@ -242,15 +251,18 @@ pub fn decode(body: &[u8], scrape: Scrape<'_>) -> Result<Batch, Error> {
                 format!("{reason}: {:?}", format!("{line:.80}")),
             ));
         }
+
         batch.check_size()?;
         last_line = (number, line);
     }
+
     if scrape.is_open_metrics && last_line.1 != "# EOF" {
         return Err(Error::Line(
             last_line.0,
             "the response does not end with # EOF".to_owned(),
         ));
     }
+
     family.write_metadata(&mut batch);
     Ok(batch)
 }

@@ -35,6 +35,7 @@ pub fn fuzz_decoders(input: &[u8]) {
     };
     let otlp =
         |encoding| from_otlp(&metrics::decode_request(input.to_vec().into(), encoding).ok()?).ok();
+
     let batches = [
         text(false),
         text(true),
@@ -43,11 +44,13 @@ pub fn fuzz_decoders(input: &[u8]) {
         remote_write::decode_v1(input).ok(),
         remote_write::decode_v2(input).ok(),
     ];
+
     for batch in batches.iter().flatten() {
         for series in batch.series() {
             assert!(key::labels(series.key).is_sorted_by(|left, right| left.0 < right.0));
             assert!(!key::label(series.key, crate::METRIC_NAME).is_empty());
         }
+
         let mut request = Vec::new();
         remote_write::encode_v1(batch, |part| request.extend_from_slice(part));
         let decoded = remote_write::decode_v1(&request).unwrap_or_default();
@@ -66,9 +69,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
         {"name":"h","histogram":{"dataPoints":[{"count":"2","sum":1,"bucketCounts":["1","1"],"explicitBounds":[0.5],
         "exemplars":[{"asDouble":0.1,"traceId":"0123456789abcdef0123456789abcdef"}]}]}},
         {"name":"s","summary":{"dataPoints":[{"quantileValues":[{"quantile":0.5,"value":1}]}]}}]}]}]}"#;
+
     let protobuf = metrics::decode_request(json.into(), Encoding::Json)
         .unwrap_or_default()
         .encode_to_vec();
+
     let scrape = Scrape {
         time_ms: 1,
         is_open_metrics: true,
@@ -79,6 +84,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         &exposition::decode(text.as_bytes(), scrape).unwrap_or_default(),
         |part| first_version = part.to_vec(),
     );
+
     let second_version = b"\x22\x00\x22\x08__name__\x22\x01a\x2a\x0e\x0a\x02\x01\x02\x12\x02\x10\x05\x2a\x04\x08\x01\x18\x02";
     vec![
         text.into(),

@@ -20,6 +20,7 @@ pub fn encode<T: AsRef<[u8]>>(labels: &mut [(T, T)], out: &mut String) -> Result
     if labels.len() > LABELS_MAX {
         return Err("it has more than 128 labels");
     }
+
     labels.sort_unstable_by(|left, right| left.0.as_ref().cmp(right.0.as_ref()));
     let pairs = || {
         labels
@@ -29,6 +30,7 @@ pub fn encode<T: AsRef<[u8]>>(labels: &mut [(T, T)], out: &mut String) -> Result
     if pairs().flatten().map(|part| part.len() + 1).sum::<usize>() > BYTES_MAX {
         return Err("its labels exceed 16 KiB");
     }
+
     let (start, mut previous) = (out.len(), &b""[..]);
     for pair @ [name, value] in pairs() {
         let text = std::str::from_utf8(name).ok();
@@ -40,6 +42,7 @@ pub fn encode<T: AsRef<[u8]>>(labels: &mut [(T, T)], out: &mut String) -> Result
         if value.is_empty() {
             continue;
         }
+
         out.push_str(text);
         out.push('\0');
         match std::str::from_utf8(value) {
@@ -48,6 +51,7 @@ pub fn encode<T: AsRef<[u8]>>(labels: &mut [(T, T)], out: &mut String) -> Result
         }
         out.push('\0');
     }
+
     Ok(())
 }
 

@@ -24,6 +24,7 @@ fn attributes_to_labels<'a>(attributes: impl IntoIterator<Item = &'a KeyValue>) 
     // One label above the limit makes the batch reject the series.
     let mut sorted = Vec::from_iter(attributes.into_iter().take(key::LABELS_MAX + 1));
     sorted.sort_by_key(|attribute| &attribute.key);
+
     let mut labels = Labels::new();
     for attribute in sorted {
         let value = labels.entry(label_name(&attribute.key)).or_default();
@@ -32,6 +33,7 @@ fn attributes_to_labels<'a>(attributes: impl IntoIterator<Item = &'a KeyValue>) 
         }
         value.push_str(&attribute.value_text());
     }
+
     labels.remove(METRIC_NAME);
     labels
 }
@@ -50,6 +52,7 @@ fn identity_labels(resource: &Resource) -> Labels {
             .find(|attribute| attribute.key == key);
         matching.map(KeyValue::value_text)
     });
+
     let job = name.map(|name| match namespace {
         Some(namespace) => format!("{namespace}/{name}"),
         None => name,
@@ -109,6 +112,7 @@ impl ResourceConverter<'_> {
     ) -> Result<(), Error> {
         let name = format!("{}{suffix}", self.name);
         let extra = extra.map(|(name, bound)| (name, bound_text(bound)));
+
         let mut pairs =
             Vec::from_iter(point.labels.iter().map(|(name, value)| (&**name, &**value)));
         if let Some((name, value)) = &extra {
@@ -116,6 +120,7 @@ impl ResourceConverter<'_> {
             pairs.push((name, value));
         }
         pairs.push((METRIC_NAME, &name));
+
         self.batch.start(&mut pairs);
         self.batch.set_delta(self.is_delta);
         let value = if point.is_stale { STALE_MARKER } else { value };
@@ -148,6 +153,7 @@ impl ResourceConverter<'_> {
             self.add_sample(&point, "_sum", None, sum)?;
         }
         self.add_sample(&point, "_count", None, data.count as f64)?;
+
         let mut exemplars = Vec::from_iter(&data.exemplars);
         exemplars.sort_by(|left, right| left.value().total_cmp(&right.value()));
         let (mut exemplars, mut total) = (exemplars.into_iter().peekable(), 0.0);
@@ -161,6 +167,7 @@ impl ResourceConverter<'_> {
             total += *count as f64;
             (*bound, total)
         });
+
         for (bound, count) in buckets.chain([(f64::INFINITY, data.count as f64)]) {
             self.add_sample(&point, "_bucket", Some(("le", bound)), count)?;
             while let Some(exemplar) = exemplars.next_if(|candidate| candidate.value() <= bound) {
@@ -277,6 +284,7 @@ impl ResourceConverter<'_> {
         let Some(time_ms) = self.latest_ms.filter(|_| is_useful) else {
             return Ok(());
         };
+
         truncate_label_values(&mut labels);
         labels.extend(self.identity.clone());
         (self.name, self.is_delta) = ("target_info".to_owned(), false);
@@ -312,6 +320,7 @@ pub fn from_otlp(request: &ExportMetricsServiceRequest) -> Result<Batch, Error> 
             is_delta: false,
             latest_ms: None,
         };
+
         for metric in resource_metrics
             .scope_metrics
             .iter()

@@ -74,11 +74,13 @@ pub(crate) fn metric_name(name: &str, units: &[String], last_word: Option<&str>)
     if parts.is_empty() {
         return String::new();
     }
+
     for unit in units {
         if !parts.contains(&&**unit) {
             parts.push(unit);
         }
     }
+
     parts.retain(|part| Some(*part) != last_word);
     parts.extend(last_word);
     let name = parts.join("_");

@@ -103,6 +103,7 @@ impl<'a> StringEncoding<'a> {
     ) -> Result<(), Error> {
         self.read_labels(message, labels)?;
         batch.start(labels);
+
         let is_first_version = matches!(self, Self::Inline);
         let (exemplars_field, histograms_field) = if is_first_version { (3, 4) } else { (4, 3) };
         for field in checked_fields(message) {
@@ -149,6 +150,7 @@ impl<'a> StringEncoding<'a> {
                 _ => {}
             }
         }
+
         let [name, help, unit] =
             texts.map(|text| String::from_utf8_lossy(&text[..text.len().min(1 << 10)]));
         if kind > 0 || !help.is_empty() {
@@ -198,6 +200,7 @@ pub fn decode_v2(request: &[u8]) -> Result<Batch, Error> {
             _ => {}
         }
     }
+
     let strings = StringEncoding::Symbols(symbols);
     for field in checked_fields(request) {
         if let (5, Field::Bytes(series)) = field? {
@@ -240,6 +243,7 @@ pub fn encode_v1(batch: &Batch, mut emit: impl FnMut(&[u8])) {
     for series in batch.series().filter(|series| !series.samples.is_empty()) {
         message.clear();
         put_labels(series.key, &mut message);
+
         for sample in series.samples {
             part.clear();
             put_sample(*sample, 1, &mut part);
@@ -251,11 +255,13 @@ pub fn encode_v1(batch: &Batch, mut emit: impl FnMut(&[u8])) {
             put_sample(exemplar.sample, 2, &mut part);
             put_bytes(3, &part, &mut message);
         }
+
         put_bytes(1, &message, &mut request);
         if request.len() >= REQUEST_BYTES {
             emit(&std::mem::take(&mut request));
         }
     }
+
     if !request.is_empty() {
         emit(&request);
     }

@@ -131,6 +131,7 @@ fn otlp_names_follow_prometheus() {
         format!(r#""gauge":{{{point}}}"#),
         format!(r#""sum":{{"isMonotonic":true,{point}}}"#),
     );
+
     for (name, unit, data, expected) in [
         (
             "jvm.memory.used",
@@ -179,9 +180,11 @@ fn otlp_points_become_classic_series() {
         r#"target_info{a="[1]", job="s"} 1@0"#,
     ];
     assert_eq!(format_samples(&from_otlp(&request).unwrap()), expected);
+
     let request =
         metrics::decode_request(fuzz::seeds()[2].clone().into(), Encoding::Protobuf).unwrap();
     assert_eq!(format_samples(&from_otlp(&request).unwrap()), expected);
+
     let batch =
         decode_otlp(r#"{"name":"e","exponentialHistogram":{"dataPoints":[{"scale":1},{}]}}"#)
             .unwrap();
@@ -198,6 +201,7 @@ fn a_small_request_cannot_expand_without_bound() {
     let point = format!(
         r#"{{"attributes":[{attribute}],"bucketCounts":[{numbers}],"explicitBounds":[{numbers}]}}"#
     );
+
     let result = decode_otlp(&format!(
         r#"{{"name":"h","histogram":{{"dataPoints":[{point}]}}}}"#
     ));
@@ -215,9 +219,11 @@ fn both_versions_of_remote_write_are_read() {
             "b.c{} NaN@1"
         ]
     );
+
     let mut v2_batch = remote_write::decode_v2(&fuzz::seeds()[4]).unwrap();
     assert_eq!(format_samples(&v2_batch), ["a{} 0@5"]);
     assert_eq!(v2_batch.take_metadata()[0].kind, "counter");
+
     let unknown_symbol = b"\x2a\x04\x0a\x02\x01\x02";
     assert_eq!(
         remote_write::decode_v2(unknown_symbol).err(),

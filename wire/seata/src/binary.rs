@@ -251,6 +251,7 @@ impl<'a> BodyReader<'a> {
         if count > MERGED_MAX {
             return self.error(BodyError::TooMany(count));
         }
+
         // Each message takes at least two bytes.
         let mut messages = Vec::with_capacity(count.min(self.bytes_left() / 2));
         for _ in 0..count {
@@ -276,6 +277,7 @@ impl<'a> BodyReader<'a> {
                 xid: self.read_short_text()?,
                 extra_data: self.read_short_text()?,
             },
+
             3 => Message::BranchCommit(self.read_branch_end()?),
             4 => Message::BranchCommitResult(self.read_branch_ended()?),
             5 => Message::BranchRollback(self.read_branch_end()?),
@@ -284,6 +286,7 @@ impl<'a> BodyReader<'a> {
             8 => Message::GlobalCommitResult(self.read_outcome()?, self.read_global_status()?),
             9 => Message::GlobalRollback(self.read_xid()?),
             10 => Message::GlobalRollbackResult(self.read_outcome()?, self.read_global_status()?),
+
             11 => Message::BranchRegister(self.read_branch_register()?),
             12 => Message::BranchRegisterResult {
                 outcome: self.read_outcome()?,
@@ -298,6 +301,7 @@ impl<'a> BodyReader<'a> {
                 branch_type: self.read_branch_type()?,
             }),
             14 => Message::BranchReportResult(self.read_outcome()?),
+
             15 => Message::GlobalStatus(self.read_xid()?),
             16 => Message::GlobalStatusResult(self.read_outcome()?, self.read_global_status()?),
             17 => Message::GlobalReport {
@@ -315,11 +319,13 @@ impl<'a> BodyReader<'a> {
                 },
             },
             18 => Message::GlobalReportResult(self.read_outcome()?, self.read_global_status()?),
+
             21 => Message::GlobalLockQuery(self.read_branch_register()?),
             22 => Message::GlobalLockQueryResult {
                 outcome: self.read_outcome()?,
                 lockable: self.read_u16()? == 1,
             },
+
             59 if may_be_merged => {
                 let messages = self.read_messages()?;
                 let ids = match self.bytes_left() {
@@ -334,6 +340,7 @@ impl<'a> BodyReader<'a> {
                 let ids = self.read_ids(messages.len())?;
                 Message::BatchResult { messages, ids }
             }
+
             101 => Message::RegisterTm(self.read_identify()?),
             102 => Message::RegisterTmResult(self.read_identified()?),
             103 => Message::RegisterRm {
@@ -349,6 +356,7 @@ impl<'a> BodyReader<'a> {
                 resource_id: self.read_short_text()?,
                 save_days: self.read_u16()?.cast_signed(),
             },
+
             _ => {
                 return Err(MessageError {
                     offset,
@@ -473,6 +481,7 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
             write_short_text(out, xid);
             write_short_text(out, extra_data);
         }
+
         Message::BranchCommit(end) | Message::BranchRollback(end) => write_branch_end(out, end),
         Message::BranchCommitResult(ended) | Message::BranchRollbackResult(ended) => {
             write_branch_ended(out, ended);
@@ -488,6 +497,7 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
         | Message::GlobalReportResult(result, status) => {
             write_outcome_and_status(out, result, *status)
         }
+
         Message::BranchRegister(body) | Message::GlobalLockQuery(body) => {
             write_branch_register(out, body)
         }
@@ -507,6 +517,7 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
             out.push(body.branch_type.byte());
         }
         Message::BranchReportResult(result) => write_outcome(out, result),
+
         Message::GlobalReport { xid: body, status } => {
             write_xid(out, body);
             out.push(status.map_or(u8::MAX, GlobalStatus::byte));
@@ -518,6 +529,7 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
             write_outcome(out, result);
             out.extend(u16::from(*lockable).to_be_bytes());
         }
+
         Message::Merge {
             messages: nested,
             ids,
@@ -529,6 +541,7 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
             write_merged_messages(out, nested, ids);
         }
         Message::MergeResult(nested) => write_merged_messages(out, nested, &[]),
+
         Message::RegisterTm(body) => write_identify(out, body),
         Message::RegisterTmResult(body) | Message::RegisterRmResult(body) => {
             write_identified(out, body)
@@ -540,6 +553,7 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
             write_identify(out, body);
             write_long_text(out, resource_ids);
         }
+
         Message::UndoLogDelete {
             branch_type,
             resource_id,

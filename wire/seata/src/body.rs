@@ -156,6 +156,7 @@ pub fn decode_with_size(
     if !matches!(form.codec, 1 | 2 | 0x16) {
         return Err(BodyError::Codec(form.codec));
     }
+
     let decompressed = compress::decompress_body(compressor, bytes)?;
     let (message, codec) = match form.codec {
         1 => (binary::decode(&decompressed)?, Codec::Seata),
@@ -168,6 +169,7 @@ pub fn decode_with_size(
             (message, Codec::Hessian(names))
         }
     };
+
     Ok((
         message,
         BodyEncoding { codec, compressor },

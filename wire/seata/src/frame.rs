@@ -166,12 +166,14 @@ pub fn decode(input: &[u8], limit: usize) -> Result<Decoded<'_>, FrameError> {
             _ => {}
         }
     }
+
     match input.get(2) {
         None | Some(&VERSION) => {}
         // In version 0, this byte is the upper half of the flags.
         Some(0) => return Err(FrameError::Old),
         Some(version) => return Err(FrameError::Version(*version)),
     }
+
     let incomplete = Decoded::Incomplete { bytes: HEAD_BYTES };
     let Some(length) = input.get(3..7).and_then(|bytes| bytes.first_chunk()) else {
         return Ok(incomplete);
@@ -184,6 +186,7 @@ pub fn decode(input: &[u8], limit: usize) -> Result<Decoded<'_>, FrameError> {
             limit,
         });
     }
+
     let Some(head) = input.first_chunk::<HEAD_BYTES>() else {
         return Ok(incomplete);
     };
@@ -195,10 +198,12 @@ pub fn decode(input: &[u8], limit: usize) -> Result<Decoded<'_>, FrameError> {
             bytes: length,
         });
     }
+
     let kind = Kind::from_byte(head[9]).ok_or(FrameError::Kind(head[9]))?;
     let Some(frame_bytes) = input.get(..bytes) else {
         return Ok(Decoded::Incomplete { bytes });
     };
+
     Ok(Decoded::Frame {
         frame: Frame {
             kind,
@@ -229,6 +234,7 @@ pub fn write(
     out.extend((HEAD_BYTES as u16).to_be_bytes());
     out.extend([kind.byte(), form.codec, form.compressor]);
     out.extend(id.to_be_bytes());
+
     write_body(out);
     // Input limits keep bodies far below `u32::MAX`.
     let length = u32::try_from(out.len() - start).unwrap_or(u32::MAX);

@@ -84,18 +84,22 @@ fn assert_scenario_content(messages: &[Message]) {
     let [identify, resources, begin, ..] = messages else {
         panic!("{messages:?}");
     };
+
     let Message::RegisterTm(identify) = identify else {
         panic!("{identify:?}");
     };
     assert_eq!(identify.application_id, "baseline-app");
     assert_eq!(identify.transaction_group, "baseline_group");
     assert!(identify.extra_data.contains("\nvgroup=baseline_group\n"));
+
     assert!(
         matches!(resources, Message::RegisterRm { resource_ids, .. } if resource_ids == "inventory,payment")
     );
+
     let name = "empty-commit".to_owned();
     let timeout_ms = 60_000;
     assert_eq!(*begin, Message::GlobalBegin { timeout_ms, name });
+
     let Message::Merge {
         messages: inner,
         ids,
@@ -117,6 +121,7 @@ fn assert_scenario_content(messages: &[Message]) {
             application_data: r#"{"actionContext":{"sku":1}}"#.into(),
         }
     );
+
     let Message::BranchCommitResult(ended) = &messages[7] else {
         panic!("{:?}", messages[7]);
     };
@@ -184,13 +189,16 @@ fn enum_constants_may_be_back_references() {
             application_data: String::new(),
         })
     };
+
     let merged = Message::Merge {
         messages: vec![branch(), branch()],
         ids: vec![1, 2],
     };
+
     let encoding = uncompressed_encoding(Codec::Hessian(JavaPackage::Apache));
     let mut bytes = Vec::new();
     body::encode(encoding, &merged, &mut bytes);
+
     // An object of the third class, whose name is AT.
     let constant = b"\x62\x02AT";
     let offset = bytes

@@ -249,6 +249,7 @@ fn errors_name_unsupported_serializers_and_compressors() {
         let form = EncodingCodes { codec, compressor };
         body::decode(form, &[]).unwrap_err().to_string()
     };
+
     assert_eq!(
         decode_error(4, 0),
         "serializer 0x04 (kryo) is not supported; set the client's transport.serialization to seata, protobuf or hessian"
@@ -256,6 +257,7 @@ fn errors_name_unsupported_serializers_and_compressors() {
     assert!(decode_error(0x32, 0).starts_with("serializer 0x32 (jackson) is not"));
     assert!(decode_error(0x64, 0).starts_with("serializer 0x64 (fastjson2) is not"));
     assert!(decode_error(0x77, 0).starts_with("serializer 0x77 is not"));
+
     assert_eq!(
         decode_error(1, 4),
         "compressor 4 (bzip2) is not supported; set the client's transport.compressor to none, gzip, lz4, deflater or zstd"
@@ -272,6 +274,7 @@ fn body_that_decompresses_beyond_the_limit_is_rejected() {
         timeout_ms: 1,
         name,
     };
+
     for compressor in Compressor::ALL {
         if compressor == Compressor::None {
             continue;
@@ -295,6 +298,7 @@ fn invalid_bodies_produce_descriptive_errors() {
         codec: 2,
         compressor: 0,
     };
+
     let decode_error = |form, bytes: &[u8]| body::decode(form, bytes).unwrap_err().to_string();
     assert_eq!(
         decode_error(hessian, b"N"),
@@ -304,6 +308,7 @@ fn invalid_bodies_produce_descriptive_errors() {
         decode_error(hessian, b"C\x10java.lang.Object\x90`"),
         "body in hessian: byte 0: unknown or misplaced message: java.lang.Object"
     );
+
     assert_eq!(
         decode_error(protobuf, b"\0\0\0\x09ab"),
         "body in protobuf: byte 0: message name truncated: 9 bytes needed, 2 left"
@@ -339,6 +344,7 @@ fn merged_message_with_too_many_messages_is_rejected() {
             .unwrap_err()
             .to_string();
         assert!(error.contains("a merged message has"), "{error}");
+
         let bytes = encode_body(encoding, &Message::MergeResult(messages[1..].to_vec()));
         assert!(body::decode(encoding.codes(), &bytes).is_ok(), "{codec:?}");
     }

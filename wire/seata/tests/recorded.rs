@@ -58,6 +58,7 @@ fn decode_frame(frame: &[u8]) -> (Kind, i32, EncodingCodes, Option<Message>) {
 fn recorded_frames_round_trip_byte_for_byte() {
     let frames = recorded_frames();
     assert!(frames.len() > 900, "{}", frames.len());
+
     for frame in frames {
         let (kind, id, form, message) = decode_frame(&frame);
         let mut encoded = Vec::new();
@@ -85,6 +86,7 @@ fn recorded_frames_decode_to_the_expected_messages() {
             name
         })
     );
+
     let frames = recorded_frames();
     let messages: Vec<Message> = frames
         .iter()
@@ -116,6 +118,7 @@ fn truncated_frames_are_incomplete_and_truncated_bodies_fail_cleanly() {
             };
             assert!(bytes > length && bytes <= frame.len());
         }
+
         let body = &frame[16..];
         for length in 0..body.len() {
             // Some trailing fields are optional, so a truncated body may still be valid.
@@ -135,6 +138,7 @@ fn invalid_frame_headers_produce_specific_errors() {
         corrupt(&mut bytes);
         decode(&bytes, 100).map(drop)
     };
+
     let magic = FrameError::Magic {
         offset: 1,
         value: 0,
@@ -142,6 +146,7 @@ fn invalid_frame_headers_produce_specific_errors() {
     assert_eq!(frame(&|bytes| bytes[1] = 0), Err(magic));
     assert_eq!(frame(&|bytes| bytes[2] = 9), Err(FrameError::Version(9)));
     assert_eq!(frame(&|bytes| bytes[2] = 0), Err(FrameError::Old));
+
     let limit = 100;
     assert_eq!(
         frame(&|bytes| bytes[3] = 9),
@@ -154,6 +159,7 @@ fn invalid_frame_headers_produce_specific_errors() {
         frame(&|bytes| bytes[6] = 9),
         Err(FrameError::Length { bytes: 9, limit })
     );
+
     let head = |head| Err(FrameError::HeadLength { head, bytes: 16 });
     assert_eq!(frame(&|bytes| bytes[8] = 9), head(9));
     assert_eq!(frame(&|bytes| bytes[8] = 17), head(17));
@@ -168,6 +174,7 @@ fn invalid_bodies_are_rejected_with_their_offset() {
             .unwrap_err()
             .to_string()
     };
+
     assert_eq!(
         decode_error("0000"),
         "byte 0: unknown or misplaced message type 0"
@@ -181,6 +188,7 @@ fn invalid_bodies_are_rejected_with_their_offset() {
         decode_error("000801001f"),
         "byte 4: 31 is not a valid global transaction status"
     );
+
     // A nested merged message, and one whose count exceeds its content.
     assert_eq!(
         decode_error("003b000000000001003b"),

@@ -78,6 +78,7 @@ pub fn read_request(bytes: &[u8]) -> Result<Option<(Request<'_>, usize)>, Length
     let Some(mut frame) = rest.get(..length) else {
         return Ok(None);
     };
+
     let id = i32::from_be_bytes(take_array(&mut frame).unwrap_or_default());
     let [kind] = take_array(&mut frame).unwrap_or_default();
     let body = match kind {
@@ -118,6 +119,7 @@ fn read_param_body(mut frame: &[u8]) -> Option<Body<'_>> {
     let flow_id = i64::from_be_bytes(take_array(&mut frame)?);
     let count = i32::from_be_bytes(take_array(&mut frame)?);
     let value_count = read_length(&mut frame)?;
+
     // Each value takes at least two bytes, which bounds the allocation for an untrusted count.
     let mut values = Vec::with_capacity(value_count.min(frame.len() / 2));
     for _ in 0..value_count {
@@ -132,6 +134,7 @@ fn read_param_body(mut frame: &[u8]) -> Option<Body<'_>> {
         values.push(frame.get(..length)?);
         frame = &frame[length..];
     }
+
     Some(Body::Param {
         flow_id,
         count,
@@ -290,6 +293,7 @@ mod tests {
         assert_eq!((request.id, length), (7, PING.len()));
         let namespace = "diwan-check";
         assert_eq!(request.body, Body::Ping { namespace });
+
         let flow = b"\0\x12\0\0\0\x01\x01\0\0\0\0\0\0\x23\x29\0\0\0\x01\x01";
         let (request, _) = read_request(flow).unwrap().unwrap();
         let has_priority = true;
@@ -299,6 +303,7 @@ mod tests {
             has_priority,
         };
         assert_eq!(request.body, expected);
+
         let param = [
             &b"\0\x1b\0\0\0\x01\x02\0\0\0\0\0\0\x23\x8d\0\0\0\x01\0\0\0\x01"[..],
             &encode_argument("a", "java.lang.String").unwrap(),
@@ -318,6 +323,7 @@ mod tests {
         let mut out = Vec::new();
         write_ping(&mut out, 7, "diwan-check");
         assert_eq!(out, PING);
+
         out.clear();
         write_flow(&mut out, 1, 9001, 3);
         let (request, _) = read_request(&out).unwrap().unwrap();
@@ -327,6 +333,7 @@ mod tests {
             has_priority: false,
         };
         assert_eq!(request.body, expected);
+
         out.clear();
         write_token_response(&mut out, (7, 1), Status::Blocked, 0, 0);
         let status = Status::Blocked;

@@ -21,9 +21,11 @@ fn main() {
         .nth(1)
         .and_then(|iterations| iterations.parse().ok())
         .unwrap_or(50_000);
+
     let Ok(Decoded::Frame { frame, .. }) = decode(ECHO_FRAME, 1 << 20) else {
         panic!("the recording is not a complete frame");
     };
+
     let round = || {
         let start = Instant::now();
         for _ in 0..iterations {
@@ -33,6 +35,7 @@ fn main() {
         }
         start.elapsed().as_nanos() as f64 / iterations as f64
     };
+
     let best_ns = (0..ROUNDS).map(|_| round()).fold(f64::INFINITY, f64::min);
     println!("request head and one string: {best_ns:.1} ns");
 }

@@ -16,12 +16,14 @@ pub fn fuzz_messages(data: &[u8]) {
     let Ok(Decoded::Frame { frame, .. }) = decode(data, 1 << 20) else {
         return;
     };
+
     let mut decoder = Decoder::with(frame.content, None, LIMITS);
     if let Ok(request) = Request::read(&frame, &mut decoder)
         && let Some(signatures) = request.signatures
     {
         let _ = decoder.values(signatures.len());
     }
+
     let _ = read_response(
         &frame,
         LIMITS,

@@ -45,10 +45,12 @@ impl<'a> Request<'a> {
                 expected: names::REQUEST_CLASS,
             });
         }
+
         let head = DispatchHeaders::read(frame.header)?;
         if frame.head.codec == codec::HESSIAN2 {
             return Self::read_hessian(frame, head, decoder);
         }
+
         // With other codecs, the content has only the arguments, and everything else is in the
         // header.
         Ok(Self {
@@ -73,6 +75,7 @@ impl<'a> Request<'a> {
             has_trace: head.has_trace,
             ..RequestFields::default()
         };
+
         if has_java_field_order {
             decoder.skip()?;
             body.method = decoder.str()?;
@@ -91,6 +94,7 @@ impl<'a> Request<'a> {
                 }
             }
         }
+
         decoder.object_end(object)?;
         Ok(Self {
             service: head
@@ -131,6 +135,7 @@ impl<'a> RequestFields<'a> {
         let Some(mut map) = decoder.map_begin()? else {
             return Ok(());
         };
+
         while decoder.map_more(&mut map)? {
             match decoder.str()?.as_deref() {
                 Some(names::DEADLINE_REMAIN_MS) => {
@@ -168,6 +173,7 @@ impl<'a> DispatchHeaders<'a> {
         let (mut service, mut target_service, mut method, mut deadline_remain_ms) =
             (None, None, None, None);
         let mut has_trace = false;
+
         // Compare raw bytes. Most entries are irrelevant here, and strings would need UTF-8
         // validation.
         for entry in HeaderMap::new(block).raw() {
@@ -187,6 +193,7 @@ impl<'a> DispatchHeaders<'a> {
                 has_trace |= key.starts_with(names::TRACE_CONTEXT.as_bytes());
             }
         }
+
         // `service` takes precedence, because a mesh may rewrite it. A blank name is ignored.
         let service = service
             .or(target_service)

@@ -43,6 +43,7 @@ pub fn read_response<'a, T, X>(
         Kind::Response { status } => status,
         _ => return Err(Error::Missing("response status")),
     };
+
     let is_failure =
         status != Status::Success.code() || frame.class == names::SERVER_EXCEPTION_CLASS.as_bytes();
     if is_failure {
@@ -51,6 +52,7 @@ pub fn read_response<'a, T, X>(
             message: failure_message(frame, limits),
         });
     }
+
     let header = HeaderMap::new(frame.header);
     let is_exception = header.get(names::RESPONSE_ERROR) == Some("true");
     if frame.head.codec != codec::HESSIAN2 {
@@ -72,6 +74,7 @@ pub fn read_response<'a, T, X>(
     let mut error_message = None;
     let mut result = None;
     let (mut value, mut exception) = (Some(value), Some(exception));
+
     for index in 0..decoder.field_count(object) {
         match decoder.field_bytes(object, index) {
             b"isError" => is_error = decoder.bool()?,
@@ -90,11 +93,14 @@ pub fn read_response<'a, T, X>(
             _ => decoder.skip()?,
         }
     }
+
     if is_error {
         return Ok(CallResult::Error(
             error_message.unwrap_or_default().into_owned(),
         ));
     }
+
+    // A null result was consumed above, so the caller's decoder is given a null of its own.
     match (result, value) {
         (Some(result), _) => Ok(result),
         (None, Some(value)) => Ok(CallResult::Value(value(&mut Decoder::new(b"N"))?)),

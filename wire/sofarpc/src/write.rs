@@ -56,10 +56,12 @@ pub fn write_request<'s>(
             write_entry(out, key, value);
         }
     });
+
     if let Some(content) = content {
         writer.content().extend_from_slice(content);
         return writer.finish();
     }
+
     let mut encoder = Encoder::new(Dialect::Draft, writer.content());
     encoder.object_of(request_class());
     match head.target_app {
@@ -68,6 +70,7 @@ pub fn write_request<'s>(
     }
     encoder.str(head.method);
     encoder.str(head.service);
+
     encoder.map_begin(None);
     if let Some((app, name)) = head.entries.iter().find(|(key, _)| key == names::APP) {
         encoder.str(app);
@@ -86,11 +89,13 @@ pub fn write_request<'s>(
         write_nested_properties(&mut encoder, prefix, head.entries);
     }
     encoder.map_end();
+
     encoder.list_begin(Some("[string"), signatures.len());
     for signature in signatures {
         encoder.str(signature);
     }
     encoder.list_end();
+
     arguments(&mut encoder);
     writer.finish()
 }
@@ -105,6 +110,7 @@ fn write_nested_properties(encoder: &mut Encoder<'_>, prefix: &str, entries: &[(
     if nested().next().is_none() {
         return;
     }
+
     encoder.str(prefix);
     encoder.map_begin(None);
     for (key, value) in nested() {
@@ -123,6 +129,7 @@ pub fn write_value(writer: &mut FrameWriter<'_>, value: &dyn Encode, entries: &[
     encoder.bool(false);
     encoder.null();
     value.encode(&mut encoder);
+
     if entries.is_empty() {
         return encoder.null();
     }
@@ -158,6 +165,7 @@ pub fn write_exception(
 ) {
     write_entries(writer, entries);
     writer.header(|out| write_entry(out, names::RESPONSE_ERROR, "true"));
+
     let mut encoder = Encoder::new(Dialect::Draft, writer.content());
     encoder.object_of(response_class());
     encoder.bool(false);

@@ -32,6 +32,7 @@ fn recorded_frames(directory: &str) -> Vec<(String, Vec<u8>)> {
             }
         }
     }
+
     frames.sort();
     assert!(frames.len() > 20, "{}", directory.display());
     frames
@@ -54,6 +55,7 @@ fn every_recorded_frame_decodes() {
             if frame.head.command == Command::Heartbeat {
                 continue;
             }
+
             if let Kind::Response { .. } = frame.head.kind {
                 let response = read_response(
                     &frame,
@@ -73,6 +75,7 @@ fn every_recorded_frame_decodes() {
                 }
                 continue;
             }
+
             let mut decoder = Decoder::new(frame.content);
             let request = Request::read(&frame, &mut decoder)
                 .unwrap_or_else(|error| panic!("{directory}/{name}: {error}"));
@@ -93,6 +96,7 @@ fn every_recorded_frame_decodes() {
             counts_by_kind[4] += 1;
         }
     }
+
     assert!(
         counts_by_kind.iter().all(|count| *count > 2),
         "{counts_by_kind:?}"
@@ -109,6 +113,7 @@ fn truncated_content_is_always_an_error() {
         if frame.head.codec != 1 || frame.head.command == Command::Heartbeat {
             continue;
         }
+
         for end in 0..frame.content.len() {
             let truncated = Frame {
                 content: &frame.content[..end],
@@ -152,6 +157,7 @@ fn request_round_trips_in_hessian_and_protobuf() {
         deadline_remain_ms: Some(250),
         entries: &entries,
     };
+
     for codec in [1, 11] {
         let mut out = Vec::new();
         let content = (codec == 11).then_some(&b"message"[..]);
@@ -165,6 +171,7 @@ fn request_round_trips_in_hessian_and_protobuf() {
             content,
         )
         .unwrap();
+
         let frame = decode_complete_frame("own", &out);
         let mut decoder = Decoder::new(frame.content);
         let request = Request::read(&frame, &mut decoder).unwrap();
@@ -174,6 +181,7 @@ fn request_round_trips_in_hessian_and_protobuf() {
         );
         assert_eq!(request.deadline_remain_ms, Some(250));
         assert_eq!(request.header.get("rpc_req_baggage.user"), Some("ann"));
+
         match request.signatures {
             Some(signatures) => {
                 // Java servers read the caller's name only from the request properties.
@@ -213,12 +221,15 @@ fn trace_context_in_the_body_is_used_if_the_header_has_none() {
         ("requestProps", Value::map(None, properties)),
         ("methodName", Value::str("say")),
     ];
+
     let class = "com.alipay.sofa.rpc.core.request.SofaRequest";
     let mut content = Vec::new();
     Encoder::new(Dialect::Draft, &mut content).value(&Value::object(class, fields));
+
     let mut header = Vec::new();
     diwan_bolt::write_entry(&mut header, "rpc_trace_context.sofaTraceId", "c1");
     let body = [("rpc_trace_context.sofaTraceId".to_owned(), "c0".to_owned())];
+
     for (header, expected) in [(&[][..], &body[..]), (&header, &[])] {
         let frame = Frame {
             head: diwan_bolt::Head::request(9, 1, 3000),

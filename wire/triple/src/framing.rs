@@ -124,6 +124,7 @@ impl Deframer {
         let Some(&[flag, length @ ..]) = input.first_chunk::<PREFIX_BYTES>() else {
             return Ok(None);
         };
+
         let (bytes, limit) = (u32::from_be_bytes(length) as usize, self.bytes_max);
         if flag > u8::from(self.accepts_gzip) {
             return Err(FramingError::Compressed(flag));
@@ -134,6 +135,7 @@ impl Deframer {
         if input.len() - PREFIX_BYTES < bytes {
             return Ok(None);
         }
+
         if !self.partial.is_empty() {
             self.chunk = std::mem::take(&mut self.partial).freeze();
         }

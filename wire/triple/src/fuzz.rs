@@ -23,18 +23,21 @@ fn split_messages(stream: &[u8], size: usize) -> Vec<Bytes> {
 pub fn fuzz_stream(data: &[u8]) {
     let found = split_messages(data, usize::MAX);
     assert_eq!(found, split_messages(data, 1 + data.len() % 7));
+
     for message in &found {
         let mut encoded = Vec::new();
         if let Ok(request) = RequestWrapper::read(message) {
             request.write(&mut encoded);
             assert_eq!(RequestWrapper::read(&encoded), Ok(request));
         }
+
         encoded.clear();
         if let Ok(response) = ResponseWrapper::read(message) {
             response.write(&mut encoded);
             assert_eq!(ResponseWrapper::read(&encoded), Ok(response));
         }
     }
+
     let _ = parse_timeout(data);
     assert!(Status::read(data, data).encoded_message().is_ascii());
 }

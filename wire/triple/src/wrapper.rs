@@ -128,6 +128,7 @@ fn read_fields<'a>(
         if key & 7 != WireType::LengthDelimited as u64 {
             return Err(invalid("a field is not length-delimited"));
         }
+
         let length = decode_varint(&mut rest).ok();
         let parts = length.and_then(|length| rest.split_at_checked(length.try_into().ok()?));
         let content;

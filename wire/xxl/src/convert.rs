@@ -112,6 +112,7 @@ impl Database {
             apps: BTreeMap::new(),
             import: JobImport::default(),
         };
+
         let (groups, jobs) = (
             self.rows_by_id(Table::Groups)?,
             self.rows_by_id(Table::Jobs)?,
@@ -122,12 +123,14 @@ impl Database {
         if groups.is_empty() {
             return Err(ImportError::NoGroups);
         }
+
         conversion.convert_groups(&groups)?;
         let mut names = BTreeSet::new();
         for (id, row) in &jobs {
             conversion.convert_job(*id, *row, &mut names)?;
         }
         conversion.link_child_jobs(&jobs);
+
         for row in self.rows.get(&Table::Users).into_iter().flatten() {
             conversion.report_user(TableRow(Table::Users, row));
         }
@@ -138,6 +141,7 @@ impl Database {
             };
             conversion.add_note(format!("{subject} is left out ({}).", table.name()));
         }
+
         Ok(conversion.import)
     }
 
@@ -158,6 +162,7 @@ impl Database {
                 return Err(row.error("the ID appears twice; dump only one database"));
             }
         }
+
         Ok(rows)
     }
 }
@@ -189,6 +194,7 @@ impl Conversion<'_> {
                 ));
             }
         }
+
         // Executors register under the application's name, so a group that relies on that keeps it.
         groups.sort_by_key(|group| !group.addresses.is_empty());
         let mut owners = BTreeMap::new();
@@ -202,6 +208,7 @@ impl Conversion<'_> {
                 self.apps.insert(id, group.app);
                 continue;
             }
+
             if owner != id {
                 group.app = format!("{}-{id}", group.app);
                 self.add_note(format!(
@@ -209,6 +216,7 @@ impl Conversion<'_> {
                     group.app
                 ));
             }
+
             self.apps.insert(id, group.app.clone());
             self.import.groups.push(group);
         }
@@ -227,6 +235,7 @@ impl Conversion<'_> {
             .parse::<u32>()
             .ok()
             .map(|seconds| u64::from(seconds) * 1_000);
+
         let mut schedule = JobSchedule::default();
         match (row.text("schedule_type"), period_ms) {
             ("NONE", _) => {}
@@ -249,6 +258,7 @@ impl Conversion<'_> {
             )),
             (kind, _) => return Err(row.error(format!("invalid schedule {kind} {value:?}"))),
         }
+
         Ok(schedule)
     }
 
@@ -266,10 +276,12 @@ impl Conversion<'_> {
             ));
             return Ok(());
         };
+
         let mut name = job_name(description).unwrap_or_else(|| format!("job {id}"));
         while !names.insert(name.clone()) {
             name = format!("{name} ({id})");
         }
+
         let paused = row.number("trigger_status")? == 0;
         let script = match row.text("glue_type") {
             "" | "BEAN" => None,
@@ -278,6 +290,7 @@ impl Conversion<'_> {
                 source: row.text("glue_source").to_owned(),
             }),
         };
+
         let spec = JobSpec {
             app,
             handler: row.text("executor_handler").to_owned(),
@@ -295,6 +308,7 @@ impl Conversion<'_> {
             author: row.text("author").to_owned(),
             ..JobSpec::default()
         };
+
         let next_ms = row.number("trigger_next_time")?;
         self.import.jobs.push(ImportedJob {
             name,
@@ -316,6 +330,7 @@ impl Conversion<'_> {
         let jobs = self.import.jobs.iter();
         let names: BTreeMap<i32, String> = jobs.map(|job| (job.id, job.name.clone())).collect();
         let mut edges = BTreeMap::<i32, Vec<i32>>::new();
+
         for job in &mut self.import.jobs {
             for child in split_list(rows[&job.id].text("child_jobid")) {
                 let reason = match child.parse().ok().and_then(|id| names.get_key_value(&id)) {
@@ -343,6 +358,7 @@ impl Conversion<'_> {
             .iter()
             .filter_map(|id| self.apps.get(&id.parse().ok()?));
         let grants = Vec::from_iter(apps.map(|app| format!("@jobs/{app}")));
+
         let permissions = match row.text("role") {
             "1" => "the role operator".to_owned(),
             _ if grants.is_empty() => "no permissions".to_owned(),
@@ -393,6 +409,7 @@ mod tests {
                 { "id": 1, "app": "bank-1", "title": "Fixed", "addresses": ["http://a:1/", "http://b:1/"] },
             ])
         );
+
         let [interest, poll] = &import.jobs[..] else {
             panic!("{:?}", import.jobs)
         };
@@ -411,6 +428,7 @@ mod tests {
             (&*interest.spec.app, interest.spec.timeout_ms),
             ("bank", 30_000)
         );
+
         assert_eq!(
             (&*poll.spec.app, &*poll.spec.description, poll.paused),
             ("bank-1", "Interest", true)
@@ -420,6 +438,7 @@ mod tests {
             (Some(5_000), Some(1_700_000_002_000))
         );
         assert_eq!(poll.script_changed, Some(1_609_430_400_000));
+
         assert_eq!(
             import.notes,
             [
@@ -465,6 +484,7 @@ mod tests {
                 (1, "x", Some("0 0 2 * * ?"))
             );
         }
+
         let error = import_dump(&DUMP.replace("'ROUND'", "'BEST'"))
             .unwrap_err()
             .to_string();

@@ -37,6 +37,7 @@ fn classify_statement(statement: &[u8]) -> Option<(Verb, Table)> {
         .next()?
         .replace(['`', '"'], " ")
         .replace(" . ", ".");
+
     let mut words = head.split_whitespace();
     let verb = match words.next()? {
         "create" => Verb::Create,
@@ -44,12 +45,14 @@ fn classify_statement(statement: &[u8]) -> Option<(Verb, Table)> {
         "update" | "delete" => Verb::Change,
         _ => return None,
     };
+
     let mut words = words.skip_while(|word| MODIFIERS.contains(word)).peekable();
     let mut name = words.next()?;
     // The name may be qualified with a schema, and only one of the two may be quoted.
     if name.ends_with('.') || words.peek().is_some_and(|next| next.starts_with('.')) {
         name = words.next()?;
     }
+
     let name = name.rsplit('.').next()?;
     let table = Table::ALL.into_iter().find(|table| table.name() == name)?;
     Some((verb, table))
@@ -74,6 +77,7 @@ impl Database {
             (ChunkReader::new(input)?, DumpReader::default(), None);
         let is_wanted =
             |start: &[u8]| classify_statement(start).is_some_and(|(_, table)| table.is_imported());
+
         while let Some(chunk) = chunks.next_chunk(is_wanted)? {
             if !chunk.is_row {
                 current = classify_statement(&chunk.bytes);
@@ -161,6 +165,7 @@ mod tests {
         let row = |id: &str, text: &str| {
             Row::from([("id".into(), id.into()), ("job_desc".into(), text.into())])
         };
+
         for insert in [
             r"INSERT INTO `xxl_job_info` VALUES (1,'it\'s; -- a\nb',NULL),(-2,'对账',now());",
             "insert into xxl_job.XXL_JOB_INFO (job_desc, `ID`) values ('it''s; -- a\nb', 1); # (\n\
@@ -212,6 +217,7 @@ mod tests {
             ]
             .concat()
         };
+
         for (dump, expected) in [
             (
                 insert(b"(2, 'b"),

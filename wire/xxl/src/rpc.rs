@@ -68,6 +68,7 @@ pub fn write_request(method: &str, body: &Json, token: &str, now_ms: u64) -> Vec
     let number = |name: &str| body[name].as_i64().unwrap_or_default();
     let int = |name: &str| Value::int(i32::try_from(number(name)).unwrap_or(i32::MAX));
     let long = |name: &str| Value::long(number(name));
+
     let arguments = match method {
         "idleBeat" | "kill" => vec![("int", int("jobId"))],
         "log" => vec![
@@ -90,6 +91,7 @@ pub fn write_request(method: &str, body: &Json, token: &str, now_ms: u64) -> Vec
         }
         _ => Vec::new(),
     };
+
     let (types, values): (Vec<_>, Vec<_>) = arguments.into_iter().unzip();
     let class = |name| Value::object("java.lang.Class", [("name", Value::str(name))]);
     let fields = [
@@ -105,6 +107,7 @@ pub fn write_request(method: &str, body: &Json, token: &str, now_ms: u64) -> Vec
         ),
         ("parameters", Value::list(Some("[object"), values)),
     ];
+
     encode_value(&Value::object(REQUEST_CLASS, fields))
 }
 
@@ -121,6 +124,7 @@ pub fn read_response(bytes: &[u8]) -> Option<Json> {
         };
         return Some(json!({ "code": 500, "msg": error }));
     }
+
     let result = response.get("result");
     let mut json = scalar_fields_to_json(result, &["code", "msg"], usize::MAX);
     let log = result.and_then(|result| result.get("content"));
@@ -137,6 +141,7 @@ pub fn read_response(bytes: &[u8]) -> Option<Json> {
 pub fn read_request(bytes: &[u8]) -> Option<Request> {
     const CHARS_MAX: usize = 2_000;
     const RESULTS_MAX: usize = 10_000;
+
     let request = decode_object(bytes, REQUEST_CLASS)?;
     let text = |name| {
         request
@@ -149,6 +154,7 @@ pub fn read_request(bytes: &[u8]) -> Option<Request> {
         text("methodName"),
         request.get("parameters")?.items().next()?,
     );
+
     let argument = if method == "callback" {
         let results = argument.items().map(|callback| {
             let mut json = scalar_fields_to_json(Some(callback), &["logId"], 0);
@@ -166,6 +172,7 @@ pub fn read_request(bytes: &[u8]) -> Option<Request> {
         )
         .into()
     };
+
     Some(Request {
         id: text("requestId"),
         token: text("accessToken"),
@@ -198,6 +205,7 @@ mod tests {
             read_response(&response),
             Some(json!({ "code": 500, "msg": "busy", "content": {} }))
         );
+
         assert_eq!(read_response(br#"{"code":200}"#), None);
         let error = [("errorMsg", Value::str("The access token[secret] is wrong."))];
         let response = read_response(&encode_value(&Value::object(RESPONSE_CLASS, error)));

@@ -43,6 +43,7 @@ impl<R: BufRead> ChunkReader<R> {
             [0x1f, 0x8b, ..] | [b'P', b'K', 3, 4, ..] => return Err(ImportError::Compressed),
             _ => {}
         }
+
         Ok(Self {
             input,
             line: 1,
@@ -119,6 +120,7 @@ impl<R: BufRead> ChunkReader<R> {
         if !chunk.is_row {
             self.is_wanted = None;
         }
+
         let (mut depth, mut syntax_bytes) = (0_usize, 0);
         while let Some(byte) = self.read_byte()? {
             let line = self.line;
@@ -135,12 +137,14 @@ impl<R: BufRead> ChunkReader<R> {
                 }
                 _ => byte,
             };
+
             if chunk.bytes.is_empty() {
                 chunk.line = line;
                 if byte.is_ascii_whitespace() {
                     continue;
                 }
             }
+
             let is_repeated_blank = matches!(byte, b' ' | b'\t') && chunk.bytes.ends_with(&[byte]);
             let bytes_max = match self.is_wanted {
                 Some(false) => HEAD_BYTES,
@@ -150,12 +154,14 @@ impl<R: BufRead> ChunkReader<R> {
                 chunk.bytes.push(byte);
                 syntax_bytes += 1;
             }
+
             match byte {
                 b'\'' | b'"' | b'`' => self.read_quoted(byte, &mut chunk.bytes, bytes_max)?,
                 b'(' => depth += 1,
                 b')' => depth = depth.saturating_sub(1),
                 _ => {}
             }
+
             if chunk.bytes.len() >= HEAD_BYTES
                 && *self
                     .is_wanted
@@ -166,6 +172,7 @@ impl<R: BufRead> ChunkReader<R> {
                 return Err(ImportError::Dump(chunk.line, reason.to_owned()));
             }
         }
+
         if chunk.is_row || !chunk.bytes.is_empty() && is_wanted(&chunk.bytes) {
             return Err(truncated_error(self.line, "a statement"));
         }

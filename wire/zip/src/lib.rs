@@ -80,6 +80,7 @@ impl Entry<'_> {
             CompressionMethod::DEFLATE => Box::new(DeflateDecoder::new(entry.data())),
             _ => return Err(io::Error::other("unsupported compression method")),
         };
+
         // Reading stops just after the declared size, which need not be true.
         let mut reader = entry.verifying_reader(decoder.take(self.size as u64 + 1));
         let mut content = Vec::with_capacity(self.size);
@@ -112,6 +113,7 @@ fn write_archive(files: &[(String, Vec<u8>)]) -> Result<Vec<u8>, rawzip::Error> 
         let (mut entry, config) = file
             .compression_method(CompressionMethod::DEFLATE)
             .start()?;
+
         let mut writer = config.wrap(DeflateEncoder::new(&mut entry, Compression::fast()));
         writer.write_all(content)?;
         let (encoder, descriptor) = writer.finish()?;
@@ -161,6 +163,7 @@ mod tests {
             file[record + offset..][..4].copy_from_slice(&value.to_le_bytes());
             assert!(read_all_contents(&file).is_err(), "{offset}: {value}");
         }
+
         for length in 0..file.len() {
             assert!(read_all_contents(&file[..length]).is_err(), "{length}");
         }

@@ -16,11 +16,13 @@ pub fn fuzz_packets(data: &[u8]) {
     let _ = next_packet(data, PACKET_BYTES_MAX);
     check_round_trip::<ConnectRequest>(data);
     check_round_trip::<ConnectResponse>(data);
+
     if let Ok((xid, request)) = Request::decode(data) {
         let mut encoded = Vec::new();
         request.write(xid, &mut encoded);
         assert_eq!(Request::decode(&encoded), Ok((xid, request)));
     }
+
     match ServerPacket::decode(data) {
         Ok(ServerPacket::Event(event)) => {
             let mut encoded = Vec::new();
@@ -80,12 +82,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
         Request::Ping,
         Request::Close,
     ];
+
     let responses = [
         Response::Done,
         Response::Created(path.clone()),
         Response::Stat(Stat::default()),
         Response::Children(vec!["a".to_owned(), "b".to_owned()], Stat::default()),
     ];
+
     let seed = |write: &dyn Fn(&mut Vec<u8>)| {
         let mut seed = Vec::new();
         write(&mut seed);
@@ -96,11 +100,13 @@ pub fn seeds() -> Vec<Vec<u8>> {
         state: 3,
         path,
     };
+
     let mut seeds = vec![
         seed(&|out| ConnectRequest::default().write(out)),
         seed(&|out| ConnectResponse::default().write(out)),
         seed(&|out| ServerPacket::write_event(&event, out)),
     ];
+
     let requests = requests.iter();
     seeds.extend(requests.map(|request| seed(&|out| request.write(7, out))));
     let responses = responses.iter();

@@ -267,6 +267,7 @@ impl Request {
         let op = self.op();
         let code = Op::ALL.iter().find(|(candidate, _)| *candidate == op);
         code.map_or(0, |(_, code)| *code).write(out);
+
         match self {
             Self::Create(request) => request.write(out),
             Self::Delete(request) => request.write(out),
@@ -289,6 +290,7 @@ impl Request {
         let Some((op, _)) = Op::ALL.iter().find(|(_, candidate)| *candidate == code) else {
             return Err(DecodeError::Operation { code });
         };
+
         let request = match op {
             Op::Create => Self::Create(Record::read(&mut reader)?),
             Op::Delete => Self::Delete(Record::read(&mut reader)?),
@@ -299,6 +301,7 @@ impl Request {
             Op::Ping => Self::Ping,
             Op::Close => Self::Close,
         };
+
         reader.expect_end()?;
         Ok((xid, request))
     }

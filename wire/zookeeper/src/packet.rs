@@ -23,6 +23,7 @@ pub fn next_packet(
     let Some(length) = received.get(..4) else {
         return Ok(None);
     };
+
     let length = i32::decode(length)?;
     let size = match usize::try_from(length) {
         Ok(size) if size <= bytes_max => size,
@@ -34,5 +35,6 @@ pub fn next_packet(
             });
         }
     };
+
     Ok(received.get(4..4 + size).map(|packet| (packet, 4 + size)))
 }

@@ -90,11 +90,13 @@ fn requests_are_encoded_as_zookeeper_expects() {
         acl: vec![Acl::open_to_anyone()],
         flags: CreateRequest::EPHEMERAL,
     });
+
     let mut packet = Vec::new();
     write_packet(&mut packet, |out| create.write(4, out));
     let expected = "00000032000000040000000100000002\
                     2f610000000101000000010000001f00000005776f726c6400000006616e796f6e6500000001";
     assert_eq!(packet, decode_hex(expected));
+
     let (content, packet_bytes) = next_packet(&packet, 1000).unwrap().unwrap();
     assert_eq!(packet_bytes, packet.len());
     assert_eq!(Request::decode(content), Ok((4, create)));
@@ -110,6 +112,7 @@ fn decode_errors_report_their_offset() {
             left: 3
         })
     );
+
     let too_many_children = decode_hex("000000050000000000000004000000007fffffff");
     assert_eq!(
         Response::decode(Op::Children, &too_many_children)
@@ -117,6 +120,7 @@ fn decode_errors_report_their_offset() {
             .to_string(),
         "the length 2147483647 at byte 16 is not between 0 and 200000"
     );
+
     let invalid_bool = decode_hex("00000001000000030000000161ff");
     assert_eq!(
         Request::decode(&invalid_bool),
@@ -125,12 +129,14 @@ fn decode_errors_report_their_offset() {
             value: 255
         })
     );
+
     assert_eq!(
         next_packet(&[0x7f, 0, 0, 0], 1 << 20)
             .unwrap_err()
             .to_string(),
         "the length 2130706432 at byte 0 is not between 0 and 1048576"
     );
+
     assert_eq!(
         Request::decode(&decode_hex("0000000100000063")),
         Err(DecodeError::Operation { code: 99 })

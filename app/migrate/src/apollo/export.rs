@@ -78,6 +78,7 @@ impl<'a> NamespaceFile<'a> {
         let [application, cluster, name] = file.split('+').collect::<Vec<_>>()[..] else {
             return None;
         };
+
         let (stem, format) = name.rsplit_once('.')?;
         let is_namespace = FORMATS.contains(&format) && segments.next() == Some(application);
         is_namespace.then_some(Self {
@@ -109,6 +110,7 @@ fn namespace_text(format: &str, mut items: Vec<Item>) -> Option<String> {
             .find(|entry| entry.key.as_deref() == Some("content"));
         return item?.value.filter(|value| !value.trim().is_empty());
     }
+
     items.sort_by_key(|item| item.line_num);
     let (mut text, mut has_value) = (String::new(), false);
     for item in items {
@@ -121,6 +123,7 @@ fn namespace_text(format: &str, mut items: Vec<Item>) -> Option<String> {
             };
             text += &format!("{mark}{line}\n");
         }
+
         match item.key.filter(|key| !key.is_empty()) {
             Some(key) => {
                 let pair = Pairs::from([(key, item.value.unwrap_or_default())]);
@@ -131,6 +134,7 @@ fn namespace_text(format: &str, mut items: Vec<Item>) -> Option<String> {
             None => {}
         }
     }
+
     has_value.then_some(text)
 }
 
@@ -156,6 +160,7 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
     if entries.iter().map(|entry| entry.size).sum::<usize>() > BYTES_MAX {
         return Err(ExportError::TooLarge);
     }
+
     let (mut export, mut invalid) = (Export::default(), Vec::new());
     let (mut public, mut files) = (BTreeSet::new(), Vec::new());
     for entry in &entries {
@@ -175,10 +180,12 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
                 .push(format!("{}: not a namespace", entry.name));
         }
     }
+
     let environment = select_environment(
         &files.iter().map(|(parsed, _)| parsed.environment).collect(),
         environment,
     )?;
+
     for (file, entry) in files
         .iter()
         .filter(|(parsed, _)| parsed.environment == environment)
@@ -192,6 +199,7 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
             export.skipped.push(format!("{}: empty", entry.name));
             continue;
         };
+
         let is_public = public.contains(&(file.application.to_owned(), file.namespace.to_owned()));
         let name = ConfigName {
             namespace: if is_public {
@@ -209,6 +217,7 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
             app_name: file.application.to_owned(),
             ..Config::default()
         };
+
         if file.application == "public" && !is_public {
             invalid.push(format!(
                 "{}: all applications could read a private namespace of the application `public`",
@@ -218,6 +227,7 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
             invalid.push(format!("{}: another entry is also {name}", entry.name));
         }
     }
+
     if invalid.is_empty() {
         Ok(export)
     } else {
@@ -228,6 +238,7 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
 /// Reads lines of an application ID and its secret. An error never contains a secret.
 pub(crate) fn read_access_keys(text: &str) -> Result<BTreeMap<String, String>, ExportError> {
     let (mut keys, mut invalid) = (BTreeMap::new(), Vec::new());
+
     for (number, line) in (1..).zip(text.lines()) {
         let fields = line.split(|part: char| part == ',' || part.is_whitespace());
         let fields = fields
@@ -251,6 +262,7 @@ pub(crate) fn read_access_keys(text: &str) -> Result<BTreeMap<String, String>, E
             )),
         }
     }
+
     if invalid.is_empty() {
         Ok(keys)
     } else {
@@ -292,6 +304,7 @@ mod tests {
             ("bob/shop/DEV/shop+default+application.properties", PAIR),
             ("__MACOSX/bob/shop/PRO/._shop+default+app.yml", "?"),
         ]);
+
         let export = read_export(&file, Some("pro")).unwrap();
         let configs = export
             .configs
@@ -304,6 +317,7 @@ mod tests {
         ];
         assert_eq!(Vec::from_iter(configs), expected);
         assert_eq!(export.skipped.len(), 2);
+
         for environment in [None, Some("UAT")] {
             let error = read_export(&file, environment).unwrap_err().to_string();
             assert!(error.ends_with("--env: DEV, PRO"), "{error}");
@@ -322,8 +336,10 @@ mod tests {
             ["+a.", "+b.", "+c."].map(|name| error.contains(name)),
             [true, false, true]
         );
+
         let keys = read_access_keys("AppId\tSecret\nshop\tone\n\n\"bank\",\"two\"\r\n").unwrap();
         assert_eq!([&keys["shop"], &keys["bank"]], ["one", "two"]);
+
         let error = read_access_keys("shop one\nshop hidden\nhidden")
             .unwrap_err()
             .to_string();

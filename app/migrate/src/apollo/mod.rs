@@ -26,10 +26,12 @@ pub(crate) async fn migrate_apollo(arguments: &ApolloArguments) -> Result<bool, 
     let file = std::fs::read(path).map_err(|error| Error::File(path.clone(), error))?;
     let export = read_export(&file, arguments.env.as_deref());
     let export = export.map_err(|error| Error::Export(path.clone(), error))?;
+
     let mut report = Report::new(options.json);
     for name in &export.skipped {
         report.note(&format!("skipped {name}"));
     }
+
     let keys = match &arguments.access_keys {
         None => Vec::new(),
         Some(path) => {
@@ -38,6 +40,7 @@ pub(crate) async fn migrate_apollo(arguments: &ApolloArguments) -> Result<bool, 
             plan_keys(arguments, keys, &report).await?
         }
     };
+
     let mut copier = ConfigCopier {
         target: &options.server()?,
         overwrite: options.overwrite,
@@ -49,6 +52,7 @@ pub(crate) async fn migrate_apollo(arguments: &ApolloArguments) -> Result<bool, 
     });
     let releases = Vec::from_iter(releases);
     let steps = copier.plan(releases.clone()).await?;
+
     if options.dry_run {
         let writes = keys.len() + steps.iter().filter(|step| step.write.is_some()).count();
         let keys = keys.into_iter().map(|(finding, _)| finding);
@@ -59,11 +63,13 @@ pub(crate) async fn migrate_apollo(arguments: &ApolloArguments) -> Result<bool, 
         );
         return Ok(true);
     }
+
     // The keys are stored first, so that no protected value is ever readable without a signature.
     for (finding, secret) in keys {
         put_key(&arguments.admin, &finding.name, secret).await?;
         report.print(finding.with_write_result(Ok(()))?);
     }
+
     copier.apply(steps, &mut report).await?;
     let differences = copier.plan(releases).await?.into_iter();
     Ok(report.conclude(differences.map(|step| step.finding).collect()))
@@ -91,6 +97,7 @@ async fn plan_keys(
     let stored = fetch_admin_json::<UserList>(&arguments.admin, list)
         .await?
         .access_keys;
+
     let mut steps = Vec::new();
     for (application, secret) in keys {
         let state = if !stored.contains(&application) {
@@ -112,6 +119,7 @@ async fn put_key(admin: &Address, application: &str, secret: String) -> Result<(
     };
     let request = Request::new(Method::PUT, "/config/v1", &["access-keys", application]);
     let request = request.body(serde_json::to_string(&key).unwrap_or_default());
+
     if Some(fetch_admin_json::<NewSecret>(admin, request).await?.secret) == key.secret {
         return Ok(());
     }

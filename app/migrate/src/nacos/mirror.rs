@@ -35,15 +35,18 @@ fn wanted_mirrors<'a>(
     fn address(name: &InstanceName) -> (&ServiceName, &str, u16) {
         (&name.service, &name.ip, name.port)
     }
+
     let registered = local_registry
         .instances
         .iter()
         .filter(|(_, entry)| !is_mirror(entry));
     let registered = BTreeSet::from_iter(registered.map(|(name, _)| address(name)));
+
     let originals = remote_instances.filter(|(name, entry)| {
         let is_original = !is_mirror(entry) && !entry.metadata.contains_key(COPIED_KEY);
         is_original && entry.healthy && entry.enabled && !registered.contains(&address(name))
     });
+
     let mirrors = originals.cloned().map(|(name, mut instance)| {
         instance.ephemeral = true;
         instance
@@ -95,6 +98,7 @@ impl<'a> Mirror<'a> {
             wanted_mirrors(remote_instances, local_registry),
             self.registered.borrow().clone(),
         );
+
         for (name, instance) in &wanted {
             let state = match previous.get(name) {
                 None => State::Missing,
@@ -109,6 +113,7 @@ impl<'a> Mirror<'a> {
             }
             report.print(Finding::new(self.kind, name, state).with_write_result(result)?);
         }
+
         for name in previous
             .keys()
             .filter(|entry| may_remove && !wanted.contains_key(entry))
@@ -130,6 +135,7 @@ impl<'a> Mirror<'a> {
                 );
             }
         }
+
         Ok(())
     }
 
@@ -177,6 +183,7 @@ mod tests {
             group,
             name,
         };
+
         let instance = Instance {
             weight: 1.0,
             healthy: true,
@@ -184,6 +191,7 @@ mod tests {
             ephemeral: true,
             metadata: BTreeMap::from([(key.to_owned(), "1".to_owned())]),
         };
+
         (
             InstanceName {
                 service,
@@ -206,6 +214,7 @@ mod tests {
             "unhealthy",
             "moved",
         ];
+
         let mut remote_instances =
             Vec::from_iter((0..).zip(keys).map(|(port, key)| test_instance(port, key)));
         remote_instances[4].1.enabled = false;
@@ -214,6 +223,7 @@ mod tests {
             instances: vec![test_instance(1, MIRRORED_KEY), test_instance(6, "moved")],
             ..Registry::default()
         };
+
         let mirrors = wanted_mirrors(remote_instances.iter(), &local_registry);
         let keys = mirrors
             .values()

@@ -81,6 +81,7 @@ pub(crate) async fn migrate_nacos(arguments: &NacosArguments) -> Result<bool, Er
     if source.url("") == target.url("") {
         return Err(Error::SameServer);
     }
+
     let migration = Migration {
         arguments,
         source,
@@ -106,8 +107,10 @@ pub(crate) async fn migrate_nacos(arguments: &NacosArguments) -> Result<bool, Er
         report.preview(planned, writes);
         return Ok(true);
     }
+
     migration.apply(plan, &mut configs, &mut report).await?;
     instances.apply(instance_plan, &mut report).await?;
+
     let (plan, instance_plan) = migration.plan(&mut configs, &mut instances).await?;
     let is_complete = report.conclude(findings_and_write_count(plan, instance_plan).0);
     if !arguments.follow {
@@ -119,6 +122,7 @@ pub(crate) async fn migrate_nacos(arguments: &NacosArguments) -> Result<bool, Er
         Mirror::new(target, "mirror on the target"),
         Mirror::new(source, "mirror on the source"),
     ];
+
     let never = tokio::select! {
         never = migration.follow_configs(configs, report.clone()) => never,
         never = migration.follow_instances(instances, &mirrors, report.clone()) => never,
@@ -154,6 +158,7 @@ impl Migration<'_> {
         } else {
             selected.clone()
         };
+
         // A target without a list of namespaces cannot create one either.
         let existing = self.target.namespaces().await?;
         let lacks = |listed_namespaces: &Vec<Namespace>, id: &str| {
@@ -165,6 +170,7 @@ impl Migration<'_> {
                     .as_ref()
                     .is_some_and(|listed_namespaces| lacks(listed_namespaces, &namespace.id))
         });
+
         self.namespaces.replace(ids);
         Ok(listed)
     }
@@ -176,6 +182,7 @@ impl Migration<'_> {
     ) -> Result<ConfigPlan, Error> {
         let namespaces = self.plan_namespaces().await?;
         let ids = self.namespaces.borrow().clone();
+
         let (mut names, mut configs) = (Vec::new(), Vec::new());
         for id in ids {
             let source = self.source.list_configs(&id).await?;
@@ -198,12 +205,14 @@ impl Migration<'_> {
                 }
             }
         }
+
         // A list can skip an entry, so only this direct read shows that the source lacks one.
         let releases = map_concurrently(names, async |name: ReleaseName| {
             let release = name.read(self.source).await?;
             Ok((name, release))
         });
         configs.extend(copier.plan(releases.await?).await?);
+
         Ok(ConfigPlan {
             namespaces,
             configs,
@@ -247,6 +256,7 @@ impl Migration<'_> {
         let mut last_full = Instant::now();
         loop {
             sleep(self.arguments.interval()).await;
+
             let is_due = last_full.elapsed() >= FULL_COMPARISON_INTERVAL;
             let depth = if is_due {
                 ComparisonDepth::Full
@@ -257,6 +267,7 @@ impl Migration<'_> {
                 Ok(plan) => self.apply(plan, &mut copier, &mut report).await,
                 Err(error) => Err(error),
             };
+
             if is_due {
                 last_full = Instant::now();
             }
@@ -283,9 +294,11 @@ impl Migration<'_> {
                 let (source, target) = self
                     .read_registries(services.into_iter().flatten().collect())
                     .await?;
+
                 let mut steps = copier.plan(&source, &target);
                 steps.retain(|step| may_remove || step.finding.state != State::Removed);
                 copier.apply(steps, &mut report).await?;
+
                 // The source's persistent instances are copied instead of mirrored.
                 let ephemeral = source
                     .instances
@@ -298,6 +311,7 @@ impl Migration<'_> {
                     .update(target.instances.iter(), &source, may_remove, &mut report)
                     .await
             };
+
             let result = round.await;
             if result.is_err() {
                 last_failure = Some(Instant::now());

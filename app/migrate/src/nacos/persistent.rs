@@ -69,6 +69,7 @@ impl InstanceCopier<'_> {
                 .chain(copies.keys())
                 .map(|entry| (*entry).clone()),
         );
+
         let mut steps = Vec::new();
         for name in names {
             let (original, copy) = (originals.get(&name).copied(), copies.get(&name).copied());
@@ -79,6 +80,7 @@ impl InstanceCopier<'_> {
             let on_target = target_digest
                 .as_deref()
                 .map(|digest| TargetObject { digest, is_copy });
+
             let state = match self
                 .agreed
                 .compare(&name, source_digest.as_deref(), on_target)
@@ -88,6 +90,7 @@ impl InstanceCopier<'_> {
                 Some(State::Removed) if mark.is_none() => State::OnlyOnTarget,
                 Some(state) => state,
             };
+
             let is_permitted = state.needs_copy(self.overwrite) || state == State::Removed;
             let key = (name.service.clone(), name.cluster.clone());
             let cluster = source.clusters.get(&key);
@@ -127,6 +130,7 @@ impl InstanceCopier<'_> {
             self.agreed.record(&write.name, None);
             return Ok(());
         };
+
         let digest = instance_digest(&instance);
         instance
             .metadata
@@ -137,6 +141,7 @@ impl InstanceCopier<'_> {
             instance.metadata.remove(COPIED_KEY);
             self.target.edit(&write.name, &instance).await?;
         }
+
         self.agreed.record(&write.name, Some(&digest));
         match &write.cluster {
             Some(cluster) => self.target.set_cluster(&write.name, cluster).await,

@@ -115,6 +115,7 @@ impl Server {
                 }) => continue,
                 other => other?,
             };
+
             let namespaces: Option<Vec<Namespace>> = self.unwrap_envelope(route, envelope)?;
             let mut namespaces = namespaces
                 .ok_or_else(|| self.invalid_response_error(route, &"the list is missing"))?;
@@ -132,6 +133,7 @@ impl Server {
             ("namespaceName", &namespace.name),
             ("namespaceDesc", &namespace.description),
         ];
+
         let body = self.send(Method::POST, NAMESPACES, &form, &[]).await?;
         if self.decode(NAMESPACES, &body)? {
             return Ok(());
@@ -160,6 +162,7 @@ impl Server {
             // Nacos does not list the MD5.
             content: String,
         }
+
         let mut digests = BTreeMap::new();
         for number in 1_usize.. {
             let query = [
@@ -170,10 +173,12 @@ impl Server {
                 ("pageNo", &number.to_string()),
                 ("pageSize", "100"),
             ];
+
             let mut page: Page<ListedConfig> = self.get(CONFIGS, &query).await?;
             // Nacos 3 and Diwan respond with the same list for both tenants of `public`.
             page.page_items
                 .retain(|item| item.tenant == tenant || namespace != PUBLIC);
+
             let is_last = number >= page.pages_available || page.page_items.is_empty();
             digests.extend(page.page_items.into_iter().map(|item| {
                 let name = ConfigName {
@@ -187,6 +192,7 @@ impl Server {
                 break;
             }
         }
+
         Ok(digests)
     }
 
@@ -200,6 +206,7 @@ impl Server {
             md5s,
             ..ConfigListing::default()
         };
+
         if namespace == PUBLIC {
             let unnamed = self.list_md5s(namespace, "").await?;
             let mut named = self.in_named_public.borrow_mut();
@@ -215,6 +222,7 @@ impl Server {
                 }
             }
         }
+
         Ok(listing)
     }
 
@@ -279,6 +287,7 @@ impl Server {
                 ("src_user", &config.create_user),
             ],
         );
+
         let headers = [("casMd5", expected_md5), ("betaIps", &config.beta_ips)];
         let body = self.send(Method::POST, CONFIGS, &form, &headers).await?;
         let is_published: bool = self.decode(CONFIGS, &body)?;

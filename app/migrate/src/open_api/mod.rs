@@ -79,6 +79,7 @@ impl Server {
             "" | "/" if !url.ends_with('/') => "/nacos",
             path => path.trim_end_matches('/'),
         };
+
         let reuse = ReusePolicy {
             idle_timeout: Duration::from_secs(5),
             needs_keep_alive_header: false,
@@ -110,6 +111,7 @@ impl Server {
             Method::POST => (String::new(), encode_form(parameters)),
             _ => (format!("?{}", encode_form(parameters)), String::new()),
         };
+
         let token = self.token.borrow().clone();
         let mut request = Request::builder()
             .method(method)
@@ -123,6 +125,7 @@ impl Server {
                 request = request.header(*name, *value);
             }
         }
+
         let response = self.client.send(&self.origin, request, body.into(), LIMITS);
         response.await.map_err(|error| Error::Unreachable {
             url: self.url(route),
@@ -141,6 +144,7 @@ impl Server {
             ("username", &*credentials.user),
             ("password", &*credentials.password),
         ];
+
         self.token.take();
         let response = self.send_once(&Method::POST, ROUTE, &form, &[]).await?;
         let login: Login = self.decode(ROUTE, &self.body_if_successful(ROUTE, response)?)?;

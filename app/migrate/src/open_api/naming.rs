@@ -136,6 +136,7 @@ impl Server {
             name: String,
             group_name: String,
         }
+
         let query = [("namespaceId", namespace), ("hasIpCount", "true")];
         let services: Vec<Listed> = self
             .fetch_all_pages("/v1/ns/catalog/services", &query)
@@ -175,12 +176,14 @@ impl Server {
             #[serde(flatten)]
             instance: Instance,
         }
+
         let grouped = service.grouped_name();
         let query = [
             ("namespaceId", &*service.namespace),
             ("serviceName", &grouped),
         ];
         let details: Details = default_if_absent(self.get("/v1/ns/catalog/service", &query).await)?;
+
         let mut registry = Registry::default();
         for cluster in details.clusters {
             let query = [&query[..], &[("clusterName", &cluster.name)]].concat();
@@ -188,6 +191,7 @@ impl Server {
                 self.fetch_all_pages("/v1/ns/catalog/instances", &query)
                     .await,
             )?;
+
             registry
                 .instances
                 .extend(instances.into_iter().map(|listed| {
@@ -199,9 +203,11 @@ impl Server {
                     };
                     (name, listed.instance)
                 }));
+
             let key = (service.clone(), cluster.name.clone());
             registry.clusters.insert(key, cluster);
         }
+
         Ok(registry)
     }
 

@@ -128,11 +128,13 @@ pub(super) async fn discover_brokers(
         name_server = Broker::connect(address, access.clone()).await;
     }
     let name_server = name_server?;
+
     let order_layouts = name_server.order_layouts().await?;
     let body = name_server
         .request_body(request::GET_BROKER_CLUSTER_INFO, &[])
         .await?;
     let listed = read_brokers(&body).map_err(|error| name_server.invalid_response_error(error))?;
+
     let wanted = if selected.is_empty() {
         name_server.own_brokers().await?
     } else {
@@ -142,6 +144,7 @@ pub(super) async fn discover_brokers(
     if let Some(name) = names.find(|name| listed.iter().all(|listing| listing.name != **name)) {
         return Err(Error::NoMaster(name.clone(), name_server.address));
     }
+
     let mut brokers = Vec::new();
     for mut entry in listed {
         if wanted
@@ -153,6 +156,7 @@ pub(super) async fn discover_brokers(
         let Some(address) = entry.addresses.remove(&0) else {
             return Err(Error::NoMaster(entry.name, name_server.address));
         };
+
         let mut broker = Broker::connect(&address, access.clone()).await?;
         (broker.name, broker.cluster) = (entry.name, entry.cluster);
         broker.product = broker.identify_product().await?;
@@ -161,6 +165,7 @@ pub(super) async fn discover_brokers(
             brokers.push(broker);
         }
     }
+
     if brokers.is_empty() {
         return Err(Error::NoBrokers(name_server.address));
     }
@@ -211,6 +216,7 @@ impl Broker {
         for (name, value) in fields {
             command.fields.add(name, value.to_string());
         }
+
         let result = self.connection.request(command, body).await;
         result.map_err(|error| Error::Broker {
             address: self.address.clone(),

@@ -87,12 +87,14 @@ impl Metadata {
                     metadata.add_topic(name, topic);
                 }
             }
+
             for name in topics.static_topics.keys() {
                 metadata.add_omission("topic", name, "the queue mapping of a static topic");
             }
             for name in &broker.order_layouts {
                 metadata.add_omission("topic", name, "the name server's ORDER_TOPIC_CONFIG entry");
             }
+
             let groups = broker.groups().await?;
             for (name, group) in groups.configs {
                 if is_user_group(&name) {
@@ -104,6 +106,7 @@ impl Metadata {
                     metadata.add_omission("group", &name, &format!("the ban on reading {topic}"));
                 }
             }
+
             metadata
                 .subscriptions
                 .extend(broker.offsets().await?.into_keys());
@@ -118,6 +121,7 @@ impl Metadata {
                 && metadata.topics.contains_key(topic)
                 && !abandoned.contains(group, topic)
         });
+
         metadata.warn_about_idle_subscriptions(brokers).await?;
         Ok(metadata)
     }
@@ -182,12 +186,14 @@ impl Metadata {
                 _ => self.add_omission("topic", &name, &format!("the attribute {key}={value}")),
             }
         }
+
         let merged = self.topics.entry(name.clone());
         let merged = merged.or_insert_with(|| topic.clone());
         merged.read_queue_nums = merged.read_queue_nums.max(topic.read_queue_nums);
         merged.write_queue_nums = merged.write_queue_nums.max(topic.write_queue_nums);
         merged.perm |= topic.perm;
         merged.order |= topic.order;
+
         if merged.attributes != topic.attributes {
             merged.attributes.clear();
             self.add_omission(
@@ -210,6 +216,7 @@ impl Metadata {
             let setting = format!("retryQueueNums={}", group.retry_queue_nums);
             self.add_omission("group", &name, &setting);
         }
+
         match self.groups.entry(name.clone()) {
             Entry::Vacant(entry) => drop(entry.insert(group)),
             Entry::Occupied(entry) if is_same_group(entry.get(), &group) => {}

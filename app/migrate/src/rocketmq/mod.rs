@@ -93,6 +93,7 @@ pub(crate) async fn migrate_rocketmq(arguments: &RocketMqArguments) -> Result<bo
     if arguments.status {
         return status::print_drain_status(&sources, abandoned, arguments.json).await;
     }
+
     let (key, file) = (&arguments.to_key, &arguments.to_secret_file);
     let to_access = read_credentials(key.as_deref(), file.as_deref())?;
     let targets = broker::discover_brokers(&arguments.to, to_access, &[]).await?;
@@ -104,10 +105,12 @@ pub(crate) async fn migrate_rocketmq(arguments: &RocketMqArguments) -> Result<bo
             return Err(Error::SameBrokerName(target.name.clone()));
         }
     }
+
     let source = Metadata::read(&sources, abandoned).await?;
     let keys = acl::plan_access_keys(arguments, &sources, &source).await?;
     let steps =
         plan::compare_with_targets(&source, &targets, abandoned, arguments.overwrite).await?;
+
     let mut report = Report::new(arguments.json);
     if arguments.dry_run {
         let writes = keys.write_count() + steps.iter().filter(|item| item.write.is_some()).count();
@@ -118,10 +121,12 @@ pub(crate) async fn migrate_rocketmq(arguments: &RocketMqArguments) -> Result<bo
         report.preview(findings.collect(), writes);
         return Ok(true);
     }
+
     let mut differences = keys.apply(&mut report)?;
     plan::apply_steps(steps, &mut report).await?;
     let remaining = plan::compare_with_targets(&source, &targets, abandoned, false).await?;
     differences.extend(remaining.into_iter().map(|step| step.finding));
+
     for finding in source.omissions.iter().chain(&source.warnings) {
         report.print(finding.clone());
     }

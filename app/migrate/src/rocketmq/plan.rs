@@ -112,6 +112,7 @@ pub(super) async fn compare_with_targets<'a>(
                 add("subscription", &name, State::Missing, Some(change));
             }
         }
+
         for (group, topic) in offsets.keys() {
             if target.is_diwan() && abandoned.contains(group, topic) {
                 let state = State::Failed(format!(
@@ -190,6 +191,7 @@ impl Change<'_> {
                 let changes = topic.attributes.iter();
                 let changes = changes.map(|(key, value)| format!("+{key}={value}"));
                 let attributes = changes.collect::<Vec<_>>().join(",");
+
                 let fields = [
                     ("topic", &name as _),
                     ("defaultTopic", &"TBW102" as _),
@@ -229,6 +231,7 @@ impl Change<'_> {
                 }
             }
         }
+
         Ok(())
     }
 }

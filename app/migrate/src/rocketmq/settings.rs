@@ -116,6 +116,7 @@ impl TargetSettings<'_> {
             }
             format!("{wanted}; the target has {actual}")
         };
+
         Some(State::Omitted(description))
     }
 }

@@ -82,17 +82,20 @@ pub(super) async fn print_drain_status(
     )
     .await?;
     let is_drained = statuses.iter().all(|status| status.drained);
+
     if json {
         for status in &statuses {
             print_text(&format!("{}\n", serde_json::json!(status)));
         }
         return Ok(is_drained);
     }
+
     let heading = ["BROKER", "BACKLOG", "TIMERS", "RETRIES", "HALF", "STATE"];
     print_text(&format_table(
         &heading,
         &Vec::from_iter(statuses.iter().map(DrainStatus::row)),
     ));
+
     for status in &statuses {
         for line in status.details() {
             print_text(&(replace_control_chars(&format!("{}: {line}", status.broker)) + "\n"));
@@ -130,6 +133,7 @@ impl DrainStatus {
                 None => format!("{} has {messages} and no group with an offset", entry.topic),
             }
         });
+
         let uncounted = self.uncounted.iter();
         let uncounted =
             uncounted.map(|entry| format!("the figures are incomplete with {entry}=true"));
@@ -148,9 +152,11 @@ async fn read_broker_status(
         broker: broker.name.clone(),
         ..DrainStatus::default()
     };
+
     // The figures come from many requests. They are consistent if nothing is stored meanwhile.
     let before = write_position(broker).await?;
     let (topics, offsets) = (broker.topics().await?, broker.offsets().await?);
+
     if let Some(summary) = diwan_summary(broker).await? {
         (status.timers, status.half_messages) = (summary.timers, summary.half_messages);
         status.writable = has_writable_route(broker, &topics).await?;
@@ -160,6 +166,7 @@ async fn read_broker_status(
         let checked = offsets.get(&(HALF_GROUP.to_owned(), HALF_TOPIC.to_owned()));
         status.half_messages =
             messages_remaining(broker.queue_bounds(HALF_TOPIC, 0).await?, checked, 0);
+
         let permission = settings
             .get("brokerPermission")
             .and_then(|candidate| candidate.parse().ok());
@@ -171,9 +178,12 @@ async fn read_broker_status(
         let is_on = |key: &&str| settings.get(*key).is_some_and(|value| value == "true");
         status.uncounted = UNCOUNTED.into_iter().filter(is_on).collect();
     }
+
     count_unconsumed(broker, &topics, &offsets, abandoned, &mut status).await?;
+
     tokio::time::sleep(IDLE_CHECK_DURATION).await;
     status.active = write_position(broker).await? != before;
+
     let is_empty = status.figures() == [0; 4] && status.uncounted.is_empty();
     status.drained = is_empty && !status.writable && !status.active;
     Ok(status)
@@ -232,6 +242,7 @@ async fn count_timers(broker: &Broker, settings: &BTreeMap<String, String>) -> R
             number.map_err(|_| broker.invalid_response_error(format!("{key} is not a number")))?;
         Ok::<_, Error>(u64::try_from(number).unwrap_or(0))
     };
+
     let mut count = number("timerCongestNum")?.saturating_add(number("timerOffsetBehind")?);
     let levels = settings.get(DELAY_LEVELS);
     let levels =
@@ -275,6 +286,7 @@ async fn count_unconsumed(
             readers.entry(topic).or_default().push(reader);
         }
     }
+
     for (topic, config) in &topics.configs {
         let is_retry = topic.starts_with("%RETRY%") || topic.starts_with(REVIVE_PREFIX);
         let is_dead = topic.starts_with("%DLQ%") || topic == UNDECIDED_TOPIC;
@@ -282,6 +294,7 @@ async fn count_unconsumed(
             continue;
         }
         let readers = readers.remove(&**topic).unwrap_or(vec![(None, None)]);
+
         // A queue beyond the configured number may remain from an earlier configuration.
         let used = readers
             .iter()
@@ -293,6 +306,7 @@ async fn count_unconsumed(
         for queue in 0..count {
             bounds.push(broker.queue_bounds(topic, queue).await?);
         }
+
         for (group, offsets) in readers {
             let queues = (0..).zip(&bounds);
             let queues = queues.map(|(queue, bounds)| messages_remaining(*bounds, offsets, queue));

@@ -60,6 +60,7 @@ impl BalancerState {
         if let [only] = candidates {
             return only;
         }
+
         let index = match balancer {
             Balancer::Random | Balancer::Auto => {
                 select_weighted(&effective_weights(candidates, now), random())
@@ -105,6 +106,7 @@ impl BalancerState {
                 )
             })
             .collect();
+
         let mut cached = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         let ring = match &*cached {
             Some((cached_members, ring)) if *cached_members == members => ring.clone(),
@@ -118,6 +120,7 @@ impl BalancerState {
                 ring
             }
         };
+
         ring.owner(key).unwrap_or(0)
     }
 }
@@ -136,6 +139,7 @@ fn select_weighted(weights: &[u32], random: u64) -> usize {
     if total == 0 {
         return (random % weights.len() as u64) as usize;
     }
+
     let mut offset = random % total;
     for (index, weight) in weights.iter().enumerate() {
         match offset.checked_sub(u64::from(*weight)) {
@@ -156,10 +160,12 @@ fn select_weighted_round_robin(weights: &[u32], turn: usize) -> usize {
     if total == 0 || weights.windows(2).all(|pair| pair[0] == pair[1]) {
         return turn % weights.len();
     }
+
     let mut position = turn as u64 % total;
     let mut sorted = weights.to_vec();
     sorted.sort_unstable();
     let mut level = 0;
+
     // All passes between two adjacent weights are identical, so skip them in one step.
     for (lighter, &weight) in sorted.iter().enumerate() {
         let width = (sorted.len() - lighter) as u64;
@@ -198,6 +204,7 @@ fn is_local(ip: IpAddr) -> bool {
     if ip.is_loopback() {
         return true;
     }
+
     let mut cache = LOCAL_ADDRESSES
         .get_or_init(Mutex::default)
         .lock()

@@ -48,6 +48,7 @@ impl<'a> BoltAttempt<'a> {
         if call.oneway {
             frame.kind = Kind::Oneway { timeout_ms };
         }
+
         let head = RequestHead {
             service: &self.consumer.service,
             method: call.method,
@@ -56,6 +57,7 @@ impl<'a> BoltAttempt<'a> {
             deadline_remain_ms: options.send_deadline.then_some(timeout_ms),
             entries: self.entries,
         };
+
         let content = (call.content)(call.codec)
             .transpose()
             .map_err(CallError::Unsendable)?;
@@ -64,6 +66,7 @@ impl<'a> BoltAttempt<'a> {
         let signatures = call.signatures.iter().map(|signature| &**signature);
         write_request(out, frame, &head, signatures, encode, content.as_deref())
             .map_err(|error| CallError::Unsendable(error.to_string()))?;
+
         self.outgoing.record_request_size(out.len(), timings);
         Ok(())
     }

@@ -133,6 +133,7 @@ impl PendingCall {
     ) -> Result<(Self, CallFuture), Failure> {
         /// Longer timeouts would overflow the clock.
         const TIMEOUT_MAX: Duration = Duration::from_secs(1 << 30);
+
         let (reply, response) = oneshot::channel();
         let pending = Self {
             reply,
@@ -142,6 +143,7 @@ impl PendingCall {
             oneway: request.call.oneway,
             _permit: Self::acquire_permit(addr, permits)?,
         };
+
         let closed = move |_| Err(Failure::connection_closed(addr, &"the client has stopped"));
         Ok((
             pending,
@@ -175,6 +177,7 @@ impl PendingCall {
             () = self.reply.closed(), if !self.oneway => return false,
             outcome = tokio::time::timeout_at(self.deadline, exchange) => outcome,
         };
+
         let has_timed_out = outcome.is_err();
         let outcome = outcome.unwrap_or_else(|_| Err(self.timeout_failure()));
         self.complete(outcome);

@@ -116,6 +116,7 @@ impl ConsumerState {
         let outgoing = self
             .prepare_typed_call(method, hessian, &content, options, false)
             .map_err(failed)?;
+
         let decoders = Decoders::typed(&method.codecs, self.options.hessian);
         self.call(&outgoing, &decoders)
             .await
@@ -149,6 +150,7 @@ impl ConsumerState {
         let resources = method
             .resources
             .get_or_init(|| self.guard_resources(method.name, signatures));
+
         let call = Call {
             method: method.name,
             signatures: &method.signatures,
@@ -202,6 +204,7 @@ impl ConsumerState {
                 .iter()
                 .for_each(|argument| argument.encode(encoder))
         };
+
         let resources = self.guard_resources(method, signatures.iter().copied());
         let signatures: Vec<Cow<'_, str>> = signatures.iter().copied().map(Cow::from).collect();
         let call = Call {
@@ -216,6 +219,7 @@ impl ConsumerState {
             #[cfg(feature = "rest")]
             http: None,
         };
+
         let outgoing = self.prepare_call(call, resources, options);
         let reply = self
             .call(&outgoing, &Decoders::generic(self.options.hessian))
@@ -233,6 +237,7 @@ impl ConsumerState {
     ) -> Result<serde_json::Value, RpcError> {
         let signatures = std::iter::repeat_n("java.lang.Object", http.arguments.len());
         let resources = self.guard_resources(http.route, signatures);
+
         let call = Call {
             method: http.route,
             signatures: &[],
@@ -244,6 +249,7 @@ impl ConsumerState {
             oneway: false,
             http: Some(http),
         };
+
         let mut outgoing = self.prepare_call(call, resources, options);
         outgoing.can_handle = |endpoint| endpoint.provider.binding() == crate::Binding::Rest;
 
@@ -263,6 +269,7 @@ impl ConsumerState {
         let AdmittedCall {
             entries, timings, ..
         } = &mut admitted;
+
         let outcome = async {
             let mut attempts = self.start_attempts().await?;
             loop {
@@ -276,6 +283,7 @@ impl ConsumerState {
             }
         };
         let outcome = outcome.await;
+
         let has_thrown =
             matches!(&outcome, Ok((_, reply)) if !matches!(reply, MethodReply::Value(_)));
         let (addr, failure) = match &outcome {
@@ -292,6 +300,7 @@ impl ConsumerState {
         let mut timings = PhaseTimings::begin(|| "sync".into());
         let mut entries = self.run_filters(call)?;
         timings.end_phase(|details| &mut details.filters);
+
         let began_ns = diwan_call::instant_to_ns(started_at);
         let traced = ClientSpan::begin(&mut entries, began_ns);
         let resources = SharedResources(call.resources.clone());
@@ -303,6 +312,7 @@ impl ConsumerState {
             }
             return Err(refused);
         }
+
         Ok(AdmittedCall {
             started_at,
             timings,
@@ -326,6 +336,7 @@ impl ConsumerState {
             Some(traced) => traced.end(call.guarded, has_thrown, failure, addr, call.timings),
             None => drop(call.guarded),
         }
+
         for filter in self.options.filters.iter().rev() {
             filter.after(info, addr, failure, call.started_at.elapsed());
         }
@@ -398,10 +409,12 @@ impl ConsumerState {
         let kind = outcome.as_ref().err().map(|failure| failure.kind);
         self.selection
             .record_outcome(&self.options, &endpoint, kind);
+
         let failure = match outcome {
             Ok(reply) => return Some(Ok((addr, reply))),
             Err(failure) => failure.with_addr(addr),
         };
+
         // A request that was never sent does not count as a retry. Neither does the first busy
         // response, which every stopping server sends. Further free retries would add load to
         // overloaded servers.
@@ -420,6 +433,7 @@ impl ConsumerState {
             }
             _ => false,
         };
+
         if !is_free_retry {
             let repeatable = matches!(failure.kind, ErrorKind::Busy | ErrorKind::Timeout);
             if !repeatable || attempts.retries_left == 0 {
@@ -427,6 +441,7 @@ impl ConsumerState {
             }
             attempts.retries_left -= 1;
         }
+
         let (service, method, reason) = (&self.service, call.info.method, &failure.message);
         tracing::debug!(service, method, %addr, reason, "retrying the call");
         attempts.tried.push(endpoint);
@@ -444,6 +459,7 @@ impl ConsumerState {
     ) -> Result<MethodReply<T, E>, Failure> {
         let timeout = self.attempt_timeout(call, endpoint)?;
         let baggage = call.options.response_baggage.as_ref();
+
         let reply = match &endpoint.client {
             Transport::Bolt(client) => {
                 let peer = client.peer();
@@ -452,6 +468,7 @@ impl ConsumerState {
                 let frame = peer
                     .call(timeout, |out, id| attempt.write(out, id, timings))
                     .await?;
+
                 call.record_response_size(frame.bytes(), timings);
                 if let Some(baggage) = baggage {
                     baggage.fill_from_bolt_header(frame.frame().header);
@@ -466,6 +483,7 @@ impl ConsumerState {
                     timeout,
                 ))?;
                 call.record_request_size(bytes, timings);
+
                 let response = response.await?;
                 let bytes = match &response.body {
                     ResponseBody::Value(_, bytes)
@@ -480,6 +498,7 @@ impl ConsumerState {
                 decoders.decode_body(response.body)
             }
         };
+
         timings.end_phase(|details| &mut details.deserialization);
         reply
     }
@@ -506,16 +525,19 @@ impl ConsumerState {
                 "the provider list has not arrived yet, and a oneway call does not wait for it";
             return Err(Failure::new(ErrorKind::NoList, reason));
         }
+
         let began_ns = diwan_call::now_ns();
         let mut timings = PhaseTimings::begin(|| "oneway".into());
         let mut entries = self.run_filters(call)?;
         timings.end_phase(|details| &mut details.filters);
+
         let traced = ClientSpan::begin(&mut entries, began_ns);
         let sent = self.send_oneway(call, &entries, &mut timings);
         let (addr, failure) = match &sent {
             Ok(addr) => (Some(*addr), None),
             Err(failure) => (failure.addr, Some(failure.kind)),
         };
+
         let record = Record::until_now(began_ns, failure.is_some());
         call.resources.call_meter().record(&record);
         if let Some(traced) = traced {
@@ -533,6 +555,7 @@ impl ConsumerState {
     ) -> Result<SocketAddr, Failure> {
         let endpoint = self.select_provider(call, entries, &[], timings)?;
         let timeout = self.attempt_timeout(call, &endpoint)?;
+
         let sent = match &endpoint.client {
             Transport::Bolt(client) => {
                 let peer = client.peer();
@@ -547,6 +570,7 @@ impl ConsumerState {
                 queued.map(|(bytes, _response)| call.record_request_size(bytes, timings))
             }
         };
+
         let addr = endpoint.provider.addr;
         sent.map(|()| addr)
             .map_err(|failure| failure.with_addr(addr))
@@ -565,17 +589,20 @@ impl ConsumerState {
             target.is_none_or(|target| target == endpoint.provider.addr)
                 && (call.can_handle)(endpoint)
         };
+
         let routed = RoutedCall {
             method: call.info.method,
             entries: attachments::Entries(entries),
             arguments: call.call.hessian,
         };
+
         // A call that names its provider bypasses the registry's rules.
         let described = (&call.info, call.options.target.is_none().then_some(&routed));
         let selected =
             self.selection
                 .select(&self.options, described, &is_wanted, &call.key, tried);
         timings.end_phase(|details| &mut details.selection);
+
         let route = if self.selection.is_discovered() {
             "REGISTRY"
         } else {
@@ -603,6 +630,7 @@ impl ConsumerState {
                 .then_some(&endpoint.provider)?;
             provider.method_timeout(prefix, call.info.method)
         };
+
         let consumer_timeout =
             Some(self.options.timeout).filter(|timeout| *timeout != TIMEOUT_UNSET);
         let timeout = call
@@ -614,6 +642,7 @@ impl ConsumerState {
             .or_else(|| timeout_with_prefix(""))
             .or_else(|| endpoint.provider.timeout());
         let timeout = timeout.unwrap_or(TIMEOUT_DEFAULT);
+
         let Some(remaining) = time_until_caller_deadline() else {
             return Ok(timeout);
         };
@@ -644,12 +673,14 @@ impl ConsumerState {
         if !self.options.balancer.wants_key() {
             return String::new();
         }
+
         let mut bytes = Vec::new();
         encode(&mut Encoder::new(Dialect::Draft, &mut bytes));
         let mut decoder = Decoder::new(&bytes);
         let Ok(first) = decoder.value() else {
             return String::new();
         };
+
         let number = first.as_i64().map(|number| number.to_string());
         let bytes = || hex::encode(&bytes[..decoder.position()]);
         first
@@ -726,6 +757,7 @@ fn propagated_entries(options: &CallOptions) -> Entries {
                 .map(|(key, value)| (key.to_owned(), value.to_owned())),
         );
     }
+
     entries.extend(
         options
             .baggage

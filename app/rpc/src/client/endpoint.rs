@@ -120,6 +120,7 @@ pub(super) fn connect_to_provider(
     static CLIENTS: Pool<Client> = Mutex::new(BTreeMap::new());
     #[cfg(any(feature = "dubbo", feature = "triple", feature = "rest"))]
     static CHANNELS: Pool<dyn Channel> = Mutex::new(BTreeMap::new());
+
     let (addr, binding) = (provider.addr, provider.binding());
     match binding {
         Binding::Bolt => pooled_connection(&CLIENTS, provider, options, || {
@@ -157,15 +158,18 @@ fn pooled_connection<C: ?Sized>(
     if options.handler.is_some() || options.tls.is_some() || options.events.is_some() {
         return connect();
     }
+
     let binding = provider.binding();
     // HTTP requests also contain the host name, and depend on the server's variant.
     let http = (binding != Binding::Bolt).then(|| (&provider.host, provider.is_sofa()));
     let key = (provider.addr, format!("{binding} {http:?} {options:?}"));
+
     let mut pool = pool.lock().unwrap_or_else(PoisonError::into_inner);
     pool.retain(|_, client| client.strong_count() > 0);
     if let Some(client) = pool.get(&key).and_then(Weak::upgrade) {
         return Ok(client);
     }
+
     let client = connect()?;
     pool.insert(key, Arc::downgrade(&client));
     Ok(client)

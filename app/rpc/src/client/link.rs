@@ -81,6 +81,7 @@ impl<J: Job> Link<J> {
         serve: ServeFn<J>,
     ) -> Result<Self, SetupError> {
         let workers = shared_workers(addr)?;
+
         let connections = (0..options.connections.max(1)).map(|_| {
             let (sender, queue) = mpsc::unbounded_channel();
             let state = Arc::new(Mutex::new(PeerState::Connecting));
@@ -98,6 +99,7 @@ impl<J: Job> Link<J> {
             });
             (sender, state)
         });
+
         Ok(Self {
             addr,
             permits: Arc::new(Semaphore::new(
@@ -147,6 +149,7 @@ async fn maintain_connection<J: Job>(
     if options.lazy {
         jobs.put_back(jobs.next().await?);
     }
+
     let dialer = Dialer::new(options.limits);
     let mut backoff = options.reconnect.0;
     loop {
@@ -168,6 +171,7 @@ async fn maintain_connection<J: Job>(
             }
             Err(reason) => reason.to_string(),
         };
+
         tracing::debug!(%addr, reason, "no connection to a provider");
         set_state(PeerState::Down);
         let fail_jobs = async {
@@ -175,6 +179,7 @@ async fn maintain_connection<J: Job>(
                 job.fail(not_connected(addr, &reason));
             }
         };
+
         // The jitter keeps the consumers of a failed provider from reconnecting in step.
         let jitter = 0.5 + (diwan_random::random() % 500) as f64 / 1000.0;
         timeout(backoff.mul_f64(jitter), fail_jobs).await.err()?;

@@ -57,6 +57,7 @@ impl Provider {
             url: url.to_owned(),
             problem,
         };
+
         let (scheme, rest) = url.split_once("://").unwrap_or(("bolt", url));
         let binding = Binding::from_scheme(scheme).ok_or_else(|| {
             let schemes: Vec<&str> = Binding::ALL
@@ -68,12 +69,14 @@ impl Provider {
                 schemes.join(", ")
             ))
         })?;
+
         let (authority, query) = rest.split_once('?').unwrap_or((rest, ""));
         let authority = authority.trim_end_matches('/');
         let mut provider = Self::new(resolve_address(authority)?);
         if let Some((host, _)) = authority.rsplit_once(':') {
             provider.host = host.to_owned();
         }
+
         provider.attributes = query
             .split('&')
             .filter_map(|pair| pair.split_once('='))
@@ -84,6 +87,7 @@ impl Provider {
                 .attributes
                 .insert(PROTOCOL.to_owned(), scheme.to_owned());
         }
+
         let number = |key: &str| match provider.attributes.get(key) {
             None => Ok(None),
             Some(text) => text
@@ -95,6 +99,7 @@ impl Provider {
         let weight = number("weight")?.map_or(WEIGHT_DEFAULT, as_weight);
         let warmup_weight = number("warmupWeight")?.map(as_weight);
         let warmup = (number("startTime")?, number("warmupTime")?);
+
         provider.weight = weight;
         if let ((Some(start_ms), Some(warmup_ms)), Some(warmup_weight)) = (warmup, warmup_weight) {
             let until = Duration::from_millis(start_ms.saturating_add(warmup_ms));
@@ -182,6 +187,7 @@ impl Provider {
         if self.warmup_until.is_none_or(|until| now >= until) {
             return self.weight;
         }
+
         let Some((start, length)) = self.dubbo_warmup() else {
             return self.warmup_weight;
         };

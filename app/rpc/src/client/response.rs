@@ -60,6 +60,7 @@ impl Failure {
         let is_missing = ["RPC-020100010", "RPC-020100011"]
             .iter()
             .any(|code| message.starts_with(code));
+
         let kind = if retry_after(&message).is_some() {
             ErrorKind::Rejected
         } else if is_missing {
@@ -175,6 +176,7 @@ impl<T, E> Decoders<T, E> {
     /// Decodes the response of a binding other than Bolt.
     pub(super) fn decode_body(&self, body: ResponseBody) -> Result<MethodReply<T, E>, Failure> {
         let unreadable = |error: diwan_hessian::Error| Failure::unreadable(&error);
+
         match body {
             ResponseBody::Value(form, bytes) => {
                 let value = (self.value)(&mut form.decoder(&bytes, self.limits));
@@ -218,6 +220,7 @@ pub(super) fn decode_bolt_response<T, E>(
     let limits = decoders.limits;
     let frame = frame.frame();
     let is_json = frame.head.codec == code::JSON;
+
     let mut is_exception = false;
     let declared = read_response(
         &frame,
@@ -233,6 +236,7 @@ pub(super) fn decode_bolt_response<T, E>(
                 .map_err(diwan_sofarpc::Error::Content)
         },
     );
+
     let call_result = match declared {
         // If the exception is not of the declared type, decode it again as a generic `Throwable`.
         Err(_) if is_exception => {
@@ -247,6 +251,7 @@ pub(super) fn decode_bolt_response<T, E>(
         }
         outcome => outcome,
     };
+
     match call_result.map_err(|error| Failure::unreadable(&error))? {
         CallResult::Value(value) => Ok(MethodReply::Value(value)),
         CallResult::Exception(reply) => Ok(reply),
@@ -272,6 +277,7 @@ fn status_failure(code: u16, message: Option<String>) -> Failure {
         Some(Status::ConnectionClosed) => ErrorKind::ConnectionClosed,
         _ => ErrorKind::Server,
     };
+
     let name = status.map_or_else(|| format!("{code:#x}"), |status| format!("{status:?}"));
     Failure::new(
         kind,

@@ -55,6 +55,7 @@ mod tests {
         let full_ring = HashRing::new(names.iter().map(|name| (*name, POINTS_PER_PROVIDER)));
         let reduced_ring =
             HashRing::new(names[..2].iter().map(|name| (*name, POINTS_PER_PROVIDER)));
+
         let mut counts = [0; 3];
         for key in 0..3000 {
             let owner = full_ring.owner(&key.to_string()).unwrap();
@@ -67,6 +68,7 @@ mod tests {
                 );
             }
         }
+
         assert!(
             counts.iter().all(|count| (500..1600).contains(count)),
             "{counts:?}"

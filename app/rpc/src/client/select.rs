@@ -58,6 +58,7 @@ impl ProviderSelector {
             window_ends_ms: AtomicU64::new(window_ms),
             created_at: Instant::now(),
         };
+
         // Connect eagerly instead of on the first call.
         selection.endpoints(options)?;
         Ok(selection)
@@ -110,6 +111,7 @@ impl ProviderSelector {
         if endpoints.is_empty() {
             return Err(no_provider("no server offers the service"));
         }
+
         let allowed = |endpoint: &&Arc<Endpoint>| {
             is_wanted(endpoint)
                 && options
@@ -131,6 +133,7 @@ impl ProviderSelector {
         if routed.is_empty() {
             return Err(no_provider("the routing rules exclude every provider"));
         }
+
         // Order of preference: (0) available and not recently busy; (1) available; (2) believed to
         // be down, where an attempt yields a precise error; (3) already tried, which allows retries
         // with a single provider.
@@ -143,6 +146,7 @@ impl ProviderSelector {
             (false, true) => 3,
             (false, false) => 4,
         };
+
         // Rank each endpoint only once, because its connection state can change concurrently.
         let ranked: Vec<(u8, Arc<Endpoint>)> = routed
             .into_iter()
@@ -154,9 +158,11 @@ impl ProviderSelector {
         }
         let candidates = ranked.into_iter().filter(|(rank, _)| *rank == best);
         let candidates: Vec<_> = candidates.map(|(_, endpoint)| endpoint).collect();
+
         if !options.sticky {
             return Ok(self.choose(options, info, key, &candidates));
         }
+
         let mut sticky = self.sticky.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(existing) = sticky.upgrade()
             && candidates
@@ -165,6 +171,7 @@ impl ProviderSelector {
         {
             return Ok(existing);
         }
+
         let chosen = self.choose(options, info, key, &candidates);
         *sticky = Arc::downgrade(&chosen);
         Ok(chosen)
@@ -209,6 +216,7 @@ impl ProviderSelector {
         let Some(rule) = &options.tolerance else {
             return;
         };
+
         let failed = matches!(
             failure,
             Some(
@@ -219,6 +227,7 @@ impl ProviderSelector {
             )
         );
         endpoint.health.record(failed);
+
         let now_ms = self.created_at.elapsed().as_millis() as u64;
         let ends_ms = self.window_ends_ms.load(Relaxed);
         let next_ms = now_ms + rule.window.as_millis() as u64;
@@ -243,6 +252,7 @@ impl ProviderSelector {
                 return Ok(cached.endpoints.clone());
             }
         }
+
         let mut cached = self.cached.write().unwrap_or_else(PoisonError::into_inner);
         let endpoints = current
             .iter()
@@ -258,6 +268,7 @@ impl ProviderSelector {
                 Ok(Arc::new(Endpoint::new(provider.clone(), client)))
             })
             .collect::<Result<Endpoints, SetupError>>()?;
+
         *cached = CachedEndpoints {
             providers: current,
             endpoints: endpoints.clone(),

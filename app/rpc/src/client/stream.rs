@@ -91,6 +91,7 @@ impl Consumer {
             .prepare_typed_call(method, None, &|_| None, options, false)
             .map_err(failed)?;
         call.can_handle = |endpoint| triple_channel(endpoint).is_some();
+
         let mut admitted = inner.admit(&call).await.map_err(failed)?;
         let timeout = options
             .timeout
@@ -100,6 +101,7 @@ impl Consumer {
         let AdmittedCall {
             entries, timings, ..
         } = &mut admitted;
+
         let opened = async {
             let mut attempts = inner.start_attempts().await?;
             loop {
@@ -124,6 +126,7 @@ impl Consumer {
                 }
             }
         };
+
         let (addr, opened) = match opened.await {
             Ok(opened) => opened,
             Err(mut failure) => {
@@ -140,6 +143,7 @@ impl Consumer {
                 return Err(failed(failure));
             }
         };
+
         let open = OpenCall {
             consumer: inner.clone(),
             method: method.name,

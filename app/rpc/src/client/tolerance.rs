@@ -53,6 +53,7 @@ impl ToleranceRule {
             .iter()
             .map(|endpoint| endpoint.health.permille.load(Relaxed))
             .collect();
+
         for (endpoint, permille) in endpoints
             .iter()
             .zip(self.next_weight_shares(&counts, &previous))
@@ -70,6 +71,7 @@ impl ToleranceRule {
             let wanted = f64::from(self.calls_min) * f64::from(permille) / f64::from(PERMILLE_FULL);
             calls > 0 && f64::from(calls) >= wanted
         };
+
         let measured = || {
             counts
                 .iter()
@@ -81,11 +83,13 @@ impl ToleranceRule {
         if calls == 0 {
             return previous.to_vec();
         }
+
         let average = errors as f64 / calls as f64;
         let mut degraded = previous
             .iter()
             .filter(|permille| **permille < PERMILLE_FULL)
             .count();
+
         let next_share = |(&(calls, errors), &permille): (&(u32, u32), &u32)| {
             if !has_enough_calls(calls, permille) {
                 return permille;
@@ -103,6 +107,7 @@ impl ToleranceRule {
             }
             permille
         };
+
         counts.iter().zip(previous).map(next_share).collect()
     }
 }
@@ -122,6 +127,7 @@ mod tests {
         assert_eq!(share, [50, 1000, 1000, 1000, 1000, 1000, 1000, 1000]);
         share = RULE().next_weight_shares(&counts, &share);
         assert_eq!(share[0], 2);
+
         // The provider is healthy again, and gets only a few calls because of its low weight.
         let healthy_counts = [(1, 0), good, good, good, good, good, good, good];
         for expected in [4, 8, 16, 32, 64, 128, 256, 512, 1000, 1000] {

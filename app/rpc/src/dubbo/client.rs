@@ -59,6 +59,7 @@ impl Channel for DubboChannel {
         let (service, call) = (request.service, request.call);
         let encode = call.required_hessian()?;
         let (pending, response) = PendingCall::new(self.0.addr, &self.0.permits, request)?;
+
         let version = service.version.unwrap_or(NO_VERSION);
         let head = RequestHead {
             protocol: PROTOCOL_VERSION.into(),
@@ -66,6 +67,7 @@ impl Channel for DubboChannel {
             version: version.into(),
             method: call.method.into(),
         };
+
         let timeout_ms = request
             .timeout
             .as_millis()
@@ -76,6 +78,7 @@ impl Channel for DubboChannel {
             .trace()
             .map(|trace| (trace.to_dubbo(), trace.to_http()));
         let trace = trace.iter().flat_map(|(sofa, [_, _, w3c, _])| [sofa, w3c]);
+
         let binding_attachments = [
             ("path", Some(service.interface)),
             ("interface", Some(service.interface)),
@@ -98,6 +101,7 @@ impl Channel for DubboChannel {
                 }))
                 .chain(token)
                 .chain(trace.map(|(key, value)| (*key, value.as_str())));
+
         let types = jvm_descriptor(call.signatures.iter().map(|signature| &**signature));
         let uses_fastjson2 = request.uses_fastjson2();
         let encode = |encoder: &mut Encoder<'_>| {
@@ -144,6 +148,7 @@ fn serve_connection(
         heartbeats_max: options.heartbeat_failures_max,
         heartbeats: (Instant::now(), 0),
     };
+
     tokio::task::spawn_local(socket.run(|_| Box::new(session)));
     Box::pin(async move { retired.await.ok() })
 }
@@ -187,13 +192,16 @@ impl ClientSession {
         if bytes > self.connection.limits().outbox_bytes_max {
             return call.complete(Err(CallError::SendBufferFull { addr, bytes }.into()));
         }
+
         if !call.oneway && call.deadline <= now || call.is_abandoned() {
             let failure = call.timeout_failure();
             return call.complete(Err(failure));
         }
+
         self.last_id += 1;
         set_id(&mut frame, self.last_id);
         self.connection.write(|outbox| outbox.push(frame));
+
         if !call.oneway {
             self.deadlines.insert((call.deadline, self.last_id));
             self.pending.insert(self.last_id, call);
@@ -247,6 +255,7 @@ impl Session for ClientSession {
                 None => self.intake = None,
             }
         }
+
         while let Some(&(_, id)) = self
             .deadlines
             .first()
@@ -254,10 +263,12 @@ impl Session for ClientSession {
         {
             self.complete(id, |call| Err(call.timeout_failure()));
         }
+
         if self.intake.is_none() && self.pending.is_empty() {
             // A stopping Java provider waits until its consumers have disconnected.
             self.connection.close(CloseReason::Requested);
         }
+
         let heartbeat = self.send_heartbeat_if_due(now)?;
         Ok(Some(
             self.deadlines
@@ -293,11 +304,13 @@ fn decode_response(frame: &Frame<'_>, status: u8) -> Result<Response, Failure> {
         depth_max: 1 << 16,
         elements_max: u32::MAX,
     };
+
     let mut entries = Vec::new();
     let result = read_result(&body, limits, |key, value| {
         entries.push((key.into(), value.into()))
     });
     let result = result.map_err(|error| Failure::unreadable(&error))?;
+
     let body = match result.kind {
         ResultKind::Value => ResponseBody::Value(form, result.value.to_vec()),
         ResultKind::Exception => ResponseBody::Exception(form, result.value.to_vec()),
@@ -311,11 +324,13 @@ fn classify_error_response(status: u8, message: &str) -> Failure {
     if diwan_failure.kind != ErrorKind::Server {
         return diwan_failure;
     }
+
     let lines = message
         .lines()
         .map(str::trim)
         .filter(|line| !line.starts_with("at "));
     let summary = lines.take(4).collect::<Vec<_>>().join(" ");
+
     let has_status = |expected: Status| status == expected as u8;
     // Java reports an unknown service, version or method like arguments that it cannot decode
     // (`apache/dubbo:dubbo-rpc/dubbo-rpc-dubbo/.../{DecodeableRpcInvocation,DubboProtocol}.java`).
@@ -328,6 +343,7 @@ fn classify_error_response(status: u8, message: &str) -> Failure {
             format!("Cannot find invoke method for these arguments, or its service: {summary}");
         return Failure::new(ErrorKind::NotFound, message);
     }
+
     let kind = if has_status(Status::ServiceNotFound)
         || has_status(Status::ServiceError) && message.contains("Not found exported service")
     {

@@ -22,6 +22,7 @@ fn receive_frames(
     mut handle: impl FnMut(Result<Frame<'_>, OversizedFrame>),
 ) -> Result<Received, CloseReason> {
     let (mut received, mut frames) = (Received::default(), 0);
+
     while received.wanted == 0 && received.skip == 0 {
         let rest = &input[received.consumed..];
         match decode(rest, frame_bytes_max)
@@ -44,6 +45,7 @@ fn receive_frames(
                 } else {
                     handle(Ok(frame));
                 }
+
                 received.consumed += bytes;
                 frames += 1;
             }
@@ -57,6 +59,7 @@ fn receive_frames(
             }
         }
     }
+
     Stats::add(&connection.stats().frames_in, frames);
     Ok(received)
 }

@@ -84,6 +84,7 @@ impl ServerSession {
             reply.reject(Rejection::Busy, "too many requests are in flight");
             return;
         }
+
         let (form, body) = match hessian_body(&frame, self.dispatcher.limits) {
             Ok(converted) => converted,
             Err(reason) => {
@@ -91,6 +92,7 @@ impl ServerSession {
                 return;
             }
         };
+
         let (header, mut group, mut timeout_ms) =
             (&mut self.header, Cow::Borrowed(""), None::<u64>);
         header.clear();
@@ -107,6 +109,7 @@ impl ServerSession {
                 _ => {}
             }
         });
+
         let request = match read {
             Ok(request) => request,
             Err(error) => {
@@ -114,6 +117,7 @@ impl ServerSession {
                 return;
             }
         };
+
         reply.accepts_attachments = request.accepts_attachments();
         // Nothing waits for a oneway request, so it has no deadline.
         let timeout = timeout_ms
@@ -121,6 +125,7 @@ impl ServerSession {
             .map(Duration::from_millis);
         let context = Context::from_attachments(header, now, timeout);
         header.shrink_to(4096);
+
         let call = Invocation {
             service: ServiceKey::new(&request.head.path, &request.head.version, &group),
             method: &request.head.method,
@@ -163,6 +168,7 @@ impl Session for ServerSession {
                 .write(|outbox| write_readonly(outbox.buffer(), 0));
             self.accepts_until = Some(now + READONLY_GRACE);
         }
+
         if self.accepts_until.is_some_and(|until| now >= until) {
             // A consumer that ignores the event must not keep the server running.
             self.connection.set_may_end_any_time();
@@ -229,10 +235,12 @@ impl DubboReply {
         } else {
             &[]
         };
+
         let attachments = entries
             .iter()
             .map(|(key, value)| (plain_response_key(key), value.as_str()));
         let (id, attachments): (_, Vec<_>) = (self.head.id, attachments.collect());
+
         if self.head.serialization != FASTJSON2 {
             let encode = |encoder: &mut Encoder<'_>| value.encode(encoder);
             return Ok(self.send(|out| write_result(out, id, kind, encode, &attachments)));

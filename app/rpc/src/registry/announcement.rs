@@ -105,6 +105,7 @@ impl Announcement {
             // Writing into a string cannot fail.
             let _ = write!(text, "&{key}={value}");
         };
+
         put("serialization", &self.serialization);
         put("weight", &self.weight);
         let timeout_ms = self.timeout.map(|timeout| timeout.as_millis());
@@ -114,6 +115,7 @@ impl Announcement {
         if let Some(app) = app {
             put("appName", &app);
         }
+
         put("p", &1);
         put("v", &"4.0");
         put("_SERIALIZETYPE", &self.serialization);
@@ -124,6 +126,7 @@ impl Announcement {
         if let Some(app) = app {
             put("app_name", &app);
         }
+
         if let Some(warmup) = self.warmup {
             put("warmupTime", &warmup.time.as_millis());
             put("warmupWeight", &warmup.weight);
@@ -155,6 +158,7 @@ const OLD_KEYS: [(&str, &str); 6] = [
 pub(super) fn parse_provider_entry(data: &str) -> Result<Provider, SetupError> {
     let (body, query) = data.split_once('?').unwrap_or((data, ""));
     let (scheme, _) = split_scheme(body);
+
     let mut pairs: BTreeMap<&str, &str> = query
         .split('&')
         .filter_map(|pair| pair.trim().split_once('='))
@@ -164,6 +168,7 @@ pub(super) fn parse_provider_entry(data: &str) -> Result<Provider, SetupError> {
             pairs.entry(new).or_insert(value);
         }
     }
+
     // 13 is TR, the protocol before Bolt.
     let scheme = match (scheme, pairs.get("p")) {
         (Some(scheme), _) => scheme,
@@ -179,6 +184,7 @@ pub(super) fn parse_provider_entry(data: &str) -> Result<Provider, SetupError> {
             ),
         });
     }
+
     let pairs: Vec<String> = pairs
         .iter()
         .map(|(key, value)| format!("{key}={value}"))
@@ -242,6 +248,7 @@ mod tests {
             attributes: [("zone".to_owned(), "east".to_owned())].into(),
             ..Announcement::default()
         };
+
         let provider =
             parse_provider_entry(&announcement.format_entry("127.0.0.1", 1, None, 1000)).unwrap();
         assert_eq!(provider.addr, "127.0.0.1:1".parse().unwrap());

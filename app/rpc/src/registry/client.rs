@@ -161,6 +161,7 @@ impl RegistryClient {
                 problem: "a registry needs at least one address".to_owned(),
             });
         };
+
         let (inputs, input_receiver) = mpsc::unbounded_channel();
         let lists = ProviderLists::default();
         let stats = Arc::new(RegistryStats::default());
@@ -173,6 +174,7 @@ impl RegistryClient {
             registry,
             is_zookeeper: matches!(options.servers, Servers::ZooKeeper(_)),
         };
+
         let workers = Workers::shared().map_err(|error| SetupError::Io {
             addr: shared.registry.clone(),
             error,
@@ -184,6 +186,7 @@ impl RegistryClient {
             let driver = Driver::new(options, inputs, lists, stats);
             workers.spawn(0, move || driver.run(input_receiver));
         }
+
         Ok(Self {
             shared: Arc::new(shared),
         })
@@ -216,12 +219,14 @@ impl RegistryClient {
         } else {
             announcement.format_entry(&host, port, app, unix_ms())
         };
+
         let id = new_registration_id();
         let _ = self.shared.inputs.send(Input::Register {
             id: id.clone(),
             service: service.to_owned(),
             wanted: Purpose::Publish(data),
         });
+
         Ok(Publication {
             id,
             service: service.to_owned(),
@@ -245,6 +250,7 @@ impl Discovery for RegistryClient {
                 has_list: false,
             }
         });
+
         let mut receiver = listed.sender.subscribe();
         if listed.has_list {
             receiver.mark_changed();
@@ -276,6 +282,7 @@ impl Publication {
         let (done_sender, done_receiver) = oneshot::channel();
         self.unregister(Some(done_sender));
         let address = self.address.clone();
+
         async move {
             if !done_receiver.await.unwrap_or(false) {
                 return false;
@@ -286,6 +293,7 @@ impl Publication {
                     .map(|provider| (provider.host.as_str(), provider.addr.port()));
                 !addresses.any(|(host, port)| (host, port) == (address.0.as_str(), address.1))
             };
+
             // An error means that the registry client has stopped.
             if list.changed().await.is_ok() {
                 let _ = list.wait_for(is_gone).await;

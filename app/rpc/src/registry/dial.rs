@@ -91,8 +91,10 @@ mod tests {
         assert_eq!(dial.next_step(), ConnectStep::Ask);
         dial.set_servers(vec![addr(1), addr(2), addr(3)], 1);
         assert_eq!(dial.next_step(), ConnectStep::Connect(addr(2)));
+
         dial.on_connected();
         assert!(dial.on_connection_lost(addr(2), u64::MAX) <= RECONNECT_JITTER_MAX);
+
         let mut tried = vec![];
         while let ConnectStep::Connect(addr) = dial.next_step() {
             tried.push(addr);

@@ -93,6 +93,7 @@ impl Driver {
             snapshot_after: options.snapshot_after,
             ..Config::default()
         };
+
         let (display, saved) = ListPublisher::new(&options, inputs.clone(), lists, stats);
         Self {
             state: RegistryStateMachine::new(config, saved),
@@ -114,6 +115,7 @@ impl Driver {
             if self.abandoned && self.is_unused() {
                 return;
             }
+
             let wait = self.time_until_next_deadline();
             if let Ok(Some(input)) = timeout(wait, inputs.recv()).await {
                 self.handle_input(input);
@@ -141,6 +143,7 @@ impl Driver {
             LinkState::Waiting(until) => Some(until),
             _ => None,
         };
+
         let now = self.started_at.elapsed();
         let check = self.abandoned.then_some(now + ABANDONED_CHECK_INTERVAL);
         let deadlines = [
@@ -157,6 +160,7 @@ impl Driver {
 
     fn handle_input(&mut self, input: Input) {
         let now = self.now();
+
         match input {
             Input::Register {
                 id,
@@ -204,27 +208,32 @@ impl Driver {
     fn advance(&mut self) {
         let now = self.now();
         self.state.advance(now);
+
         if let LinkState::Waiting(until) = self.link
             && until <= now.monotonic
         {
             self.take_connect_step();
         }
+
         if let LinkState::Connected(client) = &self.link {
             for (ticket, request) in self.state.take_due_requests(now) {
                 send_registration(client, ticket, request, self.inputs.clone());
             }
         }
+
         for shown in self.state.take_changed_lists() {
             self.display.deliver_list(shown);
         }
         for event in self.state.take_events() {
             self.display.emit_event(&event);
         }
+
         for (id, is_confirmed) in self.state.take_ended() {
             if let Some(done_sender) = self.deregistration_waiters.remove(&id) {
                 let _ = done_sender.send(is_confirmed);
             }
         }
+
         self.display
             .write_snapshot_if_due(self.state.lists(), now.monotonic);
     }
@@ -271,12 +280,14 @@ impl Driver {
                 .emit_event(&RegistryEvent::NoServers { reason });
             Vec::new()
         });
+
         let wait = if servers.is_empty() {
             // Retry the previously known servers after a backoff.
             self.dial.on_attempt_failed(random())
         } else {
             Duration::ZERO
         };
+
         self.dial.set_servers(servers, random());
         self.link = LinkState::Waiting(now.monotonic + wait);
     }
@@ -286,10 +297,12 @@ impl Driver {
         let number = self.connection;
         let inputs = self.inputs.clone();
         let event_sender = self.inputs.clone();
+
         let handler: HandlerFactory = Arc::new(move || {
             let inputs = inputs.clone();
             Rc::new(PushHandler { number, inputs }) as Rc<dyn Handler>
         });
+
         let options = ClientOptions {
             connections: 1,
             lazy: false,
@@ -299,6 +312,7 @@ impl Driver {
             })),
             ..self.options.connection.clone()
         };
+
         // This task runs on the first shared worker, so put its connection on the same one.
         match Workers::shared() {
             Ok(workers) => {
@@ -322,6 +336,7 @@ impl Driver {
                         return;
                     }
                 }
+
                 self.dial.on_connected();
                 self.display.emit_event(&RegistryEvent::Connected { addr });
                 self.state.on_connected(now);

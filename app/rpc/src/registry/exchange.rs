@@ -34,6 +34,7 @@ pub(super) fn send_registration(
         let written = writer.finish();
         written.map_err(|error| CallError::Unsendable(error.to_string()))
     });
+
     tokio::task::spawn_local(async move {
         let result = call.await.map_err(|error| error.to_string());
         let _ = inputs.send(Input::Answered(
@@ -66,6 +67,7 @@ impl Handler for PushHandler {
             mut responder,
             ..
         } = incoming;
+
         let input = match Push::decode(frame.class, frame.head.codec, frame.content) {
             Ok((push, codec)) => {
                 // Acknowledge regardless of the content, because resending the same push would not
@@ -79,6 +81,7 @@ impl Handler for PushHandler {
                 let _ = responder.send(Status::Success, class, |writer| {
                     acknowledgement.encode(codec, writer.content());
                 });
+
                 match push {
                     Push::ReceivedData(push) => Input::Pushed(self.number, push),
                     other => {
@@ -96,6 +99,7 @@ impl Handler for PushHandler {
                 Input::PushRefused(error.to_string())
             }
         };
+
         let _ = self.inputs.send(input);
     }
 }

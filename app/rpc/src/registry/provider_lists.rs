@@ -50,6 +50,7 @@ impl ListPublisher {
             snapshot_at: None,
             is_writing: false,
         };
+
         let saved = options.snapshot.as_ref().map(|path| {
             snapshot::read_snapshot(path).unwrap_or_else(|error| {
                 publisher.emit_event(&snapshot_failed(path, error.to_string()));
@@ -85,10 +86,12 @@ impl ListPublisher {
         let number = self.list_numbers.entry(service.clone()).or_default();
         *number += 1;
         let number = *number;
+
         if !instances.iter().any(|data| needs_lookup(data)) {
             let (providers, unreadable) = parse_providers(&instances);
             return self.publish(&service, providers, unreadable);
         }
+
         let inputs = self.inputs.clone();
         tokio::task::spawn_blocking(move || {
             let (providers, unreadable) = parse_providers(&instances);
@@ -125,12 +128,14 @@ impl ListPublisher {
         let Some(path) = self.snapshot.clone() else {
             return;
         };
+
         if lists.has_changed_snapshot() {
             self.snapshot_at.get_or_insert(now + SNAPSHOT_DELAY);
         }
         if self.is_writing || self.snapshot_at.take_if(|due| *due <= now).is_none() {
             return;
         }
+
         if let Some(lists) = lists.changed_snapshot().cloned() {
             self.is_writing = true;
             let inputs = self.inputs.clone();

@@ -37,6 +37,7 @@ async fn query_endpoint(endpoint: &str, query: &str) -> Result<Vec<SocketAddr>, 
         Origin::plain(endpoint),
     );
     let limits = Limits::new(QUERY_TIMEOUT, RESPONSE_BYTES_MAX);
+
     for path in PATHS {
         let request = Request::get(format!("{path}?{query}")).header("Accept", "*/*");
         let response = client.send(&origin, request, Default::default(), limits);
@@ -53,6 +54,7 @@ async fn query_endpoint(endpoint: &str, query: &str) -> Result<Vec<SocketAddr>, 
             status => return Err(format!("status {}", status.as_u16())),
         }
     }
+
     Err("not a registry endpoint: the server list was not found".to_owned())
 }
 
@@ -60,12 +62,14 @@ async fn query_endpoint(endpoint: &str, query: &str) -> Result<Vec<SocketAddr>, 
 pub(super) async fn resolve_servers(names: Vec<&str>) -> Result<Vec<SocketAddr>, String> {
     let mut servers = Vec::new();
     let mut error_text = "the server list is empty".to_owned();
+
     for name in names {
         match lookup_host(name).await {
             Ok(addrs) => servers.extend(addrs.take(1)),
             Err(error) => error_text = format!("{name}: {error}"),
         }
     }
+
     if servers.is_empty() {
         Err(error_text)
     } else {
@@ -96,6 +100,7 @@ mod tests {
     ) -> (String, tokio::task::JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();
+
         let requests = tokio::spawn(async move {
             let mut requests = Vec::new();
             for response in responses {
@@ -118,6 +123,7 @@ mod tests {
             "HTTP/1.1 200 OK\r\nX: y\r\n\r\n127.0.0.1:9600;127.0.0.2:9600",
         ])
         .await;
+
         let unreachable = "127.0.0.1:1".to_owned();
         let servers = fetch_server_list(&[unreachable, addr], "zone=Z")
             .await
@@ -151,6 +157,7 @@ mod tests {
             let error = fetch_server_list(&[addr], "").await.unwrap_err();
             assert!(error.contains(error_text), "{error}");
         }
+
         let (addr, _) =
             start_mock_endpoint(&["HTTP/1.1 404 N\r\n\r\n", "HTTP/1.1 404 N\r\n\r\n"]).await;
         assert!(

@@ -25,6 +25,7 @@ pub(super) fn read_snapshot(path: &Path) -> io::Result<BTreeMap<String, Vec<Stri
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
         file => file?,
     };
+
     let mut text = Vec::new();
     file.take(BYTES_MAX + 1).read_to_end(&mut text)?;
     let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
@@ -33,6 +34,7 @@ pub(super) fn read_snapshot(path: &Path) -> io::Result<BTreeMap<String, Vec<Stri
             "the snapshot is larger than {BYTES_MAX} bytes"
         )));
     }
+
     let snapshot: Snapshot =
         serde_json::from_slice(&text).map_err(|error| invalid(error.to_string()))?;
     if snapshot.format != FORMAT {
@@ -56,6 +58,7 @@ pub(super) fn write_snapshot(
     if let Some(directory) = path.parent() {
         fs::create_dir_all(directory)?;
     }
+
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{}", std::process::id()));
     let temporary = path.with_file_name(name);
@@ -63,6 +66,7 @@ pub(super) fn write_snapshot(
     serde_json::to_writer_pretty(&mut file, &snapshot)?;
     file.flush()?;
     file.sync_all()?;
+
     fs::rename(&temporary, path)
 }
 
@@ -75,6 +79,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("below/snapshot.json");
         assert_eq!(read_snapshot(&path).unwrap(), BTreeMap::new());
+
         let lists: BTreeMap<_, _> =
             [("s:1.0".to_owned(), vec!["127.0.0.1:1?p=1".to_owned()])].into();
         for _ in 0..2 {
@@ -83,6 +88,7 @@ mod tests {
         }
         let files = fs::read_dir(path.parent().unwrap()).unwrap().count();
         assert_eq!(files, 1, "nothing else is left");
+
         for corrupt in ["", "{\"format\":1", "{\"format\":2,\"services\":{}}", "\0"] {
             fs::write(&path, corrupt).unwrap();
             assert_eq!(

@@ -100,6 +100,7 @@ impl RestChannel {
     ) -> Result<(http::Request<Full<Bytes>>, ResponseStyle), String> {
         let (call, service, shape) = (request.call, request.service, request.call.shape);
         let arguments = json_arguments(call)?;
+
         // A generic call can name a route in place of a method.
         let route = shape
             .route
@@ -108,6 +109,7 @@ impl RestChannel {
             .map(|text| Route::parse(text, shape.parameters, arguments.len()))
             .transpose()?;
         let lists = call.http.map_or(ListStyle::Json, |_| ListStyle::Repeated);
+
         let (verb, uri, body) = match &route {
             None => (
                 "POST",
@@ -134,6 +136,7 @@ impl RestChannel {
                 )
             }
         };
+
         let mut builder = http::Request::builder()
             .method(verb)
             .uri(uri)
@@ -150,6 +153,7 @@ impl RestChannel {
             .header(ACCEPT, accepted)
             .body(Full::from(body))
             .map_err(|error| error.to_string())?;
+
         let fields = built.headers_mut();
         // Baggage must not be able to redirect the call.
         let is_unreserved = |key: &str| !key.to_ascii_lowercase().contains("-service-");
@@ -168,6 +172,7 @@ impl RestChannel {
                 .map(|trace| trace.to_any_http())
                 .unwrap_or_default(),
         );
+
         let timeout_ms = request.timeout.as_millis().max(1).to_string();
         let service_headers = [
             (VERSION, service.version.unwrap_or_default()),
@@ -212,6 +217,7 @@ impl Channel for RestChannel {
             .build_request(request)
             .map_err(|reason| Failure::unsendable(&reason))?;
         let bytes = hyper::body::Body::size_hint(built.body()).lower() as usize;
+
         let (pending, response) = PendingCall::new(self.pool.addr, &self.permits, request)?;
         let pool = self.pool.clone();
         self.workers.spawn_connection(move |_| async move {
@@ -281,10 +287,12 @@ impl ResponseStyle {
             .as_str()
             .map_or_else(|| text().into_owned(), str::to_owned);
         message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
+
         if let Some(kind) = headers::marked_kind(&head.headers) {
             return Err(Failure::new(kind, message));
         }
         let message = format!("HTTP status {}: {message}", head.status.as_u16());
+
         // The method behind a route can return any status, so none proves that it was not executed.
         let kind = match head.status {
             StatusCode::NOT_FOUND if !self.has_route => Some(ErrorKind::NotFound),
@@ -340,12 +348,14 @@ impl Pool {
                 return Ok(idle);
             }
         }
+
         let (dialer, options) = (Dialer::new(self.options.limits), &self.options);
         let dialed = dialer
             .connect(self.addr, options.tls.as_ref(), options.connect_timeout)
             .await;
         self.lock().failed_at = dialed.is_err().then(Instant::now);
         let socket = dialed.map_err(|reason| self.not_connected(&reason))?;
+
         let (sender, connection) = handshake(TokioIo::new(socket))
             .await
             .map_err(|error| self.not_connected(&error))?;
@@ -365,6 +375,7 @@ impl Pool {
             }
             Err(error) => return Err(Failure::connection_closed(self.addr, &error.into_error())),
         };
+
         let body = match Limited::new(body, self.options.session.frame_bytes_max)
             .collect()
             .await
@@ -375,6 +386,7 @@ impl Pool {
             }
             Err(error) => return Err(Failure::connection_closed(self.addr, &error)),
         };
+
         let mut state = self.lock();
         if state.idle.len() < IDLE_CONNECTIONS_MAX {
             state.idle.push((sender, Instant::now()));

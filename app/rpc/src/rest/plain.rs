@@ -15,6 +15,7 @@ pub(super) fn to_json(
     encoder.write_constant_names();
     encode(&mut encoder);
     drop(encoder);
+
     let values = Decoder::with(&bytes, Some(Dialect::Final), Limits::default()).values(count);
     Ok(values
         .map_err(|error| error.to_string())?

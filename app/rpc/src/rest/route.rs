@@ -84,6 +84,7 @@ impl<'a> Template<'a> {
                 }
             }
         }
+
         text.is_empty().then_some(parameters)
     }
 
@@ -155,6 +156,7 @@ impl<'a> Route<'a> {
                 unused.len()
             ));
         }
+
         Ok(Self {
             verb,
             segments,
@@ -257,6 +259,7 @@ mod tests {
                 "{route}"
             );
         }
+
         let route = Route::parse("PUT /a/{id}?n={1}", &[("id", true)], 3).unwrap();
         assert_eq!(route.body, Some(2));
         assert_eq!(
@@ -265,6 +268,7 @@ mod tests {
                 .unwrap(),
             "/a/x%2Fy"
         );
+
         assert!(
             route
                 .expand(&[json!(".."), json!(1)], ListStyle::Json)

@@ -80,6 +80,7 @@ impl Protocol for Rest {
                 routes.extend(route.map(|route| (route, service, method)));
             }
         }
+
         routes.sort_by_cached_key(|(route, ..)| route.precedence());
         Box::new(RestWorker(Rc::new(Router { dispatcher, routes })))
     }
@@ -99,16 +100,19 @@ impl ProtocolWorker for RestWorker {
 async fn serve_connection(socket: Socket, router: Rc<Router>) -> CloseReason {
     let connection = socket.connection().clone();
     connection.set_not_releasable();
+
     let service = hyper::service::service_fn(|request| {
         let (router, connection) = (router.clone(), connection.clone());
         async move { Ok::<_, Infallible>(router.handle(request, &connection).await) }
     });
+
     let mut builder = hyper::server::conn::http1::Builder::new();
     // The timeout includes the wait for the next request.
     builder
         .timer(TokioTimer::new())
         .header_read_timeout(connection.limits().idle_timeout);
     let mut http = pin!(builder.serve_connection(TokioIo::new(socket), service));
+
     // hyper does not limit the time for which a client can leave a response unread.
     let mut stalled = None;
     poll_fn(|cx| {
@@ -116,6 +120,7 @@ async fn serve_connection(socket: Socket, router: Rc<Router>) -> CloseReason {
         if instruction.is_some() {
             http.as_mut().graceful_shutdown();
         }
+
         match http.as_mut().poll(cx) {
             Poll::Ready(Err(error)) if error.is_parse() => {
                 Stats::add(&connection.stats().framing_lost, 1);
@@ -171,6 +176,7 @@ impl Router {
     ) -> Response {
         Stats::add(&connection.stats().frames_in, 1);
         let has_room = connection.has_room();
+
         let (sender, response) = oneshot::channel();
         let mut reply = RestReply {
             sender: Some(sender),
@@ -179,6 +185,7 @@ impl Router {
             has_route: false,
             returns_text: false,
         };
+
         let (head, body) = request.into_parts();
         let body = if has_room {
             self.read_body(body, connection).await
@@ -189,6 +196,7 @@ impl Router {
                 "too many requests are in flight".to_owned(),
             ))
         };
+
         match body.and_then(|body| self.match_request(&head, &body)) {
             Ok(matched) => self.dispatch(&head, matched, reply),
             Err((rejection, status, message)) => reply.fail(rejection, status, &message),
@@ -215,9 +223,11 @@ impl Router {
                 format!("the request exceeds the limit of {limit} bytes"),
             )
         };
+
         if body.size_hint().lower() > limit as u64 {
             return Err(too_large());
         }
+
         match timeout(
             connection.limits().frame_timeout,
             Limited::new(body, limit).collect(),
@@ -255,6 +265,7 @@ impl Router {
                 header(GROUP, "rest-service-group"),
             )
         };
+
         let path = head.uri.path();
         let mut has_other_verb = false;
         for (route, service, method) in &self.routes {
@@ -280,12 +291,14 @@ impl Router {
                 });
             }
         }
+
         let (interface, name) = path
             .trim_start_matches('/')
             .split_once('/')
             .unwrap_or((path, ""));
         let key = key_of(interface);
         let entry = self.dispatcher.find_by_key(key);
+
         if entry.map_or(has_other_verb, |_| head.method != Method::POST) {
             return Err((
                 Rejection::NotFound,
@@ -293,6 +306,7 @@ impl Router {
                 format!("{path} does not support {}", head.method),
             ));
         }
+
         let (found, arguments) = match entry.filter(|entry| entry.find_by_name(name).is_some()) {
             Some(entry) => listed_arguments(entry, name, body)
                 .map(|(method, arguments)| (Some((method, true)), arguments))?,
@@ -311,6 +325,7 @@ impl Router {
             .map(Duration::from_millis);
         let context =
             headers::context_from_headers(&head.headers, reply.connection().now(), timeout);
+
         let MatchedRequest {
             target,
             mut arguments,
@@ -320,6 +335,7 @@ impl Router {
         let method = target.found.map(|(method, _)| method);
         reply.returns_text =
             has_route && method.is_some_and(|method| method.info.shape.returns_text);
+
         let Some(method) = method.filter(|method| method.info.has_hessian && !method.info.has_json)
         else {
             let content = if arguments.len() == 1 {
@@ -335,6 +351,7 @@ impl Router {
                 Finish::new(reply, context),
             );
         };
+
         reply.codec = codec::HESSIAN2;
         let types = method
             .descriptor
@@ -418,12 +435,14 @@ fn listed_arguments<'e>(
             method.descriptor.name == name && method.info.shape.parameters.len() == count
         })
     };
+
     let arguments = match parse_json_body(body)? {
         Json::Null if body.is_empty() => Vec::new(),
         Json::Array(items) if overload(items.len()).is_some() || overload(1).is_none() => items,
         Json::Object(fields) if fields.is_empty() && overload(0).is_some() => Vec::new(),
         single => vec![single],
     };
+
     let count = arguments.len();
     Ok((
         overload(count)
@@ -499,6 +518,7 @@ impl Respond for RestReply {
                 to_plain_json(&to_json(1, &|encoder| value.encode(encoder))?[0]).into_bytes()
             }
         };
+
         // A route responds as JAX-RS does: with no content for null, and with a string as it is.
         let response = if self.has_route && json == b"null" {
             build_response(StatusCode::NO_CONTENT, JSON, "")

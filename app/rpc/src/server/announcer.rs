@@ -220,11 +220,13 @@ impl Announcer {
         if deregistrations.is_empty() {
             return;
         }
+
         let notices = self
             .registries
             .iter()
             .map(|(_, announcement)| announcement.notice);
         let notice = notices.max().unwrap_or_default();
+
         let withdraw = move || async move {
             let confirmation = timeout(WITHDRAW_TIMEOUT, async {
                 let mut is_confirmed = false;
@@ -239,6 +241,7 @@ impl Announcer {
                 sleep(notice).await;
             }
         };
+
         run_on_worker(withdraw).await;
     }
 }
@@ -256,8 +259,10 @@ async fn has_other_providers(
             .filter(|address| Some(address) != own_address.as_ref())
             .min()
     };
+
     // Returns immediately if a list has already arrived.
     let _ = timeout(LIST_TIMEOUT, list.changed()).await;
+
     // Servers that share a failed database leave simultaneously, and each still sees the others.
     // The one with the lowest address waits for their removal, so that it stays registered.
     if own_address.is_some() && own_address < first_other(&list.borrow()) {

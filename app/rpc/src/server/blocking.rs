@@ -69,11 +69,13 @@ impl BlockingPool {
         let Ok(permit) = self.free.clone().try_acquire_owned() else {
             return BlockingOutcome::Busy;
         };
+
         let busy = Busy::begin();
         let run = tokio::task::spawn_blocking(move || {
             let (_permit, _busy) = (permit, busy);
             work()
         });
+
         match run.await {
             Ok(result) => BlockingOutcome::Done(result),
             Err(_) => BlockingOutcome::Panicked,

@@ -34,6 +34,7 @@ impl Handler for Dispatcher {
             mut responder,
             ..
         } = incoming;
+
         let now = responder.connection().now();
         let mut timings = PhaseTimings::begin(|| "".into());
         let mut decoder = Decoder::with(frame.content, None, self.limits);
@@ -62,11 +63,13 @@ impl Handler for Dispatcher {
             .flatten()
             .min()
             .map(|ms| now + Duration::from_millis(ms));
+
         let mut header = Cow::Borrowed(frame.header);
         for (key, value) in &request.trace {
             write_entry(header.to_mut(), key, value);
         }
         let context = Context::new(&header, now, deadline);
+
         timings.end_phase(|details| &mut details.deserialization);
         timings.update_details(|details| {
             details.queue = Some(now.elapsed());
@@ -83,12 +86,14 @@ impl Handler for Dispatcher {
             // Other codecs carry no signatures, so method names must be unique.
             None => Some((entry.find_by_name(&request.method)?, true)),
         });
+
         let target = RequestTarget {
             service: Cow::Borrowed(&request.service),
             method: &request.method,
             has_service: entry.is_some(),
             found,
         };
+
         let arguments = match request.signatures {
             Some(_) => Arguments::Hessian(&mut decoder),
             None => Arguments::Other {
@@ -96,6 +101,7 @@ impl Handler for Dispatcher {
                 content: frame.content,
             },
         };
+
         let for_rules = || {
             let count = request.signatures.as_ref().map_or(0, |types| types.len());
             let mut reader = Decoder::with(frame.content, None, self.limits);
@@ -103,6 +109,7 @@ impl Handler for Dispatcher {
             let _ = Request::read(&frame, &mut reader);
             read_arguments(count, &mut reader)
         };
+
         self.dispatch(
             &target,
             arguments,
@@ -183,6 +190,7 @@ fn send_success_frame(
         write(writer);
         bytes = writer.content().len() - start_len + class.len() + RESPONSE_HEAD_BYTES;
     });
+
     match sent {
         Ok(()) => Ok(bytes),
         Err(FrameTooLarge { part, bytes, .. }) => Err(format!(

@@ -147,6 +147,7 @@ impl ServerBuilder {
     pub fn start(self) -> Result<Server, SetupError> {
         let addr = resolve_address(&self.addr)?;
         diwan_trace::requests_are_found_by(crate::trace::current_request_span);
+
         let mut published = Vec::new();
         for service in self.services {
             let descriptor = service.service.descriptor();
@@ -155,10 +156,12 @@ impl ServerBuilder {
             let ready = Arc::new(AtomicBool::new(service.health.is_empty()));
             published.push((name, ready, service));
         }
+
         published.sort_by(|(a, ..), (b, ..)| a.cmp(b));
         if let Some(pair) = published.windows(2).find(|pair| pair[0].0 == pair[1].0) {
             return Err(SetupError::Duplicate(pair[0].0.clone()));
         }
+
         let gates: Vec<ReadinessGate> = published
             .iter()
             .filter(|(.., service)| !service.is_internal)
@@ -177,6 +180,7 @@ impl ServerBuilder {
         let filters: Arc<[Arc<dyn ServerFilter>]> = self.filters.into();
         let blocking = BlockingPool::new(self.blocking_threads_max);
         let (limits, session) = (self.hessian, self.session);
+
         let dispatchers: Dispatchers = Arc::new(move || {
             let services = published
                 .iter()
@@ -195,6 +199,7 @@ impl ServerBuilder {
                 request_bytes_max: session.frame_bytes_max,
             })
         });
+
         let protocol = |binding: &Binding| -> Arc<dyn Protocol> {
             let dispatchers = dispatchers.clone();
             match binding {
@@ -209,6 +214,7 @@ impl ServerBuilder {
                 Binding::Rest => Arc::new(crate::rest::Rest(dispatchers)),
             }
         };
+
         let protocols = self
             .bindings
             .iter()
@@ -220,15 +226,18 @@ impl ServerBuilder {
                 addr: addr.to_string(),
                 error,
             })?;
+
         let services = gates.iter().map(|gate| gate.name.clone()).collect();
         let announcer = Arc::new(Announcer::new(
             self.registries,
             with_fastjson2,
             net.local_addr(),
         ));
+
         for gate in gates.iter().filter(|gate| gate.checks.is_empty()) {
             announcer.announce(&gate.name)?;
         }
+
         let ready = spawn_health_checks(&net, gates, announcer.clone());
         Ok(Server {
             net,
@@ -385,6 +394,7 @@ fn spawn_health_checks(
     if *ready_receiver.borrow() {
         return ready_receiver;
     }
+
     net.workers().spawn(0, move || async move {
         let mut closed: Vec<ReadinessGate> = gates
             .into_iter()
@@ -407,11 +417,13 @@ fn spawn_health_checks(
                     }
                 }
             }
+
             closed = still_closed;
             if !closed.is_empty() {
                 tokio::time::sleep(HEALTH_RETRY).await;
             }
         }
+
         let _ = ready_sender.send(true);
     });
     ready_receiver

@@ -35,6 +35,7 @@ impl Callers {
         {
             return resources.clone();
         }
+
         let find = |by_caller: &[(Box<str>, Rc<MethodResources>)], caller: &str| {
             by_caller.iter().position(|(name, _)| **name == *caller)
         };
@@ -42,11 +43,13 @@ impl Callers {
             None if by_caller.len() >= CALLERS_MAX => OVERFLOW_CALLER,
             _ => caller,
         };
+
         let index = find(&by_caller, name).unwrap_or_else(|| {
             let resources = by_caller[0].1.for_caller(self.method, name);
             by_caller.push((name.into(), Rc::new(resources)));
             by_caller.len() - 1
         });
+
         self.last.set(index);
         by_caller[index].1.clone()
     }

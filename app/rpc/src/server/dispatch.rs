@@ -146,9 +146,11 @@ impl Dispatcher {
             return finish.reject(Rejection::Filter, &message);
         }
         finish.timings.end_phase(|details| &mut details.filters);
+
         let Some((method, is_exact)) = target.found else {
             return finish.reject(Rejection::NotFound, &target.not_found_message());
         };
+
         let caller = finish.context.as_ref().and_then(|context| context.caller());
         let resources = method.callers.resources_for(caller.unwrap_or_default());
         let rule_arguments = resources.need_arguments().then(for_rules);
@@ -158,6 +160,7 @@ impl Dispatcher {
         {
             return finish.reject(Rejection::Limit, &blocked_message(&refused));
         }
+
         method.worker.clone().call(Incoming {
             arguments,
             finish,
@@ -204,6 +207,7 @@ impl Dispatcher {
         let Some(context) = &finish.context else {
             return Ok(());
         };
+
         let info = RequestInfo {
             service: &target.service,
             method: target.method,
@@ -213,6 +217,7 @@ impl Dispatcher {
         for filter in self.filters.iter() {
             filter.before(&info)?;
         }
+
         finish.filtered = Some(Box::new(FilteredRequest {
             filters: self.filters.clone(),
             service: target.service.to_string(),

@@ -106,6 +106,7 @@ impl Finish {
         let began_ns = diwan_call::instant_to_ns(now.into_std());
         let guarded = GuardedCall::new(SharedResources(resources), true, caller, began_ns);
         let mut guarded = guarded.with_arguments(arguments);
+
         match guarded.check_rules(began_ns) {
             Ok(wait) => self.wait = wait,
             Err(refused) => {
@@ -114,6 +115,7 @@ impl Finish {
                 return Err(refused);
             }
         }
+
         self.guarded = Some(guarded);
         Ok(())
     }
@@ -162,6 +164,7 @@ impl Finish {
         trace::record_exception(self.context.as_deref(), exception);
         // Bolt's other codecs can only report an exception as a failure of the framework.
         let is_failure = hessian.is_none() && matches!(self.reply, Reply::Bolt(_));
+
         let entries = self.take_baggage();
         self.timings.end_phase(|details| &mut details.method);
         let sent = self.reply().send_exception(hessian, exception, &entries);
@@ -205,6 +208,7 @@ impl Finish {
             let timings = std::mem::take(&mut self.timings);
             trace::end_server_span(self.context.as_deref(), guarded, outcome, remote, timings);
         }
+
         let (Some(filtered), Some(context)) = (self.filtered.take(), &self.context) else {
             return;
         };

@@ -39,6 +39,7 @@ impl Dispatcher {
     ) {
         let entry = self.find_by_key(call.service);
         let open = || call.form.decoder(call.arguments, self.limits);
+
         let error_text = match (entry, call.method, call.count) {
             (Some(entry), ..) if call.form == ValueEncoding::Fastjson2 && !entry.has_fastjson2 => {
                 Some(
@@ -82,6 +83,7 @@ impl Dispatcher {
                 return self.dispatch_hessian(&target, call.arguments, call.form, finish);
             }
         };
+
         if let Some(error_text) = error_text {
             reply.reject(Rejection::BadRequest, &error_text);
         }
@@ -110,6 +112,7 @@ impl<'e> GenericCall<'e> {
                 "the mode {mode:?} is not supported; use generic=true"
             ));
         }
+
         let values = decoder.values(3).map_err(|error| error.to_string())?;
         let (types, argument_values) = (&values[1], &values[2]);
         let method = values[0]
@@ -119,10 +122,12 @@ impl<'e> GenericCall<'e> {
             .items()
             .map(|name| class_name(name.as_str().unwrap_or_default()));
         let types: Vec<String> = types.take(argument_values.items().len()).collect();
+
         // A caller may leave out the types of a method that is not overloaded.
         let found = entry.find_method(method, argument_values.items().len(), |method| {
             types.is_empty() || method.descriptor.signatures == types
         });
+
         let mut arguments = Vec::new();
         let mut encoder = Encoder::new(Dialect::Final, &mut arguments);
         let declared = found
@@ -132,6 +137,7 @@ impl<'e> GenericCall<'e> {
             write_argument(value, declared, &mut encoder)?;
         }
         drop(encoder);
+
         Ok(Self {
             method: method.to_owned(),
             found,
@@ -183,11 +189,13 @@ impl<R: Respond> Respond for GenericReply<R> {
         let Payload::Hessian(value) = value else {
             return self.0.send_value(value, entries);
         };
+
         let (mut typed, mut general) = (Vec::new(), Vec::new());
         let mut encoder = Encoder::new(Dialect::Final, &mut typed);
         encoder.write_constant_names();
         value.encode(&mut encoder);
         drop(encoder);
+
         generalize(
             decode_value(&typed)?.root(),
             &mut Encoder::new(Dialect::Final, &mut general),

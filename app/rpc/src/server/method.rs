@@ -126,6 +126,7 @@ where
             pool.run(work).await
         }
     };
+
     Rc::new(TypedMethod {
         codecs,
         run,
@@ -153,6 +154,7 @@ where
             blocking,
             unmatched,
         } = incoming;
+
         let mut slot = self
             .spare
             .borrow_mut()
@@ -161,6 +163,7 @@ where
         // Most methods complete on the first poll, so no task is spawned for them. A no-op waker
         // suffices, because a pending future is polled again by the task that takes it over.
         let mut cx = TaskContext::from_waker(Waker::noop());
+
         // Decode and start in one place, because every closure that the arguments pass through
         // moves them, and they may be large.
         let mut decoded = Ok(());
@@ -183,6 +186,7 @@ where
                 });
             }))
         });
+
         if let Err(reason) = decoded {
             self.recycle_slot(slot);
             return match unmatched {
@@ -190,10 +194,12 @@ where
                 None => finish.reject(Rejection::BadRequest, &reason),
             };
         }
+
         if let Poll::Ready(output) = &first {
             self.recycle_slot(slot);
             return self.send_result(output.as_ref(), finish);
         }
+
         finish.reply().defer();
         tokio::task::spawn_local(async move {
             if !finish.wait_while_queued().await {
@@ -261,6 +267,7 @@ impl<A, T, E: Display + 'static, F, Fut> TypedMethod<A, T, E, F, Fut> {
             .hessian
             .as_ref()
             .filter(|_| codec == code::HESSIAN2);
+
         match output.map_or(Err(NoResult::Panicked), MethodOutput::result) {
             Err(NoResult::Busy) => {
                 finish.reject(

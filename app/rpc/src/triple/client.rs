@@ -37,6 +37,7 @@ pub(crate) fn connect_triple(
 ) -> Result<Arc<dyn Channel>, SetupError> {
     let tls = options.tls.as_ref().map(|tls| tls.with_alpn(&[b"h2"]));
     let scheme = if tls.is_some() { "https" } else { "http" };
+
     Ok(Arc::new(TripleChannel {
         link: Link::start(
             provider.addr,
@@ -96,6 +97,7 @@ impl TripleChannel {
             .header("content-type", names::GRPC_PROTO)
             .header("te", "trailers");
         let mut head = head.body(()).map_err(|error| Failure::unsendable(&error))?;
+
         let fields = head.headers_mut();
         // Baggage must not be able to redirect the call.
         let is_reserved = |key: &str| {
@@ -117,6 +119,7 @@ impl TripleChannel {
                 .map(|trace| trace.to_triple(application))
                 .unwrap_or_default(),
         );
+
         let (unique_name, timeout) = (
             service.unique_name(),
             timeout.map(format_timeout).unwrap_or_default(),
@@ -141,6 +144,7 @@ impl TripleChannel {
                 (METHOD_NAME, method),
             ]),
         }
+
         headers::insert_headers(
             fields,
             binding_headers
@@ -183,6 +187,7 @@ impl TripleChannel {
             self.request_head(request, timeout)?,
             CallKind::Stream(opened),
         ));
+
         Ok(OpenedStream {
             streams: streams
                 .await
@@ -212,6 +217,7 @@ impl Channel for TripleChannel {
                 variant.wrap_arguments(call.signatures, call.required_hessian()?)
             }
         };
+
         let mut message = message.map_err(|reason| Failure::unsendable(&reason))?;
         if uses_gzip(request) {
             message = compress_message(&message);
@@ -248,6 +254,7 @@ fn serve_connection(
     let silence_max = options
         .heartbeat_interval
         .saturating_mul(options.heartbeat_failures_max);
+
     Box::pin(async move {
         let connection = socket.connection().clone();
         let handshake = h2::client::Builder::new()
@@ -259,6 +266,7 @@ fn serve_connection(
             Ok(parts) => parts,
             Err(error) => return Some(error.to_string()),
         };
+
         // The task ends when the connection has no sender and no stream left.
         let mut driver = tokio::task::spawn_local(http2);
         let timed_out = Rc::new(Notify::new());
@@ -272,6 +280,7 @@ fn serve_connection(
                 },
                 job = jobs.next() => job?,
             };
+
             // A new handle is ready immediately, unless the server has announced its shutdown.
             let mut sender = match sender.clone().ready().await {
                 Ok(sender) => sender,
@@ -280,6 +289,7 @@ fn serve_connection(
                     return Some(error.to_string());
                 }
             };
+
             let mut start = |head| {
                 sender
                     .send_request(head, false)
@@ -323,6 +333,7 @@ impl ResponseReader {
     ) -> Result<Response, Failure> {
         // If this fails, the response has the reason.
         let _ = stream.send_data(message, true);
+
         let mut response_body = None;
         let keep = async |body| match response_body.replace(body) {
             None => Ok(()),
@@ -330,6 +341,7 @@ impl ResponseReader {
                 &"a unary call has several response messages",
             )),
         };
+
         let entries = self.read_messages(response, keep).await?;
         let body =
             response_body.ok_or_else(|| Failure::unreadable(&"the response has no message"))?;
@@ -356,6 +368,7 @@ impl ResponseReader {
             };
             return Err(Failure::new(kind, format!("HTTP status {}", head.status)));
         }
+
         let is_exception =
             headers::header_text(&fields, names::EXCEPTION_CODE).is_some_and(|code| code != "0");
         let mut messages =
@@ -363,6 +376,7 @@ impl ResponseReader {
         if self.is_stream {
             messages.body.read_ahead();
         }
+
         // A server that gives up in the middle of a message explains that in its status.
         let mut truncated = None;
         loop {
@@ -378,6 +392,7 @@ impl ResponseReader {
                 Err(error) => return Err(Failure::unreadable(&error)),
             }
         }
+
         if !fields.contains_key(names::STATUS) {
             let trailers = poll_fn(|cx| messages.body.poll_trailers(cx)).await;
             fields.extend(
@@ -386,6 +401,7 @@ impl ResponseReader {
                     .unwrap_or_default(),
             );
         }
+
         match read_status(&fields)
             .ok_or_else(|| Failure::unreadable(&"the response has no grpc-status"))?
         {
@@ -404,6 +420,7 @@ impl ResponseReader {
         let Some(variant) = self.wrapper else {
             return Ok(ResponseBody::Content(codec::PROTOBUF, message.to_vec()));
         };
+
         let (form, value) = variant
             .unwrap_result(message)
             .map_err(|reason| Failure::unreadable(&reason))?;
@@ -475,6 +492,7 @@ impl OpenedStream {
             .hessian
             .as_ref()
             .map(|hessian| hessian.encode_arguments);
+
         let (wrapper, types): (_, Vec<Cow<'static, str>>) =
             (self.reader.wrapper, method.signatures.clone());
         let messages = requests.map(move |request| match (protobuf, wrapper.zip(hessian)) {
@@ -517,6 +535,7 @@ impl OpenedStream {
             permit: _permit,
             ..
         } = self;
+
         let send = async {
             // An error of the request stream cancels the call, so that the server does not mistake
             // a part of the requests for all of them.
@@ -542,11 +561,13 @@ impl OpenedStream {
             drop(messages);
             std::future::pending().await
         };
+
         let receive = reader.read_messages(response, async |body| {
             // If the receiver is gone, the caller of this method notices it.
             let _ = deliver.send(Ok(body)).await;
             Ok(())
         });
+
         let (addr, timeout) = (reader.addr, timeout.unwrap_or(Duration::MAX));
         tokio::select! {
             failed = send => failed,

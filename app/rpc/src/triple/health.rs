@@ -32,9 +32,11 @@ pub(super) async fn serve_health_check(
             "unknown method of the health service",
         );
     }
+
     let Some((request, mut writer)) = read_unary_message(&mut messages, writer).await else {
         return;
     };
+
     // The request has the layout of `StringValue`, and the response that of `Int32Value`.
     let Ok(service) = String::decode(request) else {
         return writer.reject(
@@ -43,6 +45,7 @@ pub(super) async fn serve_health_check(
             "invalid HealthCheckRequest",
         );
     };
+
     let mut sent = None;
     let status = loop {
         let is_stopping = writer.connection().is_draining();
@@ -54,6 +57,7 @@ pub(super) async fn serve_health_check(
         if method == "Check" && health == SERVICE_UNKNOWN {
             break Status::new(Code::NOT_FOUND, "unknown service");
         }
+
         if sent.replace(health) != Some(health)
             && let Err(status) = writer
                 .write(frame_message(|out| out.extend(health.encode_to_vec())))
@@ -61,6 +65,7 @@ pub(super) async fn serve_health_check(
         {
             break status;
         }
+
         // A watch must not delay the shutdown.
         if method == "Check" || is_stopping {
             break Status::new(Code::OK, "");
@@ -71,6 +76,7 @@ pub(super) async fn serve_health_check(
             break status;
         }
     };
+
     writer.finish(&status, HeaderMap::new());
 }
 

@@ -83,11 +83,13 @@ impl ResponseWriter {
         } else {
             message
         };
+
         let timeout = self.connection().limits().write_timeout;
         let written = match self.send_head_once(response_head) {
             Some(stream) => write_with_flow_control(stream, message, timeout).await,
             None => Err(WriteError::Closed),
         };
+
         written.map_err(|error| match error {
             WriteError::Closed => cancelled_status(),
             WriteError::Stalled => {
@@ -135,10 +137,12 @@ impl ResponseWriter {
         let Some(stream) = self.send_head_once(|| head) else {
             return;
         };
+
         if message.len() <= UNCONTROLLED_BYTES_MAX && !is_gzip {
             let _ = stream.send_data(message, false);
             return self.finish(&ok, trailers);
         }
+
         tokio::task::spawn_local(async move {
             let status = self.write(message).await.err().unwrap_or(ok);
             self.finish(&status, trailers);
@@ -251,6 +255,7 @@ impl Respond for TripleReply {
                 entries,
             );
         }
+
         if let Some(writer) = self.writer.take() {
             let unknown = || Status::new(Code::UNKNOWN, message.to_string());
             let mut trailers = baggage_trailers(self.variant, entries);

@@ -83,6 +83,7 @@ async fn serve_connection(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseRe
     let connection = socket.connection().clone();
     connection.set_not_releasable();
     let limits = connection.limits();
+
     let socket = BatchedSocket::new(socket);
     let handshake = h2::server::Builder::new()
         .max_concurrent_streams(STREAMS_MAX)
@@ -95,9 +96,11 @@ async fn serve_connection(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseRe
         Ok(Err(error)) => return close_reason(error, &connection),
         Err(_) => return CloseReason::SlowFrame(limits.frame_timeout),
     };
+
     let budget = MemoryBudget::new(dispatcher.request_bytes_max);
     let mut idle = pin!(sleep(limits.idle_timeout));
     let mut is_closing = false;
+
     poll_fn(|cx| {
         let instruction = connection.poll_instruction(cx);
         let mut is_idle = false;
@@ -110,6 +113,7 @@ async fn serve_connection(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseRe
                 now + limits.idle_timeout
             });
         }
+
         if is_idle && is_closing {
             // The peer has not acknowledged the first notice.
             return Poll::Ready(CloseReason::Idle(limits.idle_timeout));
@@ -120,6 +124,7 @@ async fn serve_connection(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseRe
             is_closing = true;
             Stats::add(&connection.stats().idle_closed, is_idle.into());
         }
+
         loop {
             match http2.poll_accept(cx) {
                 Poll::Ready(Some(Ok((request, respond)))) => {
@@ -133,6 +138,7 @@ async fn serve_connection(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseRe
                 Poll::Pending => break,
             }
         }
+
         match socket.poll_send(cx) {
             Poll::Ready(Err(error)) => Poll::Ready(CloseReason::Io(error)),
             _ if instruction == Some(Instruction::Close) => Poll::Ready(CloseReason::Drained),
@@ -159,6 +165,7 @@ fn accept_request(
         let _ = respond.send_response(response, true);
         return;
     }
+
     let has_room = connection.has_room();
     let writer = ResponseWriter::new(respond, connection, is_gzip(&head.headers));
     if !has_room {
@@ -168,6 +175,7 @@ fn accept_request(
             "too many requests are in flight",
         );
     }
+
     let messages = IncomingMessages::new(&head.headers, body, budget.clone());
     let mut handling: Pin<Box<dyn Future<Output = ()>>> =
         Box::pin(handle_request(head, messages, writer, dispatcher.clone()));
@@ -222,6 +230,7 @@ async fn handle_request(
     let path = head.uri.path().trim_start_matches('/');
     let (interface, name) = path.split_once('/').unwrap_or((path, ""));
     let (variant, key) = requested_service(&head, interface);
+
     let entry = dispatcher.find_by_key(key).or_else(|| {
         // Dubbo's default version stands for no version.
         let unversioned = ServiceKey {
@@ -235,6 +244,7 @@ async fn handle_request(
     if entry.is_none() && interface == health::SERVICE {
         return health::serve_health_check(name, messages, writer, &dispatcher).await;
     }
+
     let method = entry.and_then(|entry| find_grpc_method(entry, name));
     let call_timeout = head
         .headers
@@ -249,6 +259,7 @@ async fn handle_request(
     } else {
         headers::context_from_headers(&head.headers, connection.now(), call_timeout)
     };
+
     let target = || RequestTarget::new(key, entry, name, method.map(|method| (method, true)));
     let info = method.map(|method| method.info).unwrap_or_default();
     let mut reply = TripleReply {
@@ -261,6 +272,7 @@ async fn handle_request(
         is_protobuf: info.has_protobuf,
         reads_exceptions: variant == TripleVariant::Dubbo && !is_grpc_library(&head),
     };
+
     let is_built_in = entry.is_some() && name.starts_with('$');
     if info.is_stream {
         messages.body.read_ahead();
@@ -274,10 +286,12 @@ async fn handle_request(
             Finish::new(reply, context),
         );
     }
+
     let Some((message, writer)) = read_unary_message(&mut messages, writer).await else {
         return;
     };
     reply.writer = Some(writer);
+
     if info.has_protobuf {
         return dispatcher.dispatch_content(
             &target(),
@@ -286,6 +300,7 @@ async fn handle_request(
             Finish::new(reply, context),
         );
     }
+
     let (wrapper, arguments) = match reply.variant.unwrap_arguments(&message, dispatcher.limits) {
         Ok(unwrapped) => unwrapped,
         Err(reason) => {
@@ -293,6 +308,7 @@ async fn handle_request(
             return;
         }
     };
+
     let call = Invocation {
         service: entry.map_or(key, |entry| ServiceKey::parse(&entry.name)),
         method: method.map_or(name, |method| method.descriptor.name),
@@ -317,6 +333,7 @@ pub(super) async fn read_unary_message(
         messages.keep_charged(first.as_ref().map_or(0, Bytes::len));
         Ok::<_, ReadError>((first, messages.next().await?))
     };
+
     let (code, message) = match timeout(connection.limits().frame_timeout, first_two_messages).await
     {
         Ok(Ok((Some(message), None))) => return Some((message, writer)),
@@ -334,6 +351,7 @@ pub(super) async fn read_unary_message(
             )
         }
     };
+
     writer.reject(Rejection::BadRequest, code, &message);
     None
 }

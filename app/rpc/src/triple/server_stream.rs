@@ -110,6 +110,7 @@ where
             is_protobuf,
             limits,
         } = streams;
+
         let codecs = self.codecs.clone();
         // The responses have the serialization of the first request.
         let first_variant = Arc::new(OnceLock::new());
@@ -131,6 +132,7 @@ where
                 _ => Err("Triple needs the codec `hessian` or `protobuf`".to_owned()),
             }
         });
+
         let is_method_status = Cell::new(false);
         let respond = async {
             let mut responses =
@@ -147,6 +149,7 @@ where
             }
             Ok(())
         };
+
         let status = run_supervised(respond, finish.context.as_ref()).await;
         let outcome = match status.code {
             Code::OK => Outcome::Value,
@@ -237,12 +240,14 @@ async fn run_supervised(
             Poll::Ready(Err(Status::new(Code::INTERNAL, "the method panicked")))
         })
     });
+
     let deadline_exceeded = |_| {
         Err(Status::new(
             Code::DEADLINE_EXCEEDED,
             "the deadline has expired",
         ))
     };
+
     let outcome = match context.and_then(|context| context.deadline()) {
         Some(deadline) => tokio::time::timeout_at(deadline, guarded)
             .await

@@ -92,9 +92,11 @@ impl IncomingMessages {
             let buffered = self.held + self.deframer.buffered_bytes();
             let has_grown = buffered > self.charged;
             self.charge(buffered);
+
             if message.is_some() {
                 return Ok(message);
             }
+
             let limit = self
                 .budget
                 .message_bytes_max
@@ -102,6 +104,7 @@ impl IncomingMessages {
             if has_grown && self.budget.used.load(Relaxed) > limit {
                 return Err(ReadError::Memory);
             }
+
             let Some(chunk) = poll_fn(|cx| self.body.poll_data(cx)).await.transpose()? else {
                 self.deframer.finish()?;
                 return Ok(None);
@@ -153,6 +156,7 @@ pub(super) async fn write_with_flow_control(
             .send_data(chunk, false)
             .map_err(|_| WriteError::Closed)?;
     }
+
     // A fast producer must not starve the connection's task and the other calls of this worker.
     tokio::task::coop::consume_budget().await;
     Ok(())

@@ -59,6 +59,7 @@ impl FenceStore for Rows<'_> {
         .bind(key.branch_id())
         .fetch_optional(&mut *self.0)
         .await?;
+
         let Some(row) = row else { return Ok(None) };
         let number: i8 = row.try_get(0)?;
         let status = u8::try_from(number).ok().and_then(FenceStatus::from_number);
@@ -80,6 +81,7 @@ impl FenceStore for Rows<'_> {
         .bind(status.number())
         .execute(&mut *self.0)
         .await;
+
         match inserted {
             Ok(_) => Ok(true),
             // A duplicate key aborts only the statement, not the transaction.
@@ -134,6 +136,7 @@ pub async fn clean_up<'e>(
         .execute(database)
         .await?
         .rows_affected();
+
         total += deleted;
         if deleted < BATCH_ROWS {
             return Ok(total);

@@ -145,6 +145,7 @@ mod tests {
             (Operation::Act,        [Do(Tried),       Done,                Done,                    Refuse(RolledBackBefore), Refuse(RolledBackBefore)]),
             (Operation::Compensate, [Only(Suspended), Do(RolledBack),      Refuse(CommittedBefore), Done,                     Done]),
         ];
+
         assert_eq!(table.len(), Operation::ALL.len());
         for (operation, expected) in table {
             for (row, expected) in rows.into_iter().zip(expected) {

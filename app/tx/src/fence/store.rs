@@ -146,6 +146,7 @@ pub async fn enter<S: FenceStore>(
             store.row(key).await.map_err(FenceError::Store)?
         }
     };
+
     // An insert can conflict with a concurrently created row. That row then stays, so one more
     // round suffices.
     for _ in 0..2 {
@@ -155,6 +156,7 @@ pub async fn enter<S: FenceStore>(
             Decision::Done => return Ok(Entered::Nothing),
             Decision::Refuse(rejection) => return Err(FenceError::Refused(rejection)),
         };
+
         let written = match row {
             None => store.insert(key, status).await,
             Some(from) => store.update(key, from, status).await,
@@ -164,6 +166,7 @@ pub async fn enter<S: FenceStore>(
         }
         row = store.row(key).await.map_err(FenceError::Store)?;
     }
+
     Err(FenceError::Contended)
 }
 
@@ -239,6 +242,7 @@ mod tests {
             Some(FenceStatus::RolledBack),
             Some(FenceStatus::Suspended),
         ];
+
         for (row, operation) in rows
             .into_iter()
             .flat_map(|row| Operation::ALL.map(|operation| (row, operation)))
@@ -246,6 +250,7 @@ mod tests {
             let mut memory = MemoryStore::default();
             memory.rows.extend(row.map(|status| (test_key(), status)));
             let entered = enter(&mut memory, &test_key(), operation).await;
+
             let (expected, after) = match decide(row, operation) {
                 Decision::Do(status) => (Ok(Entered::Do), Some(status)),
                 Decision::Only(status) => (Ok(Entered::Nothing), Some(status)),
@@ -267,15 +272,18 @@ mod tests {
             concurrent_writes: vec![Some(by)],
             ..MemoryStore::default()
         };
+
         // The rollback arrived just before the try's insert.
         let mut memory = overtaken(FenceStatus::Suspended);
         let tried = enter(&mut memory, &test_key(), Operation::Try).await;
         assert_eq!(tried, Err(FenceError::Refused(Rejection::RolledBackBefore)));
+
         // The try arrived between the rollback's read and its insert.
         let mut memory = overtaken(FenceStatus::Tried);
         let undone = enter(&mut memory, &test_key(), Operation::Rollback).await;
         assert_eq!(undone, Ok(Entered::Do));
         assert_eq!(memory.rows[&test_key()], FenceStatus::RolledBack);
+
         // Another transaction keeps deleting and inserting the row.
         let mut memory = MemoryStore {
             concurrent_writes: vec![None, Some(FenceStatus::Tried)],

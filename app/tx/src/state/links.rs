@@ -211,6 +211,7 @@ impl ClientStateMachine {
         if !server.is_current(connection) {
             return;
         }
+
         server.received_at = now;
         match (kind, message) {
             (Kind::Ping, _) => self.send(connection.server, Kind::Pong, id, None, now),
@@ -266,6 +267,7 @@ impl ClientStateMachine {
             };
             self.complete_request(ticket, Err(failure));
         }
+
         let is_wanted = self.config.role == Role::Tm || !self.resources.is_empty();
         for index in 0..self.servers.len() {
             let server = &mut self.servers[index];
@@ -295,6 +297,7 @@ impl ClientStateMachine {
                 _ => {}
             }
         }
+
         self.send_waiting(now);
     }
 
@@ -339,6 +342,7 @@ impl ClientStateMachine {
                 resource_ids: self.resources.join(","),
             },
         };
+
         let server = &mut self.servers[index];
         server.resources = self.resources.len();
         let id = server.next_frame_id();
@@ -386,6 +390,7 @@ impl ClientStateMachine {
                 );
             }
         };
+
         if !identified.accepted {
             return self.close_connection(
                 connection.server,
@@ -393,10 +398,12 @@ impl ClientStateMachine {
                 now,
             );
         }
+
         let server = &mut self.servers[connection.server];
         if !matches!(server.link, LinkState::Registering { .. }) {
             return;
         }
+
         server.link = LinkState::Ready;
         server.failures = 0;
         let is_complete = server.resources == self.resources.len();
@@ -405,6 +412,7 @@ impl ClientStateMachine {
             version: identified.version,
         };
         self.emit_event(event);
+
         if !is_complete {
             // A resource was added while the registration was in flight.
             self.send_registration(connection.server, now);
@@ -423,6 +431,7 @@ impl ClientStateMachine {
         let key = OrderKey::new(&end, commit);
         let limit = self.config.orders_max;
         let server = || self.servers[connection.server].name.clone();
+
         match self.orders.admit(key, connection, id, limit) {
             Admission::New(order) => self.outputs.push(Output::Order { order, commit, end }),
             Admission::Again => {
@@ -450,6 +459,7 @@ impl ClientStateMachine {
         if !self.servers[connection.server].is_current(connection) {
             return;
         }
+
         let message = if commit {
             Message::BranchCommitResult(ended)
         } else {
@@ -464,6 +474,7 @@ impl ClientStateMachine {
             let Some(index) = self.choose_coordinator(&message) else {
                 return;
             };
+
             let id = self.servers[index].next_frame_id();
             self.servers[index]
                 .pending
@@ -486,6 +497,7 @@ impl ClientStateMachine {
         {
             return Some(index);
         }
+
         let count = self.servers.len();
         let mut round = (0..count).map(|step| (self.next_server + step) % count);
         let index = round.find(|index| self.servers[*index].accepts_requests())?;
@@ -528,8 +540,10 @@ impl ClientStateMachine {
             server.failures += 1;
             wait / 2 + random_fraction(wait / 2, random)
         };
+
         server.link = LinkState::Idle { until: now + wait };
         let name = server.name.clone();
+
         let pending = std::mem::take(&mut server.pending);
         for pending in pending.into_values() {
             if let Pending::Request(ticket) = pending
@@ -539,6 +553,7 @@ impl ClientStateMachine {
                 self.complete_request(ticket, Err(Failure::Lost(format!("{name}: {reason}"))));
             }
         }
+
         self.emit_event(Event::NotConnected {
             server: name,
             reason: reason.to_owned(),

@@ -67,9 +67,11 @@ impl Orders {
             requesters.push((connection, id));
             return Admission::Again;
         }
+
         if self.by_id.len() >= orders_max {
             return Admission::TooMany;
         }
+
         self.next += 1;
         self.by_id
             .insert(self.next, (key.clone(), vec![(connection, id)]));

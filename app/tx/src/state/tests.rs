@@ -184,17 +184,21 @@ fn committed_result() -> Message {
 #[test]
 fn requests_wait_until_the_registration_is_accepted() {
     let mut harness = Harness::new(Role::Tm, 1);
+
     let ticket = harness.request(begin_message(), false);
     let connection = harness.newest_connection(0);
     assert_eq!(harness.sent, []);
+
     harness.state.on_connected(connection, harness.now);
     harness.collect_outputs();
     let (id, message) = harness.last_sent(connection);
     assert!(matches!(message, Message::RegisterTm(_)), "{message:?}");
     assert_eq!(harness.sent.len(), 1);
+
     harness.respond(connection, id, registration_result(true));
     let (id, message) = harness.last_sent(connection);
     assert_eq!(message, begin_message());
+
     harness.respond(connection, id, committed_result());
     assert_eq!(harness.results[&ticket], Ok(committed_result()));
 }
@@ -210,12 +214,14 @@ fn rejected_registration_is_retried_with_backoff() {
         let id = harness.last_sent(connection).0;
         harness.respond(connection, id, registration_result(false));
         assert_eq!(harness.closed.last(), Some(&connection));
+
         let (before, count) = (harness.now, harness.dialed.len());
         while harness.dialed.len() == count {
             harness.advance_time(MS);
         }
         waits.push(harness.now - before);
     }
+
     assert!(waits[0] >= 50 * MS && waits[0] <= 101 * MS, "{waits:?}");
     assert!(waits[7] >= 2500 * MS && waits[7] <= 5001 * MS, "{waits:?}");
 }
@@ -229,13 +235,16 @@ fn connecting_and_registering_time_out() {
         number: 1,
     };
     assert_eq!(harness.closed, [first]);
+
     harness.advance_time(SECOND);
     let second = harness.newest_connection(0);
     assert_ne!(second, first);
+
     // Late events of the first connection are ignored.
     harness.state.on_connected(first, harness.now);
     harness.lose_connection(first);
     assert_eq!(harness.sent, []);
+
     harness.state.on_connected(second, harness.now);
     harness.advance_time(10 * SECOND);
     assert_eq!(harness.closed, [first, second]);
@@ -246,16 +255,19 @@ fn idle_connection_is_pinged_and_closed_if_unresponsive() {
     let mut harness = Harness::new(Role::Tm, 1);
     let connection = harness.accept(0);
     harness.sent.clear();
+
     harness.advance_time(5 * SECOND);
     let [(_, Kind::Ping, id, None)] = harness.sent[..] else {
         panic!("{:?}", harness.sent);
     };
     harness.receive_frame(connection, Kind::Pong, id, None);
+
     harness.receive_frame(connection, Kind::Ping, 9, None);
     assert_eq!(
         harness.sent.last(),
         Some(&(connection, Kind::Pong, 9, None))
     );
+
     harness.advance_time(15 * SECOND - MS);
     assert_eq!(harness.closed, []);
     harness.advance_time(MS);
@@ -281,6 +293,7 @@ fn late_duplicate_and_unknown_responses_are_ignored() {
     let connection = harness.accept(0);
     let ticket = harness.request(commit_message("a"), true);
     let id = harness.last_sent(connection).0;
+
     // Send pongs only to prevent the idle timeout.
     for _ in 0..3 {
         harness.advance_time(10 * SECOND);
@@ -290,6 +303,7 @@ fn late_duplicate_and_unknown_responses_are_ignored() {
         harness.results[&ticket],
         Err(Failure::TimedOut(30 * SECOND))
     );
+
     harness.respond(connection, id, committed_result());
     harness.respond(connection, id, committed_result());
     harness.respond(connection, 4711, committed_result());
@@ -304,14 +318,17 @@ fn only_repeatable_requests_are_resent_after_a_connection_loss() {
     let first = harness.accept(0);
     let begun = harness.request(begin_message(), false);
     let ended = harness.request(commit_message("elsewhere:1:7"), true);
+
     harness.lose_connection(first);
     assert!(
         matches!(&harness.results[&begun], Err(Failure::Lost(reason)) if reason.contains("tc0"))
     );
     assert!(!harness.results.contains_key(&ended));
+
     let second = harness.accept(1);
     let (id, message) = harness.last_sent(second);
     assert_eq!(message, commit_message("elsewhere:1:7"));
+
     // A response on the closed first connection is ignored.
     harness.respond(first, 2, committed_result());
     assert!(!harness.results.contains_key(&ended));
@@ -326,8 +343,10 @@ fn request_rejected_by_a_follower_is_resent_to_another_server() {
         Message::GlobalCommitResult(outcome, GlobalStatus::UnKnown)
     };
     let certain = rejection(" The current TC is not a leader node, interrupt processing !");
+
     let mut harness = Harness::new(Role::Tm, 3);
     let connections = [harness.accept(0), harness.accept(1), harness.accept(2)];
+
     // Even a non-repeatable request is resent.
     let ticket = harness.request(begin_message(), false);
     let last_target = |harness: &Harness| harness.sent.last().unwrap().0;
@@ -340,12 +359,14 @@ fn request_rejected_by_a_follower_is_resent_to_another_server() {
     }
     let leader = last_target(&harness);
     assert!(!refused.contains(&leader));
+
     // Later requests go directly to the leader, regardless of the server in their xid.
     harness.request(
         commit_message(&format!("tc{}:8091:5", refused[0].server)),
         true,
     );
     assert_eq!(last_target(&harness), leader);
+
     // There is no leader for a while.
     let id = harness.last_sent(leader).0;
     harness.respond(leader, id, certain.clone());
@@ -354,6 +375,7 @@ fn request_rejected_by_a_follower_is_resent_to_another_server() {
     let count = harness.sent.len();
     harness.advance_time(SECOND);
     assert_eq!(harness.sent.len(), count + 2);
+
     // A request that may have been executed is not resent.
     let (connection, _, id, _) = harness.sent[count..]
         .iter()
@@ -395,6 +417,7 @@ fn requests_prefer_the_coordinator_named_in_the_xid() {
     for _ in 0..3 {
         harness.request(commit_message("tc1:8091:5"), true);
     }
+
     let home = connections[1];
     let commits = |to: Connection| {
         let is_commit =
@@ -404,6 +427,7 @@ fn requests_prefer_the_coordinator_named_in_the_xid() {
             .count()
     };
     assert_eq!(connections.map(commits), [0, 3, 0]);
+
     harness.lose_connection(home);
     assert_eq!(
         harness.last_sent(connections[0]).1,
@@ -458,16 +482,19 @@ fn resources_are_registered_on_connect_and_when_added() {
     let connection = harness.newest_connection(0);
     harness.state.on_connected(connection, harness.now);
     harness.collect_outputs();
+
     let registered_resources = |harness: &Harness| match harness.last_sent(connection).1 {
         Message::RegisterRm { resource_ids, .. } => resource_ids,
         other => panic!("{other:?}"),
     };
     assert_eq!(registered_resources(&harness), "debit");
+
     // Add a resource while the registration is in flight.
     let id = harness.last_sent(connection).0;
     harness.state.add_resource("credit".into(), harness.now);
     harness.respond(connection, id, registration_result(true));
     assert_eq!(registered_resources(&harness), "debit,credit");
+
     harness.state.add_resource("hold".into(), harness.now);
     harness.collect_outputs();
     assert_eq!(registered_resources(&harness), "debit,credit,hold");
@@ -488,10 +515,12 @@ fn duplicate_order_runs_once_and_every_requester_gets_the_result() {
             Some(Message::BranchCommit(branch_end(1))),
         );
     };
+
     order(5, &mut harness, first);
     order(6, &mut harness, first);
     order(9, &mut harness, second);
     assert_eq!(harness.orders.len(), 1);
+
     harness.sent.clear();
     let (number, commit, _) = harness.orders[0].clone();
     assert!(commit);
@@ -502,12 +531,14 @@ fn duplicate_order_runs_once_and_every_requester_gets_the_result() {
         .state
         .on_order_finished(number, &branch_ended(1), harness.now);
     harness.collect_outputs();
+
     let response = Some(Message::BranchCommitResult(branch_ended(1)));
     let sent = [
         (first, Kind::Response, 6, response.clone()),
         (second, Kind::Response, 9, response),
     ];
     assert_eq!(harness.sent, sent);
+
     // After completion, the same order is treated as a new one.
     order(7, &mut harness, first);
     assert_eq!(harness.orders.len(), 2);
@@ -523,9 +554,11 @@ fn order_result_is_not_sent_on_a_closed_connection() {
         5,
         Some(Message::BranchRollback(branch_end(1))),
     );
+
     harness.lose_connection(first);
     harness.advance_time(SECOND);
     let second = harness.accept(0);
+
     // The coordinator resends the order while it is still in progress.
     harness.receive_frame(
         second,
@@ -534,6 +567,7 @@ fn order_result_is_not_sent_on_a_closed_connection() {
         Some(Message::BranchRollback(branch_end(1))),
     );
     assert_eq!(harness.orders.len(), 1);
+
     harness.sent.clear();
     harness
         .state
@@ -556,6 +590,7 @@ fn orders_beyond_the_limit_fail_as_retryable() {
             Some(branch_message),
         );
     }
+
     assert_eq!(harness.orders.len(), 2);
     let (id, message) = harness.last_sent(connection);
     let Message::BranchCommitResult(branch_message) = message else {

@@ -24,6 +24,7 @@ fn main() -> io::Result<()> {
         eprintln!("usage: bare HOST:PORT RESPONSE_FILE");
         std::process::exit(2);
     };
+
     let response = std::fs::read(response_file)?;
     let listener = TcpListener::bind(&addr)?;
     listener.set_nonblocking(true)?;
@@ -35,6 +36,7 @@ fn main() -> io::Result<()> {
     let mut connections: HashMap<i32, Connection> = HashMap::new();
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut events = [libc::epoll_event { events: 0, u64: 0 }; 256];
+
     loop {
         // SAFETY: the length passed is the length of `events`.
         let count =
@@ -88,6 +90,7 @@ impl Connection {
             Err(error) if error.kind() == ErrorKind::WouldBlock => return true,
             Err(_) => return false,
         }
+
         let mut written = 0;
         while written < self.responses.len() {
             match self.stream.write(&self.responses[written..]) {
@@ -97,6 +100,7 @@ impl Connection {
                 Err(_) => return false,
             }
         }
+
         self.responses.clear();
         true
     }
@@ -112,8 +116,11 @@ fn respond_to_frames(input: &[u8], response: &[u8], responses: &mut Vec<u8>) -> 
         if input.len() - offset < bytes {
             break;
         }
+
         let start = responses.len();
         responses.extend_from_slice(response);
+
+        // Bytes 5 to 8 of both frames hold the request ID.
         responses[start + 5..start + 9].copy_from_slice(&input[offset + 5..offset + 9]);
         offset += bytes;
     }

@@ -75,6 +75,7 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
         );
         return Ok(());
     }
+
     let admins = SchedulerNodes {
         addresses: vec![arguments.listen.clone()],
         token: arguments.token.clone(),
@@ -84,13 +85,16 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
         let schedule = format!("{{\"every_ms\":{}}}", arguments.every_ms);
         create_jobs(arguments, arguments.jobs, &schedule)?;
     }
+
     // Skip the initial burst of runs.
     thread::sleep(Duration::from_secs(3));
     drop(executor.take_runs());
+
     let (cpu, started) = (process::cpu_us(arguments.pid)?, Instant::now());
     thread::sleep(Duration::from_secs(arguments.seconds));
     let (runs, elapsed_s) = (executor.take_runs(), started.elapsed().as_secs_f64());
     let cpu = process::cpu_us(arguments.pid)? - cpu;
+
     let mut delays = Histogram::new();
     for run in &runs {
         let late_us = match arguments.grid_ms {
@@ -99,6 +103,7 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
         };
         delays.record(late_us * 1_000);
     }
+
     println!(
         "{:.0} runs/s, delay p50 {:.1} ms, p99 {:.1} ms, max {:.1} ms; {:.1} us of node CPU \
          per run, {:.2} cores, {:.0} MiB",
@@ -129,6 +134,7 @@ fn create_jobs(arguments: &Arguments, count: u32, schedule: &str) -> Result<(), 
             })
         })
         .collect();
+
     for creator in creators {
         let result = creator.join().map_err(|_| "a thread panicked".to_owned())?;
         result.map_err(|error| format!("{}: {error}", arguments.admin))?;

@@ -108,8 +108,11 @@ impl Connection {
         for (name, value) in fields {
             command.fields.add(name, value);
         }
+
         if let Some(mut mac) = self.key.clone() {
             command.fields.add("AccessKey", "load");
+
+            // The signature covers the field values in the order of their names, and then the body.
             let mut signed: Vec<(&str, &str)> = command.fields.iter().collect();
             signed.sort_unstable();
             signed
@@ -120,6 +123,7 @@ impl Connection {
                 .fields
                 .add("Signature", STANDARD.encode(mac.finalize().into_bytes()));
         }
+
         let mut frame = Vec::with_capacity(body.len() + 256);
         command.write(body, &mut frame);
         self.stream.write_all(&frame)
@@ -139,6 +143,7 @@ impl Connection {
                 self.input.drain(..bytes);
                 return Ok(frame);
             }
+
             match self.stream.read(&mut buffer)? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                 bytes => self.input.extend(&buffer[..bytes]),
@@ -186,6 +191,7 @@ fn encode_batch(arguments: &Arguments, first_id: u128) -> Vec<u8> {
         let properties = format!("UNIQ_KEY\u{1}{number:032X}\u{2}");
         let mut body = now_ns().to_be_bytes().to_vec();
         body.resize(arguments.bytes.max(8), b'x');
+
         let bytes = 4 * 5 + body.len() + 2 + properties.len();
         out.extend((bytes as u32).to_be_bytes());
         out.extend([0; 12]);
@@ -202,10 +208,12 @@ fn run_producer(shared: &LoadState, number: u32) -> io::Result<()> {
     let mut connection = Connection::open(arguments)?;
     let mut send_times = std::collections::VecDeque::new();
     let mut response_times = Histogram::new();
+
     // Message IDs are unique across runs and connections.
     let mut next_id = u128::from(now_ns()) << 48 | u128::from(number) << 40;
     let (start, mut requests) = (Instant::now(), 0_u64);
     let connections = u64::from(arguments.connections);
+
     while !shared.is_over() || !send_times.is_empty() {
         while !shared.is_over() && send_times.len() < arguments.in_flight {
             if let Some(rate) = arguments.rate {
@@ -220,7 +228,10 @@ fn run_producer(shared: &LoadState, number: u32) -> io::Result<()> {
                     }
                 }
             }
+
             let queue = (requests * connections + u64::from(number)) % u64::from(arguments.queues);
+
+            // The single letters are the field names of RocketMQ's compact send header.
             let fields = [
                 ("a", "load".to_owned()),
                 ("b", shared.topic.clone()),
@@ -233,12 +244,14 @@ fn run_producer(shared: &LoadState, number: u32) -> io::Result<()> {
                 ("i", String::new()),
                 ("m", "true".to_owned()),
             ];
+
             let body = encode_batch(arguments, next_id);
             connection.send(code::SEND_BATCH_MESSAGE, &fields, &body)?;
             send_times.push_back(Instant::now());
             next_id += arguments.batch as u128;
             requests += 1;
         }
+
         let Some(sent_at) = send_times.pop_front() else {
             continue;
         };
@@ -247,9 +260,11 @@ fn run_producer(shared: &LoadState, number: u32) -> io::Result<()> {
             let reason = reply.remark.unwrap_or_default();
             return Err(io::Error::other(format!("code {}: {reason}", reply.code)));
         }
+
         response_times.record(sent_at.elapsed().as_nanos() as u64);
         shared.sent.fetch_add(arguments.batch as u64, Relaxed);
     }
+
     shared
         .response_times
         .lock()
@@ -261,6 +276,7 @@ fn run_producer(shared: &LoadState, number: u32) -> io::Result<()> {
 fn run_consumer(shared: &LoadState, queue: u32) -> io::Result<()> {
     let mut connection = Connection::open(&shared.arguments)?;
     let (mut offset, mut delivery_times) = ("0".to_owned(), Histogram::new());
+
     while !shared.should_stop.load(Relaxed) {
         let fields = [
             ("consumerGroup", "load".to_owned()),
@@ -274,6 +290,7 @@ fn run_consumer(shared: &LoadState, queue: u32) -> io::Result<()> {
             ),
             ("suspendTimeoutMillis", "1000".to_owned()),
         ];
+
         let (reply, body) = connection.request(code::PULL_MESSAGE, &fields)?;
         let (now, mut position) = (now_ns(), 0);
         while position < body.len() {
@@ -284,12 +301,14 @@ fn run_consumer(shared: &LoadState, queue: u32) -> io::Result<()> {
             shared.received.fetch_add(1, Relaxed);
             position += bytes;
         }
+
         if shared.arguments.replay && reply.code == response::PULL_NOT_FOUND {
             "0".clone_into(&mut offset);
         } else if let Some(next) = reply.fields.get("nextBeginOffset") {
             next.clone_into(&mut offset);
         }
     }
+
     shared
         .delivery_times
         .lock()
@@ -305,6 +324,7 @@ fn main() -> ExitCode {
     } else {
         run_benchmark(arguments)
     };
+
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => {
@@ -341,6 +361,7 @@ fn measure_time_to_first_write(arguments: &Arguments) -> Result<(), String> {
         }
         thread::sleep(Duration::from_millis(1));
     }
+
     Err(format!(
         "timed out waiting for a response from {}",
         arguments.broker
@@ -352,6 +373,7 @@ fn run_benchmark(arguments: Arguments) -> Result<(), String> {
     let new_topic = || format!("load-{}", std::process::id());
     let topic = arguments.topic.clone().unwrap_or_else(new_topic);
     create_topic(&arguments, &topic).map_err(describe_error)?;
+
     let shared = Arc::new(LoadState {
         arguments: arguments.clone(),
         topic,
@@ -361,6 +383,7 @@ fn run_benchmark(arguments: Arguments) -> Result<(), String> {
         response_times: Mutex::new(Histogram::new()),
         delivery_times: Mutex::new(Histogram::new()),
     });
+
     let mut consumers = Vec::new();
     if arguments.consume || arguments.replay {
         for queue in 0..arguments.queues {
@@ -368,6 +391,7 @@ fn run_benchmark(arguments: Arguments) -> Result<(), String> {
             consumers.push(thread::spawn(move || run_consumer(&shared, queue)));
         }
     }
+
     let cpu = process::cpu_us(arguments.pid)?;
     let started = Instant::now();
     let producers: Vec<_> = (0..arguments.connections)
@@ -377,10 +401,12 @@ fn run_benchmark(arguments: Arguments) -> Result<(), String> {
             thread::spawn(move || run_producer(&shared, number))
         })
         .collect();
+
     if arguments.fill.is_none() {
         thread::sleep(Duration::from_secs(arguments.seconds));
         shared.should_stop.store(true, Relaxed);
     }
+
     let join = |thread: thread::JoinHandle<io::Result<()>>| {
         let result = thread.join().map_err(|_| "a thread panicked".to_owned())?;
         result.map_err(describe_error)
@@ -390,6 +416,7 @@ fn run_benchmark(arguments: Arguments) -> Result<(), String> {
     let elapsed_s = started.elapsed().as_secs_f64();
     consumers.into_iter().try_for_each(join)?;
     let cpu = process::cpu_us(arguments.pid)? - cpu;
+
     if arguments.replay {
         println!(
             "{:.0} messages/s read",
@@ -397,6 +424,7 @@ fn run_benchmark(arguments: Arguments) -> Result<(), String> {
         );
         return Ok(());
     }
+
     let sent = shared.sent.load(Relaxed);
     let quantiles = |histogram: &Mutex<Histogram>| {
         let histogram = histogram.lock().unwrap_or_else(PoisonError::into_inner);
@@ -412,6 +440,7 @@ fn run_benchmark(arguments: Arguments) -> Result<(), String> {
         cpu as f64 / sent.max(1) as f64,
         process::rss_mb(arguments.pid)?
     );
+
     if arguments.consume {
         let [p50, p99] = quantiles(&shared.delivery_times);
         let received = shared.received.load(Relaxed);

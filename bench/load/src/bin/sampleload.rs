@@ -93,6 +93,7 @@ fn describe_metric(index: usize) -> (String, Vec<(&'static str, String)>, ValueM
     };
     // A few routes have most of the traffic, and errors are rare.
     let traffic = |route: usize| 600.0 / (route + 1).pow(2) as f64;
+
     let (name, labels, kind) = match index {
         0..200 => {
             let (status, outcome, share) = [
@@ -147,6 +148,7 @@ fn describe_metric(index: usize) -> (String, Vec<(&'static str, String)>, ValueM
             return (format!("{part}_{name}"), labels, kind);
         }
     };
+
     (name.to_owned(), labels, kind)
 }
 
@@ -156,6 +158,7 @@ impl Series {
         let (name, mut pairs, kind) = describe_metric(number % 500);
         let job = format!("shop-service-{:02}", instance % JOBS);
         let pod = split_mix64(instance as u64);
+
         pairs.extend([
             ("__name__", name),
             ("cluster", "prod-east-1".to_owned()),
@@ -168,6 +171,7 @@ impl Series {
             ("job", job),
         ]);
         pairs.sort();
+
         let mut labels = Vec::new();
         for (name, value) in pairs {
             let mut label = Vec::new();
@@ -175,6 +179,7 @@ impl Series {
             write_bytes_field(&mut label, 2, &[value.as_bytes()]);
             write_bytes_field(&mut labels, 1, &[&label]);
         }
+
         let age = (1_000 + pod % 20_000) as f64;
         let value = match kind {
             ValueModel::Count(events) => (events * age).floor(),
@@ -183,6 +188,7 @@ impl Series {
                 (1_u64 << (seed % 30)) as f64
             }
         };
+
         let instance = instance as u64;
         Self {
             labels,
@@ -253,6 +259,7 @@ impl Shard {
                 let header = [2 << 3 | 2, sample.len() as u8];
                 write_bytes_field(&mut self.request, 1, &[&series.labels, &header, &sample]);
             }
+
             let body = snappy.compress_vec(&self.request)?;
             self.connection.send("POST /api/v1/write", HEADERS, &body)?;
         }
@@ -269,6 +276,7 @@ fn send_all_scrapes(arguments: &Arguments) -> io::Result<()> {
             request: Vec::new(),
         })
     };
+
     let mut shards = (0..arguments.connections)
         .map(open_shard)
         .collect::<io::Result<Vec<_>>>()?;

@@ -64,10 +64,12 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
             thread::spawn(move || send_traces(&arguments, sender))
         })
         .collect();
+
     for sender in senders {
         let result = sender.join().map_err(|_| "a thread panicked".to_owned())?;
         result.map_err(|error| format!("{}: {error}", arguments.otlp))?;
     }
+
     let (elapsed_s, cpu) = (
         started.elapsed().as_secs_f64(),
         process::cpu_us(arguments.pid)? - cpu,
@@ -80,10 +82,12 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
         spans / (cpu as f64 / 1e6),
         process::rss_mb(arguments.pid)?
     );
+
     if let Some(data) = &arguments.data {
         let bytes = directory_size(data).saturating_sub(bytes);
         println!("{:.1} bytes per span", bytes as f64 / spans);
     }
+
     measure_queries(arguments)
 }
 
@@ -94,6 +98,7 @@ fn send_traces(arguments: &Arguments, sender: u64) -> std::io::Result<()> {
     let traces = arguments.spans / SERVICES.len() as u64;
     let traces_per_batch = (arguments.batch / SERVICES.len() as u64).max(1);
     let mut trace = sender * traces_per_batch;
+
     while trace < traces {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default().as_nanos() as u64;
@@ -116,9 +121,11 @@ fn measure_queries(arguments: &Arguments) -> Result<(), String> {
     if arguments.questions == 0 {
         return Ok(());
     }
+
     let describe_error = |error: std::io::Error| format!("{}: {error}", arguments.jaeger);
     let mut connection = Connection::open(&arguments.jaeger).map_err(describe_error)?;
     let traces = (arguments.spans / SERVICES.len() as u64).max(1);
+
     let mut measure = |label: &str, path: &dyn Fn(u64) -> String| {
         let mut latencies = Histogram::new();
         for query_number in 0..arguments.questions {
@@ -128,6 +135,7 @@ fn measure_queries(arguments: &Arguments) -> Result<(), String> {
                 .map_err(describe_error)?;
             latencies.record(started.elapsed().as_nanos() as u64);
         }
+
         println!(
             "{label}: p50 {:.2} ms, p99 {:.2} ms",
             latencies.quantile_us(0.5) / 1e3,
@@ -135,10 +143,12 @@ fn measure_queries(arguments: &Arguments) -> Result<(), String> {
         );
         Ok::<(), String>(())
     };
+
     measure("trace by ID", &|query_number| {
         let trace = query_number.wrapping_mul(7_919) % traces;
         format!("/api/traces/{}", to_hex(&trace_id(trace)))
     })?;
+
     measure("search by service and attribute", &|query_number| {
         let customer = query_number.wrapping_mul(7_919) % 10_000;
         format!("/api/traces?service=bank&tag=customer:C{customer}&limit=20")

@@ -57,6 +57,7 @@ impl Connection {
     pub(crate) async fn open(server: SocketAddr) -> Result<Self, BoxError> {
         let socket = TcpStream::connect((server.ip(), server.port() + 1000)).await?;
         socket.set_nodelay(true)?;
+
         let mut connection = Self {
             socket,
             received: BytesMut::new(),
@@ -67,11 +68,13 @@ impl Connection {
             pushes: VecDeque::new(),
             response: None,
         };
+
         let window = WINDOW_BYTES.to_be_bytes();
         // Setting 4 is the initial window of a stream.
         connection.queue_frame(SETTINGS, 0, 0, &[&[0, 4], &window[..]].concat());
         connection.queue_frame(WINDOW_UPDATE, 0, 0, &window);
         connection.queue_frame(HEADERS, END_HEADERS, SESSION_STREAM, SESSION_HEADERS);
+
         let setup = r#"{"clientVersion":"configload","tenant":"","labels":{"module":"config"}}"#;
         connection
             .send_on_session("ConnectionSetupRequest", setup)
@@ -121,9 +124,12 @@ impl Connection {
         } else {
             CALL_HEADERS
         };
+
+        // Streams that a client opens have odd IDs.
         self.stream += 2;
         self.queue_frame(HEADERS, END_HEADERS, self.stream, headers);
         self.queue_message(END_STREAM, self.stream, class, json);
+
         loop {
             if let Some(response) = self.response.take() {
                 return Ok(response);
@@ -149,6 +155,7 @@ impl Connection {
         if self.socket.read_buf(&mut self.received).await? == 0 {
             return Err("the server closed the connection".into());
         }
+
         while let Some(header) = self.received.first_chunk::<FRAME_HEADER_BYTES>() {
             let mut header = &header[..];
             let (length, kind, flags) = (
@@ -157,9 +164,11 @@ impl Connection {
                 header.get_u8(),
             );
             let stream = header.get_u32();
+
             if self.received.len() < FRAME_HEADER_BYTES + length {
                 break;
             }
+
             self.received.advance(FRAME_HEADER_BYTES);
             let content = self.received.split_to(length);
             self.handle_frame(kind, flags, stream, &content)?;
@@ -197,6 +206,7 @@ impl Connection {
             let increment = std::mem::take(&mut self.window_used).to_be_bytes();
             self.queue_frame(WINDOW_UPDATE, 0, 0, &increment);
         }
+
         let partial = &mut self.partial[usize::from(stream != SESSION_STREAM)];
         partial.extend_from_slice(content);
         while let Some(&[_, a, b, c, d]) = partial.first_chunk()

@@ -111,6 +111,7 @@ async fn run_listener(
     let with_md5 = |md5: &str| {
         format!(r#"{{"listen":true,"configListenContexts":[{{{key},"md5":"{md5}"}}]}}"#)
     };
+
     let mut listen = with_md5("");
     // Listen requests fail until the server has registered the client's stream.
     while call_and_parse(connection, LISTEN, &listen)
@@ -121,12 +122,14 @@ async fn run_listener(
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     value_sender.send(String::new())?;
+
     loop {
         let push: NacosMessage = serde_json::from_slice(connection.next_push().await?.json())?;
         let response = format!(r#"{{"requestId":"{}","resultCode":200}}"#, push.request_id);
         connection
             .send_on_session("ConfigChangeNotifyResponse", &response)
             .await?;
+
         // Like the Java client, find out what changed, query the new value, and listen again.
         call_and_parse(connection, LISTEN, &listen).await?;
         let value = call_and_parse(connection, "ConfigQueryRequest", &query).await?;
@@ -140,11 +143,13 @@ async fn publish_value(server: SocketAddr, data_id: &str, value: &str) -> Result
     let stream = TokioIo::new(TcpStream::connect(server).await?);
     let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
     tokio::spawn(connection);
+
     let token = TOKEN.get().map_or("", String::as_str);
     let request = Request::post(format!("/nacos/v1/cs/configs?accessToken={token}"))
         .header("host", server.to_string())
         .header("content-type", "application/x-www-form-urlencoded")
         .body(format!("dataId={data_id}&group={GROUP}&content={value}"))?;
+
     let response = sender.send_request(request).await?;
     if response.status().is_success() {
         Ok(())
@@ -163,10 +168,12 @@ async fn main() -> Result<(), BoxError> {
         query_seconds,
         token,
     } = Arguments::parse();
+
     let data_id = format!("configload-{}", std::process::id());
     if !token.is_empty() {
         TOKEN.set(token)?;
     }
+
     if let Some(seconds) = query_seconds {
         publish_value(server, &data_id, &"x".repeat(bytes)).await?;
         let deadline = Instant::now() + Duration::from_secs(seconds);
@@ -181,6 +188,7 @@ async fn main() -> Result<(), BoxError> {
         println!("{} queries/s", queries / seconds);
         return Ok(());
     }
+
     let (value_sender, mut received) = mpsc::unbounded_channel();
     let (failure_sender, mut failure) = watch::channel(None);
     for started in 0..clients {
@@ -196,10 +204,12 @@ async fn main() -> Result<(), BoxError> {
                 None => error.to_string(),
             }));
         });
+
         if started % 200 == 199 {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
+
     let mut listening = 0;
     for change in 0..=changes {
         let value = format!("{change}-{}", "x".repeat(bytes));
@@ -208,6 +218,7 @@ async fn main() -> Result<(), BoxError> {
             publish_value(server, &data_id, &value).await?;
         }
         let acknowledged = started_at.elapsed();
+
         let mut latencies = Vec::with_capacity(clients);
         while latencies.len() < clients {
             tokio::select! {
@@ -225,6 +236,7 @@ async fn main() -> Result<(), BoxError> {
                 }
             }
         }
+
         let ms = |index: usize| latencies[index].as_secs_f64() * 1e3;
         let line = json!({
             "clients": clients,
@@ -234,6 +246,7 @@ async fn main() -> Result<(), BoxError> {
             "last_ms": ms(clients - 1),
         });
         println!("{line}");
+
         // Let the clients listen again before the next change is measured.
         tokio::time::sleep(Duration::from_millis(500)).await;
     }

@@ -59,6 +59,7 @@ async fn serve_connection(stream: TcpStream) -> BenchResult {
         .initial_connection_window_size(WINDOW_BYTES)
         .handshake(stream)
         .await?;
+
     while let Some(accepted) = connection.accept().await {
         let (mut request, mut respond) = accepted?;
         spawn_local(async move {
@@ -86,6 +87,7 @@ pub(crate) fn generate_load(
 ) -> Result<(), String> {
     block_on_local(async {
         let tally = Rc::new(RefCell::new(LoadStatistics::start(pid)?));
+
         for _ in 0..connections {
             let stream = TcpStream::connect(addr).await?;
             stream.set_nodelay(true)?;
@@ -94,6 +96,7 @@ pub(crate) fn generate_load(
                 .handshake(stream)
                 .await?;
             spawn_local(connection);
+
             for _ in 0..in_flight {
                 let (sender, tally) = (sender.clone(), tally.clone());
                 spawn_local(async move {
@@ -109,7 +112,10 @@ pub(crate) fn generate_load(
                 });
             }
         }
+
         sleep(Duration::from_secs(1)).await;
+
+        // The first second is a warm-up, so its results are discarded.
         tally.replace(LoadStatistics::start(pid)?);
         sleep(Duration::from_secs(seconds)).await;
         Ok(tally.borrow().print_json(encoded_message().len())?)
@@ -125,8 +131,10 @@ async fn make_unary_call(sender: SendRequest<Bytes>) -> BenchResult {
         .await?
         .send_request(request.header("user-agent", "meshpeer").body(())?, false)?;
     body.send_data(encoded_message(), true)?;
+
     let mut body = response.await?.into_body();
     discard_body(&mut body).await?;
+
     let is_ok = body.trailers().await?.is_some_and(|trailers| {
         trailers
             .get("grpc-status")

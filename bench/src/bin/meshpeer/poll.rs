@@ -49,11 +49,13 @@ impl Poll {
             tv_sec: ms / 1000,
             tv_nsec: ms % 1000 * 1_000_000,
         });
+
         let empty_event = Event {
             flags: EventFlags::empty(),
             data: EventData::new_u64(0),
         };
         let mut events = [empty_event; 256];
+
         ready.clear();
         match epoll::wait(&self.0, &mut events[..], timeout.as_ref()) {
             Ok(count) => ready.extend(events[..count].iter().map(|event| event.data.u64())),

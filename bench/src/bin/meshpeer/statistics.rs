@@ -41,6 +41,7 @@ impl LoadStatistics {
             errors,
             ..
         } = self;
+
         let elapsed = self.start.elapsed().as_secs_f64();
         let cpu = (process::cpu_us(*pid)? - self.cpu_us) as f64;
         println!(

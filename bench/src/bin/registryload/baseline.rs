@@ -23,9 +23,11 @@ pub(crate) fn run_baseline_server(listen: SocketAddr) -> BenchResult {
         .poll
         .registry()
         .register(&mut listener, listener_token, Interest::READABLE)?;
+
     let mut subscribers: HashSet<usize> = HashSet::new();
     let mut push = Vec::new();
     let mut stamp_offset = 0;
+
     loop {
         let mut change = None;
         let has_new_connections = links.poll_once(Duration::from_secs(1), |link, incoming, out| {
@@ -42,6 +44,7 @@ pub(crate) fn run_baseline_server(listen: SocketAddr) -> BenchResult {
                 response.encode(CODEC, out);
             });
             debug_assert!(written.is_ok());
+
             if frame.class.ends_with(b"SubscriberRegister") {
                 subscribers.insert(link);
                 out.extend_from_slice(&push);
@@ -49,6 +52,7 @@ pub(crate) fn run_baseline_server(listen: SocketAddr) -> BenchResult {
                 change = find_stamp(frame.content).map(|(stamp, _)| (stamp, frame.content.len()));
             }
         });
+
         let has_new_connections = match has_new_connections {
             Ok(has_new_connections) => has_new_connections,
             // The load generator has disconnected. Reset the state for the next run.
@@ -61,6 +65,7 @@ pub(crate) fn run_baseline_server(listen: SocketAddr) -> BenchResult {
                 continue;
             }
         };
+
         if has_new_connections {
             loop {
                 match listener.accept() {
@@ -70,9 +75,11 @@ pub(crate) fn run_baseline_server(listen: SocketAddr) -> BenchResult {
                 }
             }
         }
+
         for link in &subscribers {
             links.links[*link].discards_input = links.links[*link].output.is_empty();
         }
+
         let Some((stamp, _)) = change else { continue };
         if push.is_empty() {
             let mut zones = Zones::new();
@@ -92,12 +99,14 @@ pub(crate) fn run_baseline_server(listen: SocketAddr) -> BenchResult {
                 local_zone: Some("DEFAULT_ZONE".into()),
                 data_count: Some(Default::default()),
             });
+
             let head = Head::request(1, CODEC.byte(), 3000);
             connections::write_frame(&mut push, head, received.class(CODEC), |out| {
                 received.encode(CODEC, out);
             })?;
             stamp_offset = find_stamp(&push).map_or(0, |(_, offset)| offset);
         }
+
         push[stamp_offset..stamp_offset + STAMP_DIGITS]
             .copy_from_slice(format!("{stamp:0STAMP_DIGITS$}").as_bytes());
         for link in &subscribers {

@@ -55,6 +55,7 @@ impl ConnectionSet {
         self.poll
             .registry()
             .register(&mut stream, Token(index), interest)?;
+
         self.links.push(Connection {
             stream,
             input: Vec::new(),
@@ -105,6 +106,7 @@ impl ConnectionSet {
         mut on_frame: impl FnMut(usize, ReceivedFrame<'_>, &mut Vec<u8>),
     ) -> io::Result<bool> {
         self.poll.poll(&mut self.events, Some(timeout))?;
+
         let mut has_new_connections = false;
         for event in &self.events {
             let Token(index) = event.token();
@@ -112,6 +114,7 @@ impl ConnectionSet {
                 has_new_connections = true;
                 continue;
             };
+
             loop {
                 let count = match link.stream.read(&mut self.buffer) {
                     Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
@@ -119,9 +122,11 @@ impl ConnectionSet {
                     Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                     Err(error) => return Err(error),
                 };
+
                 if link.discards_input {
                     continue;
                 }
+
                 link.input.extend_from_slice(&self.buffer[..count]);
                 let consumed = for_each_frame(&link.input, |frame| {
                     let received = match frame.head.kind {
@@ -135,10 +140,12 @@ impl ConnectionSet {
                     // Release the buffer, so that idle connections use no memory.
                     link.input = Vec::new();
                 }
+
                 if count < self.buffer.len() {
                     break;
                 }
             }
+
             while !link.output.is_empty() {
                 match link.stream.write(&link.output) {
                     Ok(count) => drop(link.output.drain(..count)),
@@ -150,6 +157,7 @@ impl ConnectionSet {
                 link.output = Vec::new();
             }
         }
+
         Ok(has_new_connections)
     }
 
@@ -166,6 +174,7 @@ impl ConnectionSet {
             if Instant::now() > deadline {
                 return Err("timed out after 300 s waiting for the registry".into());
             }
+
             self.poll_once(
                 Duration::from_millis(100),
                 |link, received, out| match received {
@@ -216,6 +225,7 @@ pub(crate) fn acknowledge_push(push: &Frame<'_>, out: &mut Vec<u8>) {
         success: true,
         message: None,
     });
+
     let written = write_frame(
         out,
         push.head.response(Status::Success),

@@ -115,6 +115,7 @@ enum Scenario {
 
 fn main() -> BenchResult {
     let arguments = Arguments::parse();
+
     match arguments.what {
         Scenario::Change {
             subscribers,
@@ -195,6 +196,7 @@ fn measure_change_propagation(
         &publisher_request(&service, 0, 1, stamped_data(0, bytes)),
     )?;
     links.flush(publisher_link)?;
+
     let notified = std::cell::Cell::new(0);
     let latest_stamps = std::cell::RefCell::new(vec![usize::MAX; subscribers]);
     let count_pushes_with = |stamp: usize| {
@@ -209,6 +211,7 @@ fn measure_change_propagation(
             }
         }
     };
+
     for number in 0..subscribers {
         links.queue_request(number, &subscriber_request(&service, number))?;
         links.flush(number)?;
@@ -218,6 +221,7 @@ fn measure_change_propagation(
         count_pushes_with(0),
         || notified.get() == subscribers,
     )?;
+
     let (mut millis, mut cpu, mut load_cpu) = (Vec::new(), 0, 0);
     for change in 1..=changes {
         let end = Instant::now() + Duration::from_millis(pause_ms);
@@ -232,6 +236,7 @@ fn measure_change_propagation(
                 },
             )?;
         }
+
         notified.set(0);
         let (cpu_before, load_cpu_before) = (server_cpu_us(arguments), process_cpu_us());
         let started = Instant::now();
@@ -247,11 +252,13 @@ fn measure_change_propagation(
             || notified.get() == subscribers,
         )?;
         millis.push(started.elapsed().as_secs_f64() * 1e3);
+
         // Include the CPU time that the server spends on the last acknowledgements.
         std::thread::sleep(Duration::from_millis(20));
         cpu += server_cpu_us(arguments) - cpu_before;
         load_cpu += process_cpu_us() - load_cpu_before;
     }
+
     millis.sort_by(f64::total_cmp);
     let pushes = (changes * subscribers) as f64;
     println!(
@@ -283,10 +290,12 @@ fn send_pipelined(
     for unsent in unsent.iter_mut().take(total % connections) {
         *unsent += 1;
     }
+
     let mut sent_count = 0;
     let mut in_flight = vec![0_usize; connections];
     let responses = std::cell::Cell::new(0);
     let mut ready: Vec<usize> = (0..connections).collect();
+
     while responses.get() < total {
         for link in std::mem::take(&mut ready) {
             while unsent[link] > 0 && in_flight[link] < window {
@@ -297,6 +306,7 @@ fn send_pipelined(
             }
             links.flush(link)?;
         }
+
         links.poll_once(
             Duration::from_millis(100),
             |link, received, out| match received {
@@ -322,11 +332,13 @@ fn measure_registration_rate(
 ) -> BenchResult {
     let mut links = ConnectionSet::new()?;
     links.connect(arguments.connect, connections)?;
+
     let (cpu, started) = (server_cpu_us(arguments), Instant::now());
     send_pipelined(&mut links, connections, registrations, |number| {
         let service = format!("load.rate.{}", number % 1000);
         publisher_request(&service, number, 1, stamped_data(number, bytes))
     })?;
+
     let seconds = started.elapsed().as_secs_f64();
     let cpu = server_cpu_us(arguments) - cpu;
     println!(
@@ -346,6 +358,7 @@ fn measure_sequential_registrations(
 ) -> BenchResult {
     let mut links = ConnectionSet::new()?;
     links.connect(arguments.connect, 1)?;
+
     let (cpu, load_cpu, started) = (server_cpu_us(arguments), process_cpu_us(), Instant::now());
     let mut waited = Duration::ZERO;
     let mut pushes = 0;
@@ -355,9 +368,11 @@ fn measure_sequential_registrations(
             0 => publisher_request(&service, number, 1, stamped_data(number, bytes)),
             _ => subscriber_request(&service, number),
         };
+
         links.queue_request(0, &request)?;
         let sent = Instant::now();
         links.flush(0)?;
+
         let mut has_response = false;
         while !has_response {
             links.poll_once(
@@ -373,6 +388,7 @@ fn measure_sequential_registrations(
         }
         waited += sent.elapsed();
     }
+
     // Wait for the last push and for the server to process its acknowledgement.
     let end = Instant::now() + Duration::from_millis(50);
     while Instant::now() < end {
@@ -383,6 +399,7 @@ fn measure_sequential_registrations(
             }
         })?;
     }
+
     println!(
         "{{\"case\":\"serial\",\"registrations\":{registrations},\"pushes\":{pushes},\"ms\":{:.1},\"waited_ms\":{:.1},\
          \"server_cpu_ms\":{:.1},\"load_cpu_ms\":{:.1}}}",
@@ -404,6 +421,7 @@ fn measure_memory_usage(
 ) -> BenchResult {
     let mut links = ConnectionSet::new()?;
     links.connect(arguments.connect, connections)?;
+
     let print_phase = |phase: &str, started: Instant| {
         println!(
             "{{\"case\":\"hold\",\"what\":\"{phase}\",\"seconds\":{:.1},\"rss_mb\":{:.1},\"cpu_s\":{:.1}}}",
@@ -412,6 +430,7 @@ fn measure_memory_usage(
             server_cpu_us(arguments) as f64 / 1e6
         );
     };
+
     let started = Instant::now();
     print_phase("connected", started);
     send_pipelined(&mut links, connections, publishers, |number| {
@@ -419,11 +438,13 @@ fn measure_memory_usage(
         publisher_request(&service, number, 1, stamped_data(number, bytes))
     })?;
     print_phase("published", started);
+
     send_pipelined(&mut links, connections, subscribers, |number| {
         let service = format!("com.example.load.Service{}", number % services);
         subscriber_request(&service, number)
     })?;
     print_phase("subscribed", started);
+
     // Wait until there has been no push for three seconds.
     let mut pushes = 0;
     loop {
@@ -437,10 +458,12 @@ fn measure_memory_usage(
                 }
             })?;
         }
+
         if pushes == pushes_before {
             break;
         }
     }
+
     print_phase("quiet", started);
     Ok(())
 }
@@ -457,10 +480,12 @@ fn measure_rolling_restart(
     links.connect(arguments.connect, instances + subscribers)?;
     let service = |number: usize| format!("load.restart.{}", number % services);
     let total = instances * services;
+
     let responses = std::cell::Cell::new(0);
     let converged = std::cell::Cell::new(0);
     let pushes = std::cell::Cell::new((0_usize, 0_usize));
     let is_converged = std::cell::RefCell::new(vec![false; instances + subscribers]);
+
     let track_pushes = |first_new_stamp: usize| {
         let (converged, is_converged, pushes) = (&converged, &is_converged, &pushes);
         move |link: usize, frame: &Frame<'_>| {
@@ -474,6 +499,7 @@ fn measure_rolling_restart(
             );
         }
     };
+
     for link in 0..instances {
         for number in 0..services {
             let id = link * services + number;
@@ -484,21 +510,25 @@ fn measure_rolling_restart(
         }
         links.flush(link)?;
     }
+
     links.run_until(
         |_| responses.set(responses.get() + 1),
         |_, _| {},
         || responses.get() == total,
     )?;
+
     for number in 0..subscribers {
         let link = instances + number;
         links.queue_request(link, &subscriber_request(&service(number), number))?;
         links.flush(link)?;
     }
     links.run_until(|_| {}, track_pushes(0), || converged.get() == subscribers)?;
+
     converged.set(0);
     is_converged.borrow_mut().fill(false);
     pushes.set((0, 0));
     responses.set(0);
+
     let (started, cpu) = (Instant::now(), server_cpu_us(arguments));
     let mut rss: f64 = 0.0;
     for link in 0..instances {
@@ -515,6 +545,7 @@ fn measure_rolling_restart(
                 }
             })?;
         }
+
         for number in 0..services {
             let id = link * services + number;
             let mut unregister = publisher_request(&service(number), id, 2, String::new());
@@ -528,9 +559,11 @@ fn measure_rolling_restart(
                 &publisher_request(&service(number), new_id, 1, stamped_data(new_id, bytes)),
             )?;
         }
+
         links.flush(link)?;
         rss = rss.max(server_rss_mb(arguments));
     }
+
     links.run_until(
         |_| responses.set(responses.get() + 1),
         track_pushes(total),
@@ -542,6 +575,7 @@ fn measure_rolling_restart(
         track_pushes(total),
         || converged.get() == subscribers,
     )?;
+
     let (count, pushed_bytes) = pushes.get();
     println!(
         "{{\"case\":\"restart\",\"services\":{services},\"instances\":{instances},\"subscribers\":{subscribers},\"took_s\":{:.1},\

@@ -103,6 +103,7 @@ impl RunCommand for Backup {
             let line = describe_written(&file.to_string(), &summary.1);
             println!("{}", format_summary(&line, summary, self.json));
         }
+
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -114,10 +115,12 @@ impl Backup {
         temporary_path.push(".part");
         let temporary_path = PathBuf::from(temporary_path);
         let with_path = |error: io::Error| format!("{}: {error}", temporary_path.display());
+
         // A backup contains secrets and messages, so only its owner may read it.
         let mut options = OpenOptions::new();
         let file = options.write(true).create(true).truncate(true).mode(0o600);
         let file = file.open(&temporary_path).map_err(with_path)?;
+
         let summary = self
             .download(&file)
             .inspect_err(|_| drop(fs::remove_file(&temporary_path)))?;
@@ -139,6 +142,7 @@ impl Backup {
         let upload = sender
             .join()
             .or(Err("the upload of the backup crashed"))??;
+
         downloaded?;
         upload.finish()?;
         Ok(diwan_backup::verify_backup(
@@ -153,10 +157,12 @@ impl Backup {
         let verifier = std::thread::spawn(move || {
             diwan_backup::verify_backup(io::BufReader::new(reader), machine_with_files)
         });
+
         let query = BackupQuery {
             traces: self.traces.to_string(),
             self_contained: self.self_contained.to_string(),
         };
+
         let request = Request::new(diwan_http::Method::GET, "/backup", &[]).query(&query);
         let bar = progress::start_byte_bar("Backing up", None);
         let received = crate::block_on(request.stream(&self.admin, move |chunk| {
@@ -165,6 +171,7 @@ impl Backup {
             let _ = copy.write_all(&chunk);
             out.write_all(&chunk).and_then(|()| out.flush())
         }))?;
+
         let verified = verifier
             .join()
             .or(Err("the verification of the backup crashed"))?;
@@ -198,6 +205,7 @@ impl RunCommand for Restore {
             machines: machine_with_files,
             accepts_loss: self.accept_loss,
         };
+
         let Restored {
             node,
             head,
@@ -301,12 +309,14 @@ fn open_backup(label: &str, path: &Path) -> Result<Box<dyn Read>> {
             progress::start_byte_bar(label, None).wrap_read(io::stdin()),
         ));
     }
+
     if let Some(object) = object_client(path)? {
         let download = object.download("")?;
         return Ok(Box::new(
             progress::start_byte_bar(label, Some(download.size())).wrap_read(download),
         ));
     }
+
     let file = File::open(path).map_err(|error| format!("{}: {error}", path.display()))?;
     let bytes = Some(file.metadata()?.len()).filter(|bytes| *bytes > 0);
     let file = progress::start_byte_bar(label, bytes).wrap_read(file);
@@ -324,6 +334,7 @@ fn format_summary(result: &str, (head, total): (Head, Total), is_json: bool) -> 
             (key.as_str(), if is_secret { "(secret)" } else { value })
         })
         .collect();
+
     if is_json {
         let summary = json!({
             "node": head.node, "started_ms": head.began_ms, "bytes": total.bytes,
@@ -333,6 +344,7 @@ fn format_summary(result: &str, (head, total): (Head, Total), is_json: bool) -> 
         });
         return format!("{summary:#}");
     }
+
     let mut text = format!(
         "Backup of {}, started at {}, {:.1} MB: {} log entries, {} archived records, {} trace files\n\n",
         head.node,
@@ -343,6 +355,7 @@ fn format_summary(result: &str, (head, total): (Head, Total), is_json: bool) -> 
         total.files
     );
     text += &columns!(for (log, index) in &total.logs; "LOG" => log, "LAST INDEX" => index);
+
     if !settings.is_empty() {
         text += "\n";
         text += &columns!(for (key, value) in &settings; "SETTING" => key, "VALUE" => value);
@@ -353,5 +366,6 @@ fn format_summary(result: &str, (head, total): (Head, Total), is_json: bool) -> 
             missing.join(", ")
         );
     }
+
     format!("{text}\n{result}")
 }

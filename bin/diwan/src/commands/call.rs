@@ -103,6 +103,7 @@ fn call_method(arguments: &Call) -> Result<Value<'static>, CommandError> {
         timeout: Duration::from_millis(arguments.timeout),
         ..options
     };
+
     let (method, declared) = parse_method(&arguments.method).map_err(usage)?;
     let json: Vec<serde_json::Value> = parse_exact_json(arguments.arguments.as_bytes())
         .and_then(serde_json::from_value)
@@ -120,6 +121,7 @@ fn call_method(arguments: &Call) -> Result<Value<'static>, CommandError> {
             json.len()
         )));
     }
+
     let types = arguments
         .types
         .as_deref()
@@ -128,6 +130,7 @@ fn call_method(arguments: &Call) -> Result<Value<'static>, CommandError> {
     let types = types
         .map_err(|error| usage(error.to_string()))?
         .unwrap_or_default();
+
     let json: Vec<Arc<serde_json::Value>> = json.into_iter().map(Arc::new).collect();
     if declared.is_none() && !json.is_empty() {
         let guessed: Result<Vec<String>, String> = json
@@ -141,6 +144,7 @@ fn call_method(arguments: &Call) -> Result<Value<'static>, CommandError> {
             .collect();
         eprintln!("calling {method}({})", guessed.map_err(usage)?.join(","));
     }
+
     let baggage = arguments.baggage.iter().map(|pair| {
         let (key, value) = pair
             .split_once('=')
@@ -162,6 +166,7 @@ fn call_method(arguments: &Call) -> Result<Value<'static>, CommandError> {
         types: &types,
         allows_arity_mismatch: false,
     };
+
     let signatures = SignatureCache::default();
     let mut latencies = Vec::new();
     let mut response = Value::null();
@@ -186,6 +191,7 @@ fn call_method(arguments: &Call) -> Result<Value<'static>, CommandError> {
         })?;
         latencies.push(started.elapsed());
     }
+
     if arguments.repeat > 1 {
         print_latencies(latencies);
     }

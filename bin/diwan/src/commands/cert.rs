@@ -50,6 +50,7 @@ impl RunCommand for Cert {
             dir,
             validity,
         } = self.command;
+
         let authority = Authority::open(&dir, validity)?;
         for name in &names {
             let (certificate_file, key_file) = authority.issue(name)?;

@@ -55,6 +55,7 @@ fn format_status(status: &ClockStatus) -> String {
     for problem in &status.problems {
         text += &format!("! {problem}\n");
     }
+
     let row = |node: &str, ahead_ms: Option<i64>| {
         let ahead = ahead_ms.map(|ms| format!("{:+.3} s", ms as f64 / 1e3));
         vec![node.to_owned(), ahead.unwrap_or_else(|| "unknown".into())]

@@ -118,6 +118,7 @@ impl RunCommand for Cluster {
         let request = self.node.api("/cluster").post(&[change]);
         let response: serde_json::Value = request.query(&query).fetch()?;
         drop(spinner);
+
         let result: MembershipResult = crate::api::decode_response(response.clone())?;
         self.node.print(&response, || format_change(&result));
         Ok(crate::exit_code(result.done))

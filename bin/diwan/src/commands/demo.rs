@@ -27,6 +27,7 @@ impl RunCommand for Demo {
                 .iter()
                 .flat_map(|url| ["--log".into(), url.clone()]),
         );
+
         let invoked_as = std::env::args_os().next().unwrap_or_else(|| "diwan".into());
         let programs = Programs {
             invoked_as: invoked_as.to_string_lossy().into_owned(),
@@ -34,6 +35,7 @@ impl RunCommand for Demo {
             mesh: vec![program.clone(), "mesh".into()],
             bank: vec![program, "bank".into()],
         };
+
         if self.options.keep && std::env::var_os("DIWAN_LOG").is_none() {
             // The sample shop's failures are deliberate, and their log lines would hide the address.
             diwan_node::logging::change("warn,diwan_mq_client=off,diwan_tx_client=off");

@@ -27,6 +27,7 @@ fn parse_examples(text: &str, source: &str) -> usize {
         let command = words[start..].iter().take_while(|word| !is_operator(word));
         is_command.then(|| Vec::from_iter(command.cloned()))
     });
+
     let parsed = lines.map(|words| match command_line().try_get_matches_from(&words) {
         Err(error) if error.kind() != ErrorKind::DisplayHelp => {
             panic!("{source}: {words:?}: {error}")
@@ -48,6 +49,7 @@ fn every_command_and_argument_is_described_and_the_examples_parse() {
         {
             assert!(argument.get_help().is_some(), "{path} {argument}");
         }
+
         // clap copies the value of a global option to a parent's option with the same ID.
         for local_argument in command
             .get_arguments()
@@ -59,6 +61,7 @@ fn every_command_and_argument_is_described_and_the_examples_parse() {
             });
             assert!(!is_clash, "{path} {local_argument}");
         }
+
         let help = command.get_after_help().map(ToString::to_string);
         let examples = parse_examples(&help.unwrap_or_default(), path);
         assert!(examples > 0 || path.matches(' ').count() > 1, "{path}");
@@ -73,6 +76,7 @@ fn the_commands_in_the_docs_parse() {
         .into_iter()
         .flatten()
         .map(|entry| entry.unwrap().path());
+
     let mut count = 0;
     for file in files.filter(|file| file.extension().is_some_and(|it| it == "md")) {
         let text = std::fs::read_to_string(&file).unwrap();

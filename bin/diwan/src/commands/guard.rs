@@ -224,6 +224,7 @@ fn run_rules_command(api: Api<'_>, command: RulesCommand) -> Result<ExitCode> {
                     matching.map(|entry| SocketAddr::new(entry.ip, entry.port).to_string()),
                 );
             }
+
             let import =
                 crate::block_on(RuleImport::read(&from, &fetch_stored_rules(api, &app)?))??;
             let request = if dry_run {
@@ -235,6 +236,7 @@ fn run_rules_command(api: Api<'_>, command: RulesCommand) -> Result<ExitCode> {
             let written = written
                 .transpose()?
                 .map(quota::format_written_rules("Imported the rules", &app));
+
             let text = || format!("{import}{}", written.unwrap_or_default());
             api.node.print(&json!(import), text);
             Ok(())
@@ -244,6 +246,7 @@ fn run_rules_command(api: Api<'_>, command: RulesCommand) -> Result<ExitCode> {
             return check_rule_files(&files, &options, api.node.json);
         }
     }?;
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -256,6 +259,7 @@ fn fetch_stored_rules(api: Api<'_>, app: &str) -> Result<RuleSet> {
 fn record_calls(api: Api<'_>, resource: String, seconds: u64) -> Result {
     let start = StartRecording { resource, seconds };
     let recording: RecordedResource = api.post(&["recordings"]).json(&start).fetch()?;
+
     let mut recorded = Recording::default();
     // Processes report once a second, and learn of the recording from the response.
     let bar = progress::start_item_bar("Recording", seconds as usize + 3);
@@ -267,6 +271,7 @@ fn record_calls(api: Api<'_>, resource: String, seconds: u64) -> Result {
         }
     }
     drop(bar);
+
     eprint!("{recorded}");
     // A process may get its rules from another source.
     let rules = |app: &str| local_rules(&fetch_stored_rules(api, app).unwrap_or_default()).clone();
@@ -299,12 +304,14 @@ fn check_rule_files(files: &[PathBuf], options: &FileOptions, is_json: bool) -> 
             Err(error) => (None, vec![error], Vec::new()),
         };
         are_all_valid &= errors.is_empty() || options.lenient && count.is_some();
+
         let [errors, warnings] = [errors, warnings].map(|problems| {
             problems
                 .iter()
                 .for_each(|problem| eprintln!("{}: {problem}", file.display()));
             Vec::from_iter(problems.iter().map(RuleError::to_string))
         });
+
         let report =
             json!({ "file": file, "rules": count, "skipped": errors, "warnings": warnings });
         if is_json {
@@ -313,5 +320,6 @@ fn check_rule_files(files: &[PathBuf], options: &FileOptions, is_json: bool) -> 
             println!("{}: {}", file.display(), format_count(count, "rule"));
         }
     }
+
     Ok(crate::exit_code(are_all_valid))
 }

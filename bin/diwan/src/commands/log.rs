@@ -91,6 +91,7 @@ fn format_status(list: ExternalLogList) -> String {
         "LAG" => log.lag, "INDEX" => log.index, "CMD/BLOCK" => log.commands_per_block,
         "B/BLOCK" => log.bytes_per_block, "SNAPSHOT" => log.snapshot.as_ref().map(|snapshot| snapshot.bytes),
         "SINCE" => log.since_snapshot_bytes, "WAITING" => log.waiting);
+
     for log in &list.logs {
         let (name, version, program) = (&log.log, log.version, log.program_version);
         if log.no_space {
@@ -108,5 +109,6 @@ fn format_status(list: ExternalLogList) -> String {
                 .map(|error| format!("{name}: last error: {error}\n")),
         );
     }
+
     text
 }

@@ -31,6 +31,7 @@ async fn read_xxl_database(login: &DatabaseLogin) -> std::result::Result<Databas
         let rows = reader
             .query_rows(&format!("SELECT * FROM {}{limit}", table.name()))
             .await?;
+
         let rows = rows.unwrap_or_default().into_iter().map(|row| {
             let text = |(name, value): (String, Option<Vec<u8>>)| {
                 Some((
@@ -40,11 +41,13 @@ async fn read_xxl_database(login: &DatabaseLogin) -> std::result::Result<Databas
             };
             row.into_iter().filter_map(text).collect::<Row>()
         });
+
         if table.is_imported() {
             database.rows.insert(table, rows.collect());
         } else if rows.len() > 0 {
             database.skipped_tables.insert(table);
         }
     }
+
     Ok(database)
 }

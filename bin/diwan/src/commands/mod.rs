@@ -134,6 +134,7 @@ pub(crate) fn command_line() -> clap::Command {
         .subcommand_required(true)
         .arg_required_else_help(true)
         .after_help(include_str!("../../help/diwan.txt").trim_end());
+
     // clap cannot group subcommands, so the template lists them.
     let mut list = String::new();
     for (heading, entries) in &COMMAND_GROUPS {
@@ -146,11 +147,13 @@ pub(crate) fn command_line() -> clap::Command {
                     .map(|entry| format!("  {:<13}{}\n", entry.name, entry.about)),
             );
         }
+
         command = command.subcommands(entries.iter().map(|entry| {
             let subcommand = clap::Command::new(entry.name).about(entry.about);
             subcommand.hide(is_hidden).defer(entry.build)
         }));
     }
+
     command.help_template(format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n{list}\nOptions:\n{{options}}{{after-help}}"
     ))

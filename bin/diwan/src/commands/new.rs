@@ -125,6 +125,7 @@ fn create_project(New { name, dubbo, diwan }: &New) -> crate::Result<ExitCode> {
         }
         .into());
     }
+
     let facade = sources.join("app/diwan");
     let changes = if *dubbo { &DUBBO_CHANGES[..] } else { &[] };
     let adapt = |text: &str| {
@@ -147,6 +148,7 @@ fn create_project(New { name, dubbo, diwan }: &New) -> crate::Result<ExitCode> {
             .replace("MY_SERVICE", &name.replace('-', "_").to_uppercase());
         write_file(&directory.join(path), &text)?;
     }
+
     // The lock file pins the tested versions. Cargo removes the entries that are not needed.
     if let Ok(versions) = fs::read_to_string(sources.join("Cargo.lock")) {
         write_file(&directory.join("Cargo.lock"), &versions)?;
@@ -175,6 +177,7 @@ fn find_sdk(explicit: Option<&Path>) -> Result<PathBuf, String> {
             .chain(checkout.map(Path::to_owned))
             .collect()
     };
+
     let found = candidates
         .iter()
         .filter(|directory| directory.join("app/diwan/Cargo.toml").is_file())

@@ -61,11 +61,13 @@ fn format_status(status: ObserveStatus) -> String {
     );
     text += &columns!(for (name, counts) in status.received;
         "PROTOCOL" => name, "REQUESTS" => counts.requests, "MALFORMED" => counts.malformed);
+
     let mut services = Vec::from_iter(status.services);
     services.sort_by_key(|(_, size)| std::cmp::Reverse(size.bytes));
     text.push('\n');
     text += &columns!(for (name, size) in services;
         "SERVICE" => name, "SPANS" => size.spans, "BYTES" => size.bytes);
+
     if !status.programs.is_empty() {
         text.push('\n');
         text += &columns!(for (name, spans) in status.programs;

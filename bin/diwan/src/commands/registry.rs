@@ -135,6 +135,7 @@ impl Edit {
                 Some((ip.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
             })
             .ok_or("the address must be HOST:PORT")?;
+
         let pairs = self.metadata.iter().map(|pair| {
             let (key, value) = pair.split_once('=').ok_or("--metadata must be KEY=VALUE")?;
             Ok((key.to_owned(), value.to_owned()))
@@ -142,9 +143,11 @@ impl Edit {
         let metadata = (!self.metadata.is_empty())
             .then(|| pairs.collect::<Result<_>>())
             .transpose()?;
+
         if enabled.is_none() && weight.is_none() && metadata.is_none() && !reset {
             return Err("give at least one of --enabled, --weight, --metadata and --reset".into());
         }
+
         let request = api
             .put(&["endpoints"])
             .query(&self.service.query(api)?)
@@ -210,6 +213,7 @@ fn list_services_request<'a>(
     let Some(namespace) = namespace else {
         return request.query(&filter);
     };
+
     let request = request.query(&ListQuery::new(&filter.contains, Some(usize::MAX)));
     request.select("services", filter.limit, move |service| {
         let service_namespace = service["service"]
@@ -227,6 +231,7 @@ impl Service {
         let Some(namespace) = namespace else {
             return Ok(ServiceQuery { service });
         };
+
         let found: ServiceList =
             list_services_request(api, Some(namespace.clone()), ListQuery::new(&service, None))
                 .fetch()?;
@@ -234,6 +239,7 @@ impl Service {
         // The rest of the name is the namespace and group, or SOFARPC's `@DEFAULT`.
         let is_rest = |rest: &str| rest.is_empty() || rest.starts_with(['#', '@']);
         names.retain(|name| name.strip_prefix(&service).is_some_and(is_rest));
+
         match &names[..] {
             [name] => Ok(ServiceQuery {
                 service: name.clone(),
@@ -257,6 +263,7 @@ impl RunCommand for Registry {
         };
         let set = |push| api.post(&["switch"]).query(&SwitchQuery { push });
         let client = |route, ip| api.post(&[route]).query(&ClientQuery { ip });
+
         match self.command {
             Command::List { namespace, filter } => {
                 list_services_request(api, namespace, filter.query()).print(format_services)
@@ -402,6 +409,7 @@ fn format_nodes(list: RegistryNodes) -> String {
         "PUBLISHERS" => counts.publishers, "SUBSCRIBERS" => counts.subscribers,
         "SERVICES" => counts.services, "INSTANCES" => counts.instances, "PROTECTED" => counts.held,
         "SLOW" => counts.slow_clients, "PUSHES" => counts.pushes, "RETRIES" => counts.retries);
+
     let peers = nodes
         .iter()
         .flat_map(|(name, node)| node.nodes.iter().map(move |peer| (name, peer)));
@@ -419,12 +427,14 @@ fn format_differences(list: &DifferenceList) -> String {
     if slots == 0 {
         return "no difference\n".into();
     }
+
     let summary = format!("{slots} of 256 slots differ");
     if list.differences.is_empty() {
         return format!(
             "{summary} only in data that clients do not see, or the difference has just disappeared\n"
         );
     }
+
     let table = columns!(for entry in &list.differences;
         "SERVICE" => short_service_name(&entry.service), "REGISTRATION" => entry.regist_id,
         "DIFFERENCE" => entry.difference);

@@ -47,6 +47,7 @@ fn format_report(report: &SecurityReport) -> String {
         "STATUS",
     ];
     let mut text = format_table(&columns, &rows);
+
     let mut fixes: Vec<String> = report
         .ports
         .iter()
@@ -54,12 +55,14 @@ fn format_report(report: &SecurityReport) -> String {
         .collect();
     // One setting can open several sockets.
     fixes.dedup();
+
     if fixes.is_empty() {
         text += "\nNo port is exposed.\n";
     } else {
         text += "\nExposed ports, and how to protect them:\n";
         text.extend(fixes);
     }
+
     if !report.strict {
         text += "Strict mode is off. With security.strict = true, the node does not start with an open port.\n";
     }
@@ -76,6 +79,7 @@ fn port_row(port: &PortReport) -> Vec<String> {
         Tls::Optional => "TLS or plaintext",
         Tls::Required => "TLS only",
     };
+
     vec![
         port.key.clone(),
         port.address.to_string(),

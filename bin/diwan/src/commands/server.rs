@@ -94,6 +94,7 @@ fn start_server(arguments: Server) -> Result<(), ServeError> {
         config: arguments.config,
         lifeline: arguments.lifeline,
     };
+
     if arguments.print_config {
         print!("{}", settings_help::print());
     } else if arguments.check_config {

@@ -58,6 +58,7 @@ fn describe_command(command: &clap::Command) -> Value {
     let arguments = command
         .get_arguments()
         .filter(|item| item.get_id() != "help");
+
     json!({
         "name": command.get_name(),
         "aliases": Vec::from_iter(command.get_all_aliases()),
@@ -76,6 +77,7 @@ fn describe_argument(argument: &Arg) -> Value {
         .get_possible_values()
         .into_iter()
         .filter(|_| takes_value);
+
     json!({
         "syntax": argument.to_string(),
         "long": argument.get_long(),

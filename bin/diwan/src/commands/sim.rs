@@ -80,6 +80,7 @@ impl super::RunCommand for Sim {
 fn run_seeds(&Seeds { seed, runs }: &Seeds, run: impl Fn(u64) -> Report) -> ExitCode {
     let started = std::time::Instant::now();
     let (mut total, mut digest, mut simulated_us) = (Counts::default(), 0_u64, 0);
+
     for (number, seed) in (1_u64..).zip(seed..seed.saturating_add(runs)) {
         let report = run(seed);
         if report.violation.is_some() || runs == 1 {
@@ -88,6 +89,7 @@ fn run_seeds(&Seeds { seed, runs }: &Seeds, run: impl Fn(u64) -> Report) -> Exit
         if report.violation.is_some() {
             return ExitCode::FAILURE;
         }
+
         digest = digest.rotate_left(1) ^ report.digest;
         simulated_us += report.duration_micros;
         total.merge(&report.counts);
@@ -95,6 +97,7 @@ fn run_seeds(&Seeds { seed, runs }: &Seeds, run: impl Fn(u64) -> Report) -> Exit
             eprintln!("{number} runs, {:.0?}", started.elapsed());
         }
     }
+
     if runs > 1 {
         total
             .iter()
@@ -105,5 +108,6 @@ fn run_seeds(&Seeds { seed, runs }: &Seeds, run: impl Fn(u64) -> Report) -> Exit
         );
         println!("digest {digest:016x}");
     }
+
     ExitCode::SUCCESS
 }

@@ -94,6 +94,7 @@ impl SpanFilter {
                     && word.starts_with(|first: char| first.is_ascii_digit())
                     && !word.contains(['=', '<', '>'])
             });
+
         // The node interprets a bare number, and measures a duration with its own clock.
         let (since, after) = match self.since.as_deref() {
             Some(text) if text.parse::<f64>().is_err() => match parse_millis(text) {
@@ -106,6 +107,7 @@ impl SpanFilter {
             },
             _ => (self.since.clone(), None),
         };
+
         let query = TraceQuery {
             max_duration: None,
             service: self.service.clone(),
@@ -118,6 +120,7 @@ impl SpanFilter {
             conditions,
             until: None,
         };
+
         // Released nodes reject the other parameters of a `ListQuery` on this route.
         let limit = json!({ "limit": self.limit });
         Ok(api.get(&["traces"]).query(&query).query(&limit))
@@ -149,12 +152,14 @@ fn tail_traces(api: Api<'_>, filter: &SpanFilter) -> Result {
     let mut polled_at = Instant::now();
     let mut traces: Vec<Value> = filter.build_request(api, None)?.fetch()?;
     let mut seen: VecDeque<String> = VecDeque::new();
+
     loop {
         for json in traces.drain(..).rev() {
             let trace: TraceSummary = serde_json::from_value(json.clone())?;
             if seen.contains(&trace.trace) {
                 continue;
             }
+
             if api.node.json {
                 println!("{json}");
             } else {
@@ -163,7 +168,9 @@ fn tail_traces(api: Api<'_>, filter: &SpanFilter) -> Result {
             seen.truncate(SEEN_MAX);
             seen.push_front(trace.trace);
         }
+
         std::thread::sleep(POLL_INTERVAL);
+
         // Select by arrival, because a slow call starts long before it is reported. The windows
         // overlap, because some spans were still being written during the last poll.
         let (now, window) = (Instant::now(), polled_at.elapsed() + POLL_INTERVAL);
@@ -196,6 +203,7 @@ fn follow_digest_logs(directory: &Path, to: &str, once: bool) -> Result {
                 directory.display()
             ),
         }
+
         if once {
             return Ok(());
         }
@@ -241,16 +249,19 @@ fn draw_waterfall(trace: &observe::Trace, with_attributes: bool) -> String {
         "{}: {spans} spans, {errors} errors, {duration_text}\n",
         trace.trace
     );
+
     // Rounding down keeps the last span visible.
     let total_ns = u128::from(trace.duration_ns.max(1));
     let column = |ns: u64| {
         (u128::from(ns) * u128::from(TIME_AXIS_COLUMNS) / total_ns).min(TIME_AXIS_COLUMNS.into())
     };
+
     for span in &trace.spans {
         let from = span.start_ns.saturating_sub(trace.start_ns);
         let start = (column(from) as usize).min(WIDTH - 1);
         let end = column(from.saturating_add(span.duration_ns)) as usize;
         let bar = " ".repeat(start) + &"█".repeat(end.saturating_sub(start).max(1));
+
         let (duration_text, indent) = (
             format_duration(span.duration_ns),
             "  ".repeat(span.depth.min(40) as usize),
@@ -261,6 +272,7 @@ fn draw_waterfall(trace: &observe::Trace, with_attributes: bool) -> String {
         if let Some(message) = &span.message {
             label += &format!(": {message}");
         }
+
         text += &format!(
             "{bar:<WIDTH$}│{duration_text:>10} {indent}{}\n",
             replace_control_chars(&label)
@@ -270,6 +282,7 @@ fn draw_waterfall(trace: &observe::Trace, with_attributes: bool) -> String {
             text += &format!("{}{indent}{attribute}\n", " ".repeat(WIDTH + 14));
         }
     }
+
     text
 }
 

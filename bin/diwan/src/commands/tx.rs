@@ -124,6 +124,7 @@ impl RunCommand for Tx {
             branch,
             ..DecisionQuery::default()
         };
+
         match self.command {
             Command::List {
                 finished,
@@ -189,9 +190,11 @@ fn format_transaction(transaction: Transaction) -> String {
         ("last error", transaction.trouble),
         (age, format_age(transaction.age_ms)),
     ];
+
     let mut text = fields
         .map(|(name, value)| format!("{name:12} {value}\n"))
         .concat();
+
     if let Branches::List(branches) = transaction.branches
         && !branches.is_empty()
     {

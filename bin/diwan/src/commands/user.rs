@@ -73,6 +73,7 @@ impl RunCommand for User {
                 let password = Some(read_password("password")?);
                 let all = api.get(&["users"]).fetch::<UserList>()?.users;
                 let existing = all.iter().find(|user| user.name == name);
+
                 let role = match role {
                     Some(Role::Viewer) => Some(UserRole::Viewer),
                     Some(Role::Operator) => Some(UserRole::Operator),
@@ -83,12 +84,14 @@ impl RunCommand for User {
                     Some([all]) if all == "*" => Some(Vec::new()),
                     _ => namespaces,
                 };
+
                 let user = PutUser {
                     password,
                     role,
                     namespaces,
                     ..PutUser::default()
                 };
+
                 let verb = if existing.is_some() {
                     "Updated"
                 } else {

@@ -17,6 +17,7 @@ async fn no_encoding_of_a_nacos_request_reaches_another_namespace() {
         node.connect("config.nacos").await,
         bearer_auth(&node.log_in("dev").await),
     );
+
     let common =
         "group=g&dataId=d&content=changed&serviceName=s&ip=127.0.1.1&port=80&ephemeral=false";
     let spellings = [
@@ -33,6 +34,7 @@ async fn no_encoding_of_a_nacos_request_reaches_another_namespace() {
         "tenant=*",
         "tenant=dev/../prod",
     ];
+
     for request in [
         "GET /nacos/v1/cs/configs?",
         "GET /nacos/v1/cs/configs?show=all&",
@@ -55,6 +57,7 @@ async fn no_encoding_of_a_nacos_request_reaches_another_namespace() {
             );
         }
     }
+
     for name in ["tenant", "namespace", "namespaceId"] {
         for request in [
             "GET /nacos/v1/cs/configs?export=true",
@@ -71,6 +74,7 @@ async fn no_encoding_of_a_nacos_request_reaches_another_namespace() {
             );
         }
     }
+
     // The log stores a persistent instance under the name `service#@#namespace#@#group`.
     let injected = "POST /nacos/v1/ns/instance?namespaceId=dev&serviceName=s%23@%23prod&ip=127.0.1.1&port=80&ephemeral=false";
     assert_eq!(nacos.send(injected, &dev, "").await.status, 400);
@@ -94,11 +98,13 @@ async fn apollo_checks_the_key_of_the_decoded_application() {
         for namespace in ["shop", "keyless", "public"] {
             node.publish(&format!("{namespace}/default/db.yaml"), namespace);
         }
+
         let key = node.admin_request("PUT /config/v1/access-keys/shop", &json!({}));
         let (apollo, secret) = (
             node.connect("config.apollo").await,
             key["secret"].as_str().unwrap(),
         );
+
         let without_key = if login { 401 } else { 200 };
         for (application, status) in [
             ("shop", 401),
@@ -113,6 +119,7 @@ async fn apollo_checks_the_key_of_the_decoded_application() {
                 "{request} {login}"
             );
         }
+
         let path = "/configfiles/raw/shop/default/db.yaml";
         for (secret, age_ms, status) in
             [(secret, 0, 200), (secret, 61_000, 401), ("guessed", 0, 401)]
@@ -138,6 +145,7 @@ async fn a_node_without_logins_stays_open_until_the_registry_has_a_key() {
         &[],
     );
     let jobs = node.connect("job.listen").await;
+
     assert_eq!(
         jobs.send("GET /job/v1/jobs", &bearer_auth(JOB_TOKEN), "")
             .await
@@ -158,6 +166,7 @@ async fn a_node_without_logins_stays_open_until_the_registry_has_a_key() {
         "GET /stopPushDataSwitch/open",
     );
     assert_eq!(meta.send(stop, &vec![], "").await.status, 200);
+
     node.admin_request(
         "POST /registry/v1/keys",
         &json!({ "key": "shop", "secret": "0123456789abcdef" }),
@@ -175,6 +184,7 @@ fn web_pages_cannot_use_sentinels_commands() {
     let root = tempfile::tempdir().unwrap();
     let node = LoginNode::start(root.path(), "", &[]);
     let address = node.address("quota.commands");
+
     for (host, header, status) in [
         (&*address, "Accept: */*", 200),
         (&*address, "Sec-Fetch-Site: none", 200),
@@ -191,6 +201,7 @@ fn web_pages_cannot_use_sentinels_commands() {
         );
         assert_eq!(response.unwrap().0, status, "{headers}");
     }
+
     let heartbeat = "POST /registry/machine?app=shop&ip=127.0.0.1&port=1";
     for (header, status) in [("Accept: */*", 200), ("Origin: http://laptop", 403)] {
         let response = raw_http_request(
@@ -212,6 +223,7 @@ async fn a_limited_viewer_sees_only_its_namespaces_in_lists_and_streams() {
     // A new password must not remove the limit.
     super::run_cli(&node.server.admin, &add[..3], super::node::PASSWORD);
     node.add_user("admin", json!({ "role": "admin" }), &[]);
+
     let (ann, admin) = (
         bearer_auth(&node.log_in("ann").await),
         bearer_auth(&node.log_in("admin").await),
@@ -220,6 +232,7 @@ async fn a_limited_viewer_sees_only_its_namespaces_in_lists_and_streams() {
         node.connect("config.nacos").await,
         node.connect("console.listen").await,
     );
+
     for namespace in ["dev", "prod"] {
         node.publish(&format!("{namespace}/g/d"), namespace);
         let register = format!(
@@ -227,6 +240,7 @@ async fn a_limited_viewer_sees_only_its_namespaces_in_lists_and_streams() {
         );
         assert_eq!(nacos.send(&register, &admin, "").await.status, 200);
     }
+
     for path in [
         "/config/v1/items",
         "/registry/v1/services",
@@ -238,6 +252,7 @@ async fn a_limited_viewer_sees_only_its_namespaces_in_lists_and_streams() {
             "{path}: {text}"
         );
     }
+
     let other = "GET /registry/v1/instances?service=s%23@%23prod%23@%23DEFAULT_GROUP";
     assert_eq!(console.send(other, &admin, "").await.status, 200);
     assert_eq!(console.send(other, &ann, "").await.status, 404);
@@ -268,6 +283,7 @@ async fn only_the_routes_for_prometheus_accept_a_password_on_the_nacos_port() {
     let node = LoginNode::start(root.path(), "config.login = true", &[]);
     node.add_user("dev", json!({}), &["dev"]);
     let nacos = node.connect("config.nacos").await;
+
     for (request, user, status) in [
         ("GET /nacos/prometheus/namespaceId/dev", "dev", 200),
         ("GET /nacos/prometheus/namespaceId/dev", "unknown", 403),

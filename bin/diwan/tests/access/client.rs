@@ -117,6 +117,7 @@ impl Client {
         for (name, value) in headers {
             builder = builder.header(*name, value);
         }
+
         let mut sender = self.sender.clone();
         sender.ready().await.unwrap();
         let response = timeout(
@@ -137,6 +138,7 @@ impl Client {
         let body = timeout(wait_timeout(), body.collect())
             .await
             .expect(request);
+
         Response {
             status: head.status.as_u16(),
             headers: head.headers,

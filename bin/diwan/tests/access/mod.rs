@@ -40,12 +40,14 @@ fn stored_users_can_use_role_ports_and_appear_in_the_audit_log() {
         "[saga]\nlisten = '{saga}'\nlogin = true\n[tx]\nlisten = '{seata}'\nhttp = '{tx}'\nlogin = true\n\
          [job]\nlisten = '{job}'\nlogin = true\n[config]\nnacos = '{nacos}'\napollo = '{apollo}'\n"
     );
+
     let config = root.path().join("node.toml");
     fs::write(&config, text).unwrap();
     let config = config.to_string_lossy();
     let arguments = ["--no-registry", "--peers", &id, "--config", &config];
     let node = start_node(root.path(), &id, &arguments);
     node.wait_for_ready();
+
     for role in [
         "saga/v1/sagas",
         "tx/v1/transactions",
@@ -54,10 +56,12 @@ fn stored_users_can_use_role_ports_and_appear_in_the_audit_log() {
     ] {
         node.wait_for_ok(&format!("GET /{role}"), "");
     }
+
     for (name, role) in [("ann", "operator"), ("bob", "viewer")] {
         let add = ["user", "add", name, "--role", role];
         run_cli(&node.admin, &add, "open sesame");
     }
+
     // Base64 of `ann:open sesame`, `bob:open sesame` and `bob:wrong`.
     let [ann, bob, wrong] = [
         "YW5uOm9wZW4gc2VzYW1l",
@@ -142,12 +146,14 @@ fn stored_users_can_use_role_ports_and_appear_in_the_audit_log() {
     let changes = run_cli(&node.admin, &["audit", "--json"], "");
     let changes: Value = serde_json::from_str(&changes).unwrap();
     let changes = changes["changes"].as_array().unwrap();
+
     let is_recorded = |what: &str, user: Option<&str>, outcome: u64| {
         changes.iter().any(|change| {
             let is_by_user = user.is_none_or(|user| change["who"] == user);
             change["what"] == what && change["outcome"] == outcome && is_by_user
         })
     };
+
     for (what, user, outcome) in [
         ("/saga/v1/machines", Some("bob"), 403),
         ("/saga/v1/machines", Some("ann"), 200),

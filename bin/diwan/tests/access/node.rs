@@ -78,6 +78,7 @@ impl LoginNode {
             .args(["cert", "dev", "localhost", "--dir"])
             .arg(&directory);
         assert_eq!(decode_output(certificate.output().unwrap()).0, 0);
+
         let path = |name: &str| directory.join(name).to_string_lossy().into_owned();
         fs::write(path("token"), format!("{BEARER_TOKEN}\r\n")).unwrap();
         fs::set_permissions(path("token"), fs::Permissions::from_mode(0o600)).unwrap();
@@ -87,6 +88,7 @@ impl LoginNode {
             .replace("CERTIFICATE", &path("localhost"));
         let config = path("diwan.toml");
         fs::write(&config, settings).unwrap();
+
         Self {
             server: start_on_host(root, host, &[&["--config", &config], arguments].concat()),
             tls: ClientTls::from_files(&directory.join("ca.pem"), "localhost", None).unwrap(),

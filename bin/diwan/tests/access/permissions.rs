@@ -58,6 +58,7 @@ fn accepted_callers(permission: &str, callers: &[&'static str]) -> BTreeSet<&'st
         "admin key" => &["root"],
         other => panic!("unknown permission {other}"),
     };
+
     names.iter().copied().collect()
 }
 
@@ -102,6 +103,7 @@ impl Fixture {
         let root = tempfile::tempdir().unwrap();
         let node = LoginNode::start(root.path(), ALL_LOGINS, &[]);
         let mut secrets = BTreeMap::new();
+
         let limited = |namespaces: &[&str]| json!({ "role": "viewer", "namespaces": namespaces });
         for (name, user, grants) in [
             ("grantee", json!({}), &["prod", "public"][..]),
@@ -115,6 +117,7 @@ impl Fixture {
             node.add_user(name, user, grants);
             secrets.insert(name, node.log_in(name).await);
         }
+
         for (name, path, rights) in [
             ("application", "access-keys/prod", ""),
             ("other-application", "access-keys/other", ""),
@@ -137,6 +140,7 @@ impl Fixture {
             let key = node.admin_request(&format!("PUT /config/v1/{path}"), &rights);
             secrets.insert(name, key["secret"].as_str().unwrap().to_owned());
         }
+
         Self {
             node,
             secrets,
@@ -197,6 +201,7 @@ fn concrete_path(pattern: &str) -> String {
     });
     let path = segments.collect::<Vec<_>>().join("/");
     let separator = if path.contains('?') { '&' } else { '?' };
+
     // On other Nacos routes, these parameters would authenticate the anonymous caller.
     let credentials = if path.starts_with("/nacos/") && !path.ends_with("/login") {
         String::new()
@@ -222,6 +227,7 @@ async fn send_http(client: &Client, method: &str, path: &str, mut headers: Heade
             .send(&format!("{method} {path}"), &headers, body)
             .await;
     }
+
     let (content_type, body) = match path.split('?').next().unwrap() {
         "/login" => (
             "application/x-www-form-urlencoded",
@@ -234,6 +240,7 @@ async fn send_http(client: &Client, method: &str, path: &str, mut headers: Heade
         path if path.ends_with("/Export") => ("application/grpc", "\0\0\0\0\0".to_owned()),
         _ => ("application/json", String::new()),
     };
+
     // SOFALookout's clients name their application.
     headers.extend([
         ("content-type", content_type.to_owned()),
@@ -261,6 +268,7 @@ async fn http_routes_accept_exactly_the_listed_callers() {
         let Some((methods, pattern)) = row.route() else {
             continue;
         };
+
         let (client, path) = (
             fixture.node.connect(&row.port).await,
             concrete_path(pattern),
@@ -295,6 +303,7 @@ async fn http_routes_accept_exactly_the_listed_callers() {
         let same_path =
             same_path.filter(|(_, other)| other.split('?').next() == pattern.split('?').next());
         let listed: Vec<&str> = same_path.flat_map(|(methods, _)| methods).collect();
+
         for method in ["GET", "POST", "PUT", "DELETE", "PATCH"] {
             if listed.contains(&method) || listed == ["ANY"] || pattern == "/whoami" {
                 continue;
@@ -311,6 +320,7 @@ async fn http_routes_accept_exactly_the_listed_callers() {
             }
         }
     }
+
     fixture.assert_no_mismatches();
 }
 
@@ -369,6 +379,7 @@ async fn the_routes_of_xxl_job_need_a_login() {
     let source = super::table::read_repository_file("service/scheduler/src/api/xxl_web/mod.rs");
     let routes = BTreeSet::from_iter(source.split('"').filter(|text| text.starts_with("/job")));
     assert!(routes.len() >= 23, "{routes:?}");
+
     for route in routes {
         for request in
             ["GET ", "POST ", "POST /xxl-job-admin"].map(|start| format!("{start}{route}"))
@@ -409,6 +420,7 @@ fn nacos_frame(class: &str, token: Option<&String>) -> Vec<u8> {
         "type": if class.starts_with("Batch") { "batchRegisterInstance" } else { "registerInstance" },
         "abilityTable": {},
     });
+
     let mut payload = Payload::new(class, body.to_string().into());
     let headers = &mut payload.metadata.as_mut().unwrap().headers;
     headers.extend(token.map(|token| ("accessToken".to_owned(), token.clone())));
@@ -420,12 +432,14 @@ async fn nacos_grpc_requests_accept_exactly_the_listed_callers() {
     let mut fixture = Fixture::start().await;
     let client = fixture.node.connect("config.nacos + 1000").await;
     let headers = vec![("content-type", "application/grpc".to_owned())];
+
     // The setup needs no token. Its acknowledgement shows that it was accepted.
     let setup = Some(nacos_frame("ConnectionSetupRequest", None));
     let mut stream = client
         .open("POST /BiRequestStream/requestBiStream", &headers, setup)
         .await;
     assert!(String::from_utf8_lossy(&next_chunk(&mut stream).await).contains("SetupAckRequest"));
+
     for row in permission_rows()
         .iter()
         .filter(|row| row.port == "config.nacos + 1000")
@@ -434,6 +448,7 @@ async fn nacos_grpc_requests_accept_exactly_the_listed_callers() {
             assert_eq!(row.permission, "none");
             continue;
         }
+
         let mut admitted = BTreeSet::new();
         for caller in HTTP_CALLERS {
             let frame = nacos_frame(&row.request, fixture.secrets.get(caller));
@@ -446,6 +461,7 @@ async fn nacos_grpc_requests_accept_exactly_the_listed_callers() {
         }
         fixture.record_mismatch(row, &row.request, &HTTP_CALLERS, &admitted);
     }
+
     fixture.assert_no_mismatches();
 }
 
@@ -466,6 +482,7 @@ fn send_command(fixture: &Fixture, client: &mut remoting::Client, code: i32, cal
         "consumerDataSet": [{"groupName": "billing", "subscriptionDataSet": [{"topic": "orders"}]}],
         "acks": [{"c": "billing", "t": "orders", "r": "0", "q": 0, "so": 0, "pt": 0, "it": 0, "b": ""}]
     }"#;
+
     // The signature covers the values in the order of their names.
     let mut fields = vec![
         ("AccessKey", caller),
@@ -474,6 +491,7 @@ fn send_command(fixture: &Fixture, client: &mut remoting::Client, code: i32, cal
         ("group", "billing"),
         ("topic", "orders"),
     ];
+
     let content: Vec<u8> = fields
         .iter()
         .flat_map(|(_, value)| value.bytes())
@@ -486,6 +504,7 @@ fn send_command(fixture: &Fixture, client: &mut remoting::Client, code: i32, cal
             .as_deref()
             .map(|signature| ("Signature", signature)),
     );
+
     client.call(code, &fields, body).0.code
 }
 
@@ -499,6 +518,7 @@ async fn rocketmq_commands_accept_exactly_the_listed_callers() {
         .filter_map(|line| line.split_once(": i32 = "));
     let constants = constants.filter_map(|(_, value)| value.replace(['_', ';'], "").parse().ok());
     let codes: BTreeSet<i32> = constants.chain(0..500).collect();
+
     for port in ["mq.name_server", "mq.broker"] {
         let mut client = remoting::Client(TcpStream::connect(fixture.node.address(port)).unwrap());
         let mut listed = BTreeSet::new();
@@ -510,6 +530,7 @@ async fn rocketmq_commands_accept_exactly_the_listed_callers() {
             let admitted = QUEUE_CALLERS.into_iter().filter(passes).collect();
             fixture.record_mismatch(row, &row.request, &QUEUE_CALLERS, &admitted);
         }
+
         let is_served = |code: &i32| {
             send_command(&fixture, &mut client, *code, "root") != REQUEST_CODE_NOT_SUPPORTED
         };
@@ -522,6 +543,7 @@ async fn rocketmq_commands_accept_exactly_the_listed_callers() {
             listed
         );
     }
+
     fixture.assert_no_mismatches();
 }
 
@@ -532,6 +554,7 @@ fn grpc_request_body(method: &str) -> Vec<u8> {
             name: name.to_owned(),
         })
     };
+
     let (topic, group) = (resource("orders"), resource("billing"));
     match method {
         "SendMessage" => {
@@ -608,6 +631,7 @@ fn grpc_request_body(method: &str) -> Vec<u8> {
 async fn rocketmq_grpc_methods_accept_exactly_the_listed_callers() {
     let mut fixture = Fixture::start().await;
     let client = fixture.node.connect("mq.grpc").await;
+
     for row in permission_rows().iter().filter(|row| row.port == "mq.grpc") {
         let mut admitted = BTreeSet::new();
         for caller in QUEUE_CALLERS {
@@ -630,6 +654,7 @@ async fn rocketmq_grpc_methods_accept_exactly_the_listed_callers() {
                 );
                 headers.extend([("authorization", value), ("x-mq-date-time", now)]);
             }
+
             let request = format!("POST /{}/{}", proto::SERVICE, row.request);
             let response = client
                 .send(
@@ -648,5 +673,6 @@ async fn rocketmq_grpc_methods_accept_exactly_the_listed_callers() {
         }
         fixture.record_mismatch(row, &row.request, &QUEUE_CALLERS, &admitted);
     }
+
     fixture.assert_no_mismatches();
 }

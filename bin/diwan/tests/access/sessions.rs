@@ -52,6 +52,7 @@ async fn logout_revokes_one_token_on_all_nodes_and_across_a_restart() {
         |host: &String| LoginNode::spawn(root.path(), host, &settings, &["--peers", &peers]);
     let mut nodes = Vec::from(hosts.each_ref().map(spawn));
     nodes.iter().for_each(LoginNode::wait_for_ready);
+
     nodes[0].add_user("ann", json!({ "role": "viewer" }), &[]);
     let (revoked, kept) = (nodes[0].log_in("ann").await, nodes[0].log_in("ann").await);
     for node in &nodes {
@@ -66,6 +67,7 @@ async fn logout_revokes_one_token_on_all_nodes_and_across_a_restart() {
         response_status(&nodes[1], "console.listen", "GET /whoami", &revoked).await,
         401
     );
+
     nodes[2]
         .server
         .wait_for_ok("POST /raft/config/snapshot", "");
@@ -73,6 +75,7 @@ async fn logout_revokes_one_token_on_all_nodes_and_across_a_restart() {
     std::fs::remove_dir_all(root.path().join(format!("{}-files", hosts[2]))).unwrap();
     nodes.push(spawn(&hosts[2]));
     nodes.iter().for_each(LoginNode::wait_for_ready);
+
     for node in &nodes {
         wait_for_status(node, &revoked, 401).await;
         for (port, request, rejected) in READABLE_ROUTES {
@@ -97,8 +100,10 @@ async fn forged_and_oversized_tokens_get_the_protocols_error_and_are_counted() {
     let node = LoginNode::start(root.path(), ALL_LOGINS, &[]);
     node.add_user("ann", json!({ "role": "viewer" }), &[]);
     let token = node.log_in("ann").await;
+
     let claims = URL_SAFE_NO_PAD.encode("99999999999\nann\nnonce\nadmin");
     let forged = format!("{claims}.{}", token.split_once('.').unwrap().1);
+
     for (token, reason) in [(forged, "invalid"), ("x".repeat(8_000), "oversized")] {
         for (port, request, rejected) in
             READABLE_ROUTES
@@ -125,6 +130,7 @@ async fn users_log_in_on_a_node_that_serves_no_configuration() {
     let root = tempfile::tempdir().unwrap();
     let node = LoginNode::start(root.path(), "saga.login = true", &["--no-config"]);
     node.add_user("ann", json!({ "role": "viewer" }), &[]);
+
     let sagas = node.connect("saga.listen").await;
     assert_eq!(
         sagas.send("GET /saga/v1/sagas", &vec![], "").await.status,
@@ -137,6 +143,7 @@ async fn users_log_in_on_a_node_that_serves_no_configuration() {
             .status,
         200
     );
+
     assert!(std::net::TcpStream::connect(node.address("config.nacos")).is_err());
     assert_eq!(
         node.server

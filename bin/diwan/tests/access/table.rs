@@ -99,6 +99,7 @@ fn match_arms(path: &str, indentation: usize) -> BTreeSet<String> {
 fn every_http_route_in_the_source_is_in_the_table() {
     let rows = permission_rows();
     let listed: BTreeSet<&str> = rows.iter().filter_map(|row| Some(row.route()?.1)).collect();
+
     let mut files = Vec::new();
     for directory in ["service", "node/src", "proxy/db/src"] {
         collect_sources(&repository_root().join(directory), &mut files);
@@ -107,6 +108,7 @@ fn every_http_route_in_the_source_is_in_the_table() {
     files.retain(|(file, _)| !file.ends_with("proxy/db/src/admin.rs"));
     // `the_routes_of_xxl_job_need_a_login` covers these routes, which have their own permissions.
     files.retain(|(file, _)| !file.ends_with("xxl_web/mod.rs"));
+
     let mut count = 0;
     for (file, code) in files.iter().filter(|(_, code)| code.contains("Router")) {
         assert!(
@@ -124,6 +126,7 @@ fn every_http_route_in_the_source_is_in_the_table() {
             if rest.starts_with("&format!(\"/{}/v1/{{*what}}\"") {
                 continue;
             }
+
             let constant = format!("const {}: &str = ", rest.split(',').next().unwrap());
             let literal = code.split_once(&constant).map_or(rest, |(_, value)| value);
             let path = literal
@@ -137,6 +140,7 @@ fn every_http_route_in_the_source_is_in_the_table() {
             count += 1;
         }
     }
+
     assert!(count > 200, "only {count} routes were found");
 }
 
@@ -168,6 +172,7 @@ pub fn documented_ports() -> BTreeMap<String, BTreeSet<String>> {
         .lines()
         .skip_while(|line| !line.starts_with("| port |"))
         .skip(2);
+
     let mut ports = BTreeMap::new();
     for line in table.take_while(|line| line.starts_with('|')) {
         let cells: Vec<&str> = line.split('|').collect();

@@ -25,6 +25,7 @@ fn namespaces_are_created_renamed_counted_and_deleted() {
     node.send_ok(put, json!({ "name": "Production", "create": true }));
     node.assert_fails(put, json!({ "create": true }), 409, "already_exists");
     node.cli_ok(&["config", "namespace", "put", "prod", "--name", "生产"]);
+
     publish_config(&node, "prod/g/a", json!({ "content": "1" }));
     publish_config(&node, "implicit/g/a", json!({ "content": "1" }));
     node.assert_fails(
@@ -33,6 +34,7 @@ fn namespaces_are_created_renamed_counted_and_deleted() {
         409,
         "already_exists",
     );
+
     let list = node.get("/config/v1/namespaces");
     assert_eq!(
         field_values(&list["namespaces"], "name"),
@@ -48,6 +50,7 @@ fn namespaces_are_created_renamed_counted_and_deleted() {
         node.assert_fails(delete, Null, 409, "namespace_not_empty")["count"],
         "1"
     );
+
     node.send_ok("DELETE /config/v1/items/prod/g/a", Null);
     node.cli_ok(&["config", "namespace", "delete", "prod"]);
     node.assert_fails(delete, Null, 404, "object_not_found");
@@ -79,6 +82,7 @@ fn items_are_filtered_sorted_and_checked() {
         "test/g/db.yaml",
         json!({ "content": "a: 1", "type": "yaml", "author": "m", "audience": { "percent": 5 } }),
     );
+
     for (query, expected) in [
         ("contains=db", json!(["db.yaml"])),
         (
@@ -114,6 +118,7 @@ fn items_are_filtered_sorted_and_checked() {
         Null
     );
     assert_eq!(node.send("POST /config/v1/check", &json!({})).0, 400);
+
     assert_eq!(
         node.assert_fails(
             "PUT /config/v1/items/prod/h/app.json",
@@ -129,6 +134,7 @@ fn items_are_filtered_sorted_and_checked() {
         409,
         "edit_conflict",
     );
+
     assert_eq!(node.get("/audit?object=/config/v1/check")["total"], 0);
     assert_eq!(node.get("/audit?object=app.json")["total"], 3);
     assert_eq!(
@@ -148,6 +154,7 @@ fn any_release_can_be_read_and_restored() {
             json!({ "content": format!("v{number}"), "author": format!("user{number}") }),
         );
     }
+
     let item = "/config/v1/items/public/g/a";
     let list = node.wait_for_json(&format!("{item}/releases?offset=12"), |list| {
         list["total"] == 14
@@ -158,6 +165,7 @@ fn any_release_can_be_read_and_restored() {
         (&archived["content"], &archived["about"]["author"]),
         (&json!("v2"), &json!("user2"))
     );
+
     node.assert_fails(
         &format!("GET {item}/releases/99"),
         Null,
@@ -200,16 +208,19 @@ fn a_gray_release_reports_its_clients() {
         )
         .unwrap()
     };
+
     publish_config(&node, "shop/default/app", json!({ "content": "a=1" }));
     for ip in ["127.0.1.1", "127.0.1.2", "127.0.1.3"] {
         assert_eq!(poll(ip).0, 200);
     }
+
     publish_config(
         &node,
         "shop/default/app",
         json!({ "content": "a=2", "audience": { "ips": ["127.0.1.1", "127.0.1.2"] } }),
     );
     poll("127.0.1.1");
+
     let list =
         node.get("/config/v1/items/shop/default/app/watchers?audience=%7B%22percent%22:100%7D");
     assert_eq!(
@@ -220,6 +231,7 @@ fn a_gray_release_reports_its_clients() {
         (&list["current"], &list["selected"]),
         (&json!(2), &json!(3))
     );
+
     assert_eq!(
         node.get_column(
             "/config/v1/listeners?ip=127.0.1.1&contains=shop/",
@@ -247,6 +259,7 @@ fn a_clone_follows_its_policy() {
     ] {
         publish_config(&node, name, json!({ "content": text }));
     }
+
     let item = |id: &str| json!({ "namespace": "prod", "group": "g", "data_id": id });
     let request = |query: &str| format!("POST /config/v1/namespaces/test/clone?{query}");
     let clone = |query: &str| {
@@ -255,6 +268,7 @@ fn a_clone_follows_its_policy() {
             json!({ "items": [item("new"), item("same"), item("other")] }),
         )
     };
+
     let aborted = clone("policy=abort");
     assert_eq!(
         field_values(&aborted["entries"], "status"),
@@ -264,12 +278,14 @@ fn a_clone_follows_its_policy() {
         (&aborted["aborted"], &aborted["written"]),
         (&json!(true), &json!(0))
     );
+
     assert_eq!(clone("policy=overwrite&dry_run=true")["written"], 0);
     assert_eq!(
         field_values(&clone("policy=skip")["entries"], "written"),
         json!([true, false, false])
     );
     assert_eq!(live_content(&node, "test/g/other"), "old");
+
     assert_eq!(
         node.cli(&["config", "clone", "prod/g/other", "--to", "test"])
             .0,
@@ -297,6 +313,7 @@ fn a_clone_follows_its_policy() {
         json!(["new", "invalid", "invalid"])
     );
     assert_eq!(invalid["written"], 0);
+
     node.assert_fails(
         &request(""),
         json!({ "items": [item("none")] }),
@@ -317,6 +334,7 @@ async fn an_export_can_be_imported() {
     ] {
         publish_config(&node, name, json!({ "content": text }));
     }
+
     let client = Client::connect(&node.admin, None).await;
     let file = client
         .send(
@@ -330,12 +348,14 @@ async fn an_export_can_be_imported() {
         let request = format!("POST /config/v1/namespaces/test/import?{query}");
         client.send(&request, &vec![], file.clone()).await.json()
     };
+
     let preview = import("dry_run=true&policy=overwrite").await;
     assert_eq!(
         field_values(&preview["entries"], "status"),
         json!(["new", "conflict"])
     );
     assert_eq!(live_content(&node, "test/g/b"), "old");
+
     assert_eq!(import("policy=overwrite").await["written"], 2);
     assert_eq!(live_content(&node, "test/g/b"), "2");
     node.assert_fails(

@@ -10,6 +10,7 @@ fn an_unsaved_schedule_has_due_times() {
     let node = Fixture::start();
     let next =
         |query: &str| node.send_ok(&format!("GET /job/v1/schedule?{query}"), Null)["next"].clone();
+
     let daily = next("cron=0+0+8+*+*+%3F&zone=Asia/Shanghai");
     let daily = Vec::from_iter(
         daily
@@ -19,12 +20,14 @@ fn an_unsaved_schedule_has_due_times() {
             .map(|ms| ms.as_u64().unwrap() % 86_400_000),
     );
     assert_eq!(daily, [0; 5]);
+
     assert_eq!(next("at=4102444800000"), json!([4_102_444_800_000_u64]));
     assert_eq!(
         next("at=2100-01-01T00:00:00Z"),
         json!([4_102_444_800_000_u64])
     );
     assert_eq!(next("delay_ms=1000"), json!([]));
+
     for (query, reason) in [
         ("cron=61+*+*+*+*+%3F", "invalid_cron"),
         ("cron=0+*+*+*+*+%3F&zone=Mars", "unknown_time_zone"),
@@ -41,11 +44,13 @@ fn a_job_is_stored_only_at_the_expected_version() {
     let node = Fixture::start();
     let put = |version: u32| format!("PUT /job/v1/jobs/daily?expected_version={version}");
     let job = |handler: &str| json!({ "app": "a", "handler": handler });
+
     node.assert_fails(&put(1), job("one"), 409, "edit_conflict");
     node.send_ok(&put(0), job("one"));
     node.assert_fails(&put(0), job("two"), 409, "already_exists");
     assert_eq!(node.send_ok(&put(1), job("two"))["version"], 2);
     node.assert_fails(&put(1), job("three"), 409, "edit_conflict");
+
     assert_eq!(
         node.assert_fails(&put(2), job(""), 400, "missing_field")["field"],
         "handler"
@@ -86,6 +91,7 @@ fn jobs_are_filtered_by_their_last_result() {
         "PUT /job/v1/jobs/paused",
         json!({ "app": "a", "handler": "h", "paused": true }),
     );
+
     let run = node.send_ok(
         "POST /job/v1/jobs/Broken/trigger",
         json!({ "params": "x=1", "wait_ms": 30_000 }),
@@ -94,6 +100,7 @@ fn jobs_are_filtered_by_their_last_result() {
         (&run["state"], &run["params"]),
         (&json!("FAILED"), &json!("x=1"))
     );
+
     node.wait_for_json("/job/v1/jobs?unserved=true", |list| {
         field_values(&list["jobs"], "name") == json!(["hourly"])
     });
@@ -110,11 +117,13 @@ fn jobs_are_filtered_by_their_last_result() {
             "{query}"
         );
     }
+
     let job = node.get("/job/v1/jobs/Broken");
     assert_eq!(
         (&job["recent"], &job["last_run"]["id"]),
         (&json!(["FAILED"]), &run["id"])
     );
+
     // A description can be stored again.
     node.send_ok("PUT /job/v1/jobs/Broken", job);
     let due = run["due"].as_u64().unwrap();
@@ -126,6 +135,7 @@ fn jobs_are_filtered_by_their_last_result() {
         node.get(&format!("/job/v1/runs?from_ms={}", due + 1))["total"],
         0
     );
+
     node.assert_fails(
         &format!("POST /job/v1/runs/{}/kill", run["id"]),
         Null,
@@ -142,6 +152,7 @@ fn saga_definitions_are_shown_and_checked() {
     for version in ["1.0", "2.0"] {
         node.send_ok("POST /saga/v1/machines", machine(version));
     }
+
     let newest = node.get("/saga/v1/machines/pay");
     assert_eq!(
         (&newest["versions"], &newest["number"]),
@@ -155,6 +166,7 @@ fn saga_definitions_are_shown_and_checked() {
         node.get("/saga/v1/machines/pay?number=1")["text"],
         machine("1.0").to_string()
     );
+
     for path in ["pay?number=3", "pay?number=0", "pay?tenant=other", "none"] {
         node.assert_fails(
             &format!("GET /saga/v1/machines/{path}"),
@@ -163,6 +175,7 @@ fn saga_definitions_are_shown_and_checked() {
             "object_not_found",
         );
     }
+
     assert!(node.send_ok("POST /saga/v1/check", machine("3.0"))["drawing"].is_object());
     let broken = node.send_ok("POST /saga/v1/check", json!("{\n\"Name\": }"));
     assert_eq!(

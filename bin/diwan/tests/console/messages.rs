@@ -19,6 +19,7 @@ fn send_sample_orders(node: &Fixture) -> Vec<String> {
         "POST /mq/v1/groups/billing/reset",
         json!({ "topic": "orders" }),
     );
+
     let send = |number: u32| {
         let tag = if number < 2 { "new" } else { "paid" };
         let message = json!({ "body": format!("订单{number}"), "tag": tag, "key": format!("k{number}"), "queue": number % 2 });
@@ -34,6 +35,7 @@ fn send_sample_orders(node: &Fixture) -> Vec<String> {
 fn messages_are_found_by_topic_key_tag_and_time() {
     let node = Fixture::start();
     send_sample_orders(&node);
+
     for (query, expected) in [
         ("topic=orders&limit=3", json!(["订单5", "订单4", "订单3"])),
         ("topic=orders&tag=new", json!(["订单1", "订单0"])),
@@ -55,6 +57,7 @@ fn messages_are_found_by_topic_key_tag_and_time() {
             "{query}"
         );
     }
+
     assert_eq!(
         node.get("/mq/v1/messages?topic=orders&limit=5")["more"],
         true
@@ -63,6 +66,7 @@ fn messages_are_found_by_topic_key_tag_and_time() {
         node.get("/mq/v1/messages?topic=orders&limit=6")["more"],
         false
     );
+
     node.assert_fails("GET /mq/v1/messages", Null, 400, "invalid_field");
     node.assert_fails(
         "GET /mq/v1/messages?topic=none",
@@ -109,9 +113,11 @@ fn messages_are_found_by_topic_key_tag_and_time() {
             "{query}"
         );
     }
+
     node.wait_for_json("/mq/v1/groups/billing", |group| {
         group["lag"] == 6 && group["lag_ms"] != 0 && group["config"]["retries_max"] == 3
     });
+
     node.cli_ok(&["mq", "group", "delete", "audit"]);
     node.assert_fails("DELETE /mq/v1/groups/audit", Null, 404, "object_not_found");
     node.assert_fails("PUT /mq/v1/groups/a%20b", Null, 400, "invalid_name");
@@ -130,6 +136,7 @@ fn selected_dead_letters_are_resent_or_dropped() {
         ];
         assert_eq!(client.call(CONSUMER_SEND_MSG_BACK, &fields, b"").0.code, 0);
     }
+
     node.send_ok(
         "POST /mq/v1/groups/billing/reset",
         json!({ "topic": "orders" }),
@@ -137,6 +144,7 @@ fn selected_dead_letters_are_resent_or_dropped() {
     let dead_letters = |node: &Fixture| node.get("/mq/v1/groups/billing/dead")["messages"].clone();
     assert_eq!(dead_letters(&node)[0]["origin_topic"], "orders");
     let ids = field_values(&dead_letters(&node), "id");
+
     let remove = |action: &str, ids: Value| {
         node.send_ok(
             &format!("POST /mq/v1/groups/billing/dead/{action}"),
@@ -144,6 +152,7 @@ fn selected_dead_letters_are_resent_or_dropped() {
         )["messages"]
             .clone()
     };
+
     assert_eq!(remove("resend", json!([ids[1], ids[4]])), 2);
     assert_eq!(remove("resend", json!([ids[1]])), 0);
     assert_eq!(remove("drop", json!([])), 0);
@@ -155,6 +164,7 @@ fn selected_dead_letters_are_resent_or_dropped() {
         "--id",
         ids[3].as_str().unwrap(),
     ]);
+
     node.assert_fails(
         "POST /mq/v1/groups/billing/dead/drop",
         json!({ "ids": ["x"] }),
@@ -192,6 +202,7 @@ fn selected_dead_letters_are_resent_or_dropped() {
             ),
             json!(["订单4", "订单1"])
         );
+
         node.send_ok("POST /raft/mq/snapshot", Null);
         node.node.kill();
         node.node = start_on_host_at(&node.data, &node.host, &[]);

@@ -18,6 +18,7 @@ async fn files_are_compressed_and_revalidated_and_old_pages_redirect() {
     let root = tempfile::tempdir().unwrap();
     let node = LoginNode::start(root.path(), ALL_LOGINS, &[]);
     let admin = Client::connect(&node.server.admin, None).await;
+
     let assets = std::fs::read_dir(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../console/build/assets"
@@ -35,6 +36,7 @@ async fn files_are_compressed_and_revalidated_and_old_pages_redirect() {
             .send(&request, &single_header("accept-encoding", "gzip;q=0"), "")
             .await;
         assert!(plain.text() == expected, "{path}");
+
         let compressed = admin
             .send(&request, &single_header("accept-encoding", "br, gzip"), "")
             .await;
@@ -44,12 +46,14 @@ async fn files_are_compressed_and_revalidated_and_old_pages_redirect() {
             .read_to_string(&mut text)
             .unwrap();
         assert!(text == expected, "{path}");
+
         let validator = single_header(
             "if-none-match",
             compressed.headers["etag"].to_str().unwrap(),
         );
         assert_eq!(admin.send(&request, &validator, "").await.status, 304);
     }
+
     for path in ["/assets/none.js", "/assets/..%2Findex.html"] {
         assert_eq!(
             admin.send(&format!("GET {path}"), &vec![], "").await.status,
@@ -76,6 +80,7 @@ async fn files_are_compressed_and_revalidated_and_old_pages_redirect() {
             "{languages}"
         );
     }
+
     for (port, path, page) in [
         ("config.nacos", "/nacos/", "#/configs"),
         ("job.listen", "/xxl-job-admin/", "#/jobs"),
@@ -122,12 +127,14 @@ async fn the_overview_and_the_search_respect_permissions() {
         "POST /mq/v1/topics/orders/messages",
         &json!({ "body": "x", "key": "orders" }),
     );
+
     node.add_user("viewer", json!({ "role": "viewer" }), &[]);
     node.add_user(
         "limited",
         json!({ "role": "viewer", "namespaces": ["prod"] }),
         &[],
     );
+
     let console = node.connect("console.listen").await;
     let get = async |user: &str, path: &str| {
         console
@@ -153,6 +160,7 @@ async fn the_overview_and_the_search_respect_permissions() {
         field_values(&overview["nodes"][0]["certificates"], "key"),
         json!(["console.certificate"])
     );
+
     let overview = get("limited", "/overview").await;
     assert_eq!(
         [
@@ -180,6 +188,7 @@ async fn the_overview_and_the_search_respect_permissions() {
         ),
         json!(["prod"])
     );
+
     assert_eq!(
         get("viewer", "/search?q=+").await["reason"],
         "invalid_field"
@@ -203,11 +212,13 @@ async fn the_overview_and_the_search_respect_permissions() {
         ),
         json!(["true"])
     );
+
     let details = &node.server.get("/nodes")["nodes"][0];
     assert!(
         details["disk_bytes"].is_u64() && details["last_backup_ms"].is_null(),
         "{details}"
     );
+
     node.server
         .cli_ok(&["backup", root.path().join("backup").to_str().unwrap()]);
     node.server
@@ -229,6 +240,7 @@ async fn users_can_change_passwords_and_the_last_admin_is_protected() {
         bearer_auth(&node.log_in("ann").await),
         bearer_auth(&node.log_in("li").await),
     );
+
     for request in ["PUT /config/v1/users/ann", "DELETE /config/v1/users/ann"] {
         assert_eq!(
             console
@@ -238,6 +250,7 @@ async fn users_can_change_passwords_and_the_last_admin_is_protected() {
             "last_admin"
         );
     }
+
     console
         .send("PUT /config/v1/items/prod/g/a", &ann, r#"{"content": "x"}"#)
         .await;
@@ -263,6 +276,7 @@ async fn users_can_change_passwords_and_the_last_admin_is_protected() {
         change("a guess", "long enough").await.json()["reason"],
         "wrong_password"
     );
+
     assert_eq!(change(PASSWORD, "long-enough").await.status, 200);
     assert_eq!(console.send("GET /whoami", &li, "").await.status, 401);
     let login = console

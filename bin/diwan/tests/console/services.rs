@@ -29,6 +29,7 @@ fn services_are_listed_and_instances_are_edited() {
         &node,
         "serviceName=stock&ip=127.0.1.3&namespaceId=prod&groupName=g&enabled=false",
     );
+
     for (query, expected) in [
         ("contains=orders&ignore_case=true", json!(["Orders"])),
         ("namespace=prod&group=g", json!(["stock"])),
@@ -60,6 +61,7 @@ fn services_are_listed_and_instances_are_edited() {
         "--weight",
         "0.5",
     ]);
+
     let edited = node.wait_for_json(path, |list| list["endpoints"][0]["weight"] == 0.5);
     assert_eq!(
         field_values(&edited["endpoints"], "enabled"),
@@ -77,6 +79,7 @@ fn services_are_listed_and_instances_are_edited() {
         ),
         json!([1])
     );
+
     let listed = raw_http_request(
         &format!("{}:8848", node.host),
         "GET /nacos/v1/ns/instance/list?serviceName=Orders",
@@ -89,6 +92,7 @@ fn services_are_listed_and_instances_are_edited() {
         listed.contains("127.0.1.2") && !listed.contains("127.0.1.1"),
         "{listed}"
     );
+
     node.send_ok(edit, json!({ "reset": true }));
     node.wait_for_json(path, |list| {
         list["endpoints"][0]["edited"] == false && list["endpoints"][0]["enabled"] == true

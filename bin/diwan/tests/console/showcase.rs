@@ -45,6 +45,7 @@ fn the_kept_demo_has_data_in_every_system() {
         "id,from,to,amount,currency,memo\nT1,A0001,A0700,5.00,CNY,\n",
     )
     .unwrap();
+
     let mut command = diwan();
     command
         .args(["demo", "--keep", "--file", "one.csv", "--data", "data"])
@@ -53,6 +54,7 @@ fn the_kept_demo_has_data_in_every_system() {
         process: KillOnDrop(command.stdout(Stdio::piped()).spawn().unwrap()),
         admin: String::new(),
     };
+
     let mut lines = BufReader::new(demo.process.0.stdout.take().unwrap())
         .lines()
         .map(Result::unwrap);
@@ -78,6 +80,7 @@ fn the_kept_demo_has_data_in_every_system() {
     ] {
         demo.wait_for_field("/overview", &format!("/{problem}/items/0"));
     }
+
     demo.wait_for_field(
         "/config/v1/items/public/DEFAULT_GROUP/order-service.yaml/watchers",
         "/watchers/7",
@@ -86,6 +89,7 @@ fn the_kept_demo_has_data_in_every_system() {
     demo.wait_for_field("/mq/v1/groups/shipping", "/clients/0/subscriptions/orders");
     demo.wait_for_field("/metrics/v1/query?query=sentinel_passed_total", "/series/0");
     demo.wait_for_field("/observe/v1/dependencies", "/dependencies/0");
+
     check_calls_reach_only_registered_instances(&demo);
     check_a_run_can_be_killed(&demo);
     check_links_between_objects_and_traces(&demo);
@@ -102,12 +106,14 @@ fn check_calls_reach_only_registered_instances(demo: &Demo) {
         .as_str()
         .unwrap()
         .replace('#', "%23");
+
     let call = |query: &str, arguments: Value| {
         demo.send(
             &format!("POST /registry/v1/call?service={service}&{query}"),
             &json!({ "arguments": arguments }).to_string(),
         )
     };
+
     let result = call("method=view", json!(["A0042"]));
     assert!(result["value"].is_object(), "{result}");
     assert!(call("method=view(String)", json!(["nobody"]))["exception"]["message"].is_string());
@@ -116,6 +122,7 @@ fn check_calls_reach_only_registered_instances(demo: &Demo) {
         call("method=view(String)", json!([]))["args"]["field"],
         "arguments"
     );
+
     // The node's admin port is open, but it is not an instance of the service.
     let port = demo.admin.rsplit(':').next().unwrap();
     assert_eq!(
@@ -140,6 +147,7 @@ fn check_a_run_can_be_killed(demo: &Demo) {
             .unwrap()
             .starts_with("started")
     );
+
     let killed = demo.send(&format!("POST /job/v1/runs/{id}/kill"), "");
     assert_eq!(killed["executors"][0]["answer"]["code"], 200, "{killed}");
     assert_eq!(
@@ -154,6 +162,7 @@ fn check_links_between_objects_and_traces(demo: &Demo) {
         "/transactions/0",
     );
     let xid = stuck["transactions"][0]["xid"].as_str().unwrap();
+
     assert_eq!(
         demo.send("GET /tx/v1/transactions?application=other", "")["total"],
         0

@@ -29,6 +29,7 @@ fn traces_have_operations_dependencies_and_details() {
         };
         json!({ "resource": { "attributes": attribute("service.name", service) }, "scopeSpans": [{ "spans": [span(1), span(2)] }] })
     };
+
     let body =
         json!({ "resourceSpans": [spans("shop", 1, ""), spans("bank", 2, "0000000000000001")] });
     let headers = "Host: localhost\r\nContent-Type: application/json\r\n";
@@ -53,6 +54,7 @@ fn traces_have_operations_dependencies_and_details() {
         node.get_column("/observe/v1/operations?service=bank", "operations", "name"),
         json!(["bank.call"])
     );
+
     let bank = &node.get("/observe/v1/statistics?service=bank")["operations"][0];
     assert_eq!((&bank["calls"], &bank["errors"]), (&json!(2), &json!(1)));
     for (quantile, exact_us) in [("p50_us", 100_000), ("p99_us", 200_000)] {
@@ -62,6 +64,7 @@ fn traces_have_operations_dependencies_and_details() {
         );
     }
     assert_eq!(node.send("GET /observe/v1/statistics", &Null).0, 400);
+
     for (query, trace) in [
         ("max_duration=150ms".to_owned(), 1),
         (format!("from_ms={}", now_ms - 1_000), 1),

@@ -24,6 +24,7 @@ fn rules_are_checked_and_stored_only_at_the_expected_revision() {
         409,
         "edit_conflict",
     );
+
     let args = node.assert_fails(
         &put(&first),
         json!({ "local": flow_rules(-1) }),
@@ -34,6 +35,7 @@ fn rules_are_checked_and_stored_only_at_the_expected_revision() {
         [&args["kind"], &args["index"], &args["field"]],
         ["flow", "0", "count"]
     );
+
     node.send_ok(&put(&first), json!({ "local": flow_rules(2), "flow": [] }));
     let rules = node.get("/quota/v1/rules/shop");
     assert_eq!(
@@ -80,6 +82,7 @@ fn reports_of_rust_processes_reach_the_metrics_store() {
     let node = Fixture::start();
     let query = |query: &str| format!("/metrics/v1/query?query={query}");
     node.get(&query("1"));
+
     for _ in 0..2 {
         let resources = json!([
             { "resource": "pay", "pass": 7, "refused": 2, "p99_us": 1_500, "breakers": ["open"] },
@@ -100,6 +103,7 @@ fn reports_of_rust_processes_reach_the_metrics_store() {
         // Two samples of a series need different times.
         std::thread::sleep(std::time::Duration::from_millis(5));
     }
+
     for (name, value) in [
         ("passed_total", "16"),
         ("blocked_total", "4"),
@@ -109,6 +113,7 @@ fn reports_of_rust_processes_reach_the_metrics_store() {
             result["series"][0]["values"][0] == value
         });
     }
+
     for (query, expected) in [
         ("open=true", json!(["pay"])),
         ("resource=view", json!(["view"])),
@@ -120,6 +125,7 @@ fn reports_of_rust_processes_reach_the_metrics_store() {
             "{query}"
         );
     }
+
     for (query, expected) in [
         ("sort=pass", json!(["view", "pay"])),
         ("sort=-pass&limit=1", json!(["pay"])),
@@ -133,6 +139,7 @@ fn reports_of_rust_processes_reach_the_metrics_store() {
             "{query}"
         );
     }
+
     node.assert_fails("GET /quota/v1/resources?sort=x", Null, 400, "invalid_field");
     node.assert_fails(
         &format!("GET {}", query("sum(")),

@@ -88,6 +88,7 @@ fn expensive_requests() -> Vec<(u16, Request)> {
     let bomb = gzip_bomb();
     let names = (0..1_500_000).map(|number| format!("{number}=&"));
     let names = Vec::from(names.collect::<String>());
+
     let publisher = "com.alipay.sofa.registry.common.model.client.pb.PublisherRegisterPb";
     let append = "com.alipay.sofa.jraft.rpc.RpcRequests$AppendEntriesRequest";
     let merged = "org.apache.seata.protocol.protobuf.MergedWarpMessageProto";
@@ -97,6 +98,7 @@ fn expensive_requests() -> Vec<(u16, Request)> {
         &empty_messages(2, 8 * MIB),
     ]
     .concat();
+
     let listen = repeat_to_size(r#"{"configListenContexts":["#, "{},", "{}]}", 10 * MIB);
     let listen = [
         protobuf_field(2, &protobuf_field(3, b"ConfigBatchListenRequest")),
@@ -111,11 +113,13 @@ fn expensive_requests() -> Vec<(u16, Request)> {
             4 * MIB,
         )
     };
+
     let batch = br#"{"code":320,"extFields":{"b":"topic","e":"0"}}"#;
     let rule = r#"{"resource":"r","count":1,"clusterMode":true,"clusterConfig":{"flowId":1}},"#;
     let send = "/apache.rocketmq.v2.MessagingService/SendMessage";
     let export = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
     let callback = "/xxl-job-admin/api/callback";
+
     vec![
         (8080, Http(callback, JSON, json_objects(64 * MIB))),
         (
@@ -266,6 +270,7 @@ fn send_request(server: &Node, port: u16, request: &Request) -> String {
             let timeout = Duration::from_secs(300);
             stream.set_read_timeout(Some(timeout)).unwrap();
             let (host, length) = (&server.host, body.len());
+
             let head = format!(
                 "POST {path} HTTP/1.1\r\nHost: {host}\r\n{headers}Connection: close\r\nContent-Length: {length}\r\n\r\n"
             );
@@ -295,6 +300,7 @@ async fn send_grpc(stream: TcpStream, path: &str, body: Vec<u8>) -> hyper::Resul
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream);
     let (mut sender, connection) = handshake.await?;
     tokio::spawn(connection);
+
     let request = hyper::Request::post(format!("http://node{path}"))
         .header("content-type", "application/grpc")
         .body(Full::new(Bytes::from(body)));
@@ -333,6 +339,7 @@ fn resident_memory_stays_below_512_mib_with_the_default_allocator_settings() {
 fn send_expensive_requests(shell_setup: &str) {
     let root = tempfile::tempdir().unwrap();
     let server = start_limited(root.path(), shell_setup);
+
     let requests = expensive_requests();
     for (index, (port, request)) in requests.iter().enumerate() {
         let text = send_request(&server, *port, request);
@@ -369,6 +376,7 @@ fn send_expensive_requests(shell_setup: &str) {
 fn stalled_senders_block_only_large_requests_and_only_for_a_while() {
     let root = tempfile::tempdir().unwrap();
     let server = start_limited(root.path(), "ulimit -n 1024");
+
     let mut frame = connect_to_port(&server, 10911);
     frame.write_all(&(15 * MIB as u32).to_be_bytes()).unwrap();
     let body = send_request_head(&server, 8080, "/xxl-job-admin/api/callback", 64 * MIB);
@@ -377,12 +385,14 @@ fn stalled_senders_block_only_large_requests_and_only_for_a_while() {
         "GET /metrics",
         &format!("_bytes{{budget=\"client\"}} {reserved}\n"),
     );
+
     server.wait_for_ok("PUT /config/v1/items/public/g/a", r#"{"content":"x"}"#);
     let busy = read_json_rejection(send_request_head(&server, 4318, "/v1/traces", 8 * MIB));
     assert!(
         busy.contains("503") && busy.contains("limits.request_memory_bytes_max"),
         "{busy}"
     );
+
     assert!(read_json_rejection(body).starts_with("HTTP/1.1 408"));
     assert_eq!(frame.read(&mut [0]).unwrap(), 0);
     server.wait_for_text("GET /metrics", "reason=\"too_slow\"} 2\n");
@@ -392,6 +402,7 @@ fn stalled_senders_block_only_large_requests_and_only_for_a_while() {
 fn an_oversized_grpc_message_is_rejected_from_its_prefix() {
     let root = tempfile::tempdir().unwrap();
     let server = start_limited(root.path(), "ulimit -n 1024");
+
     for (port, path, limit) in [
         (9848, "/Request/request", 10 * MIB),
         (

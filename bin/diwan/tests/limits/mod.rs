@@ -65,15 +65,18 @@ fn a_connection_flood_leaves_storage_probes_and_the_admin_api_working() {
     let root = tempfile::tempdir().unwrap();
     let server = start_limited(root.path(), "ulimit -n 256");
     let open = |count: usize| format!("diwan_connections_open{{pool=\"client\"}} {count}\n");
+
     let flood: Vec<_> = (0..300).map(|_| connect_to_port(&server, 8848)).collect();
     server.wait_for_text("GET /metrics", &open(144));
     for port in CLIENT_PORTS {
         let closed = connect_to_port(&server, port).read(&mut [0]);
         assert_eq!(closed.unwrap(), 0, "port {port}");
     }
+
     assert!(server.log().contains("too many open connections"));
     let metrics = server.wait_for_ok("GET /metrics", "");
     assert!(!metrics.contains("diwan_connections_rejected_total{pool=\"client\"} 0\n"));
+
     let probe = format!("{}:8791", server.host);
     assert_eq!(
         raw_http_request(&probe, "GET /readyz", "Host: node\r\n", "")
@@ -84,6 +87,7 @@ fn a_connection_flood_leaves_storage_probes_and_the_admin_api_working() {
     server.wait_for_ok("PUT /config/v1/items/public/g/a", r#"{"content":"x"}"#);
     // A snapshot opens new files.
     server.wait_for_ok("POST /raft/config/snapshot", "");
+
     drop(flood);
     let nacos = format!("{}:8848", server.host);
     let read = "GET /nacos/v1/cs/configs?dataId=a&group=g";
@@ -97,6 +101,7 @@ fn an_oversized_request_is_rejected_from_its_content_length() {
     const MIB: usize = 1 << 20;
     let root = tempfile::tempdir().unwrap();
     let server = start_limited(root.path(), "ulimit -n 1024");
+
     let routes = [
         (8790, "/meta/key", 64 << 10),
         (8790, "/config/v1/items/public/g/a/rollback", 32 * MIB),
@@ -118,6 +123,7 @@ fn an_oversized_request_is_rejected_from_its_content_length() {
         (9090, "/api/v1/write", 16 * MIB),
         (9090, "/api/v1/query", 2 * MIB),
     ];
+
     for (port, path, limit) in routes {
         let text = read_json_rejection(send_request_head(&server, port, path, limit + 1));
         let names_limit = text.contains(&format!("the limit is {limit} bytes"));
@@ -126,6 +132,7 @@ fn an_oversized_request_is_rejected_from_its_content_length() {
             "{port} {path}: {text}"
         );
     }
+
     let counter = r#"diwan_requests_rejected_total{budget="client",reason="too_large"}"#;
     server.wait_for_text("GET /metrics", &format!("{counter} {}\n", routes.len()));
 }

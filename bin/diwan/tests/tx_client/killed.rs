@@ -31,6 +31,7 @@ async fn coordinator_killed_between_the_phases_completes_the_transaction() {
     let mut cluster = start_single_node();
     let client = cluster.client("shop");
     let first_participant = start_participant(&cluster, "one");
+
     // Kill the coordinator before the decision.
     let xid = client.begin("a", Duration::from_secs(60)).await.unwrap();
     diwan::tx::in_transaction(&*xid, first_participant.change("a", 1))
@@ -44,6 +45,7 @@ async fn coordinator_killed_between_the_phases_completes_the_transaction() {
     assert!(decided.contains(&status), "{status}");
     cluster.wait_for_no_transactions().await;
     assert_eq!(first_participant.account.steps(), ["try a 1", "commit a 1"]);
+
     // Kill the coordinator between the decision and the branch's response.
     let xid = client.begin("b", Duration::from_secs(60)).await.unwrap();
     diwan::tx::in_transaction(&*xid, first_participant.change("b", 2))
@@ -59,6 +61,7 @@ async fn coordinator_killed_between_the_phases_completes_the_transaction() {
         |list| list.contains("Committing"),
     )
     .await;
+
     cluster.node.kill();
     cluster.node.restart();
     let status = commit.await.unwrap().unwrap();
@@ -66,11 +69,13 @@ async fn coordinator_killed_between_the_phases_completes_the_transaction() {
     assert!(decided.contains(&status), "{status}");
     first_participant.account.waits.store(false, SeqCst);
     cluster.wait_for_no_transactions().await;
+
     // The restarted coordinator sends the commit again. If the first commit is still running, it is
     // executed only once.
     let mut steps = first_participant.account.steps();
     steps.dedup();
     assert_eq!(steps[2..], ["try b 2", "commit b 2"]);
+
     // While the coordinator is down, the client's error reports whether the request may have been
     // applied.
     cluster.node.kill();
@@ -92,6 +97,7 @@ async fn every_node_lists_current_transactions_or_warns_of_stale_data() {
     let mut cluster = start_cluster(3);
     let client = cluster.client("shop");
     let mut xids = Vec::new();
+
     for _ in 0..20 {
         let xid = client.begin("a", Duration::from_secs(60)).await;
         xids.push(xid.unwrap());
@@ -101,6 +107,7 @@ async fn every_node_lists_current_transactions_or_warns_of_stale_data() {
             assert_eq!(note, "");
         }
     }
+
     // The first successful listing of a restarted node must also be complete.
     cluster.node.kill();
     cluster.node.restart();
@@ -114,6 +121,7 @@ async fn every_node_lists_current_transactions_or_warns_of_stale_data() {
         "{listed}{note}"
     );
     assert_eq!(note, "");
+
     if std::env::var_os("LOG_URL").is_some() {
         // With an external log store, a single remaining node keeps working.
         return;
@@ -121,6 +129,7 @@ async fn every_node_lists_current_transactions_or_warns_of_stale_data() {
     for other in &mut cluster.others {
         other.kill();
     }
+
     eventually_value_async(
         async || run_tx_list(&cluster.node).2,
         |stderr| stderr.contains("may be older"),
@@ -136,6 +145,7 @@ async fn every_node_lists_current_transactions_or_warns_of_stale_data() {
 #[tokio::test]
 async fn a_begin_on_a_follower_waits_for_the_next_leader() {
     let mut cluster = start_cluster(3);
+
     let leader = cluster.leader().admin.clone();
     let nodes = std::iter::once(&cluster.node).chain(&cluster.others);
     let follower = nodes
@@ -143,6 +153,7 @@ async fn a_begin_on_a_follower_waits_for_the_next_leader() {
         .find(|(node, _)| node.admin != leader);
     let mut client = SeataClient::connect(follower.unwrap().1);
     client.begin("before");
+
     cluster.leader().kill();
     tokio::time::sleep(Duration::from_millis(200)).await;
     let response = client.call(&Message::GlobalBegin {
@@ -164,6 +175,7 @@ async fn commit_without_a_majority_gets_no_response_until_it_is_decided() {
     let mut client = SeataClient::connect(&cluster.listen[0]);
     let committed = client.begin("a");
     client.register_branch(&committed, BranchType::At, "db", "t:1");
+
     for other in &mut cluster.others {
         other.kill();
     }
@@ -199,6 +211,7 @@ async fn transfers_stay_atomic_while_the_leader_is_repeatedly_killed() {
     let (first_participant, second_participant) =
         (Arc::new(first_participant), Arc::new(second_participant));
     let should_stop = Arc::new(AtomicBool::new(false));
+
     let callers: Vec<_> = (0..4)
         .map(|caller| {
             let client = cluster.client("shop");
@@ -234,6 +247,7 @@ async fn transfers_stay_atomic_while_the_leader_is_repeatedly_killed() {
             })
         })
         .collect();
+
     for _ in 0..4 {
         tokio::time::sleep(Duration::from_millis(1500)).await;
         let leader = cluster.leader();
@@ -241,6 +255,7 @@ async fn transfers_stay_atomic_while_the_leader_is_repeatedly_killed() {
         tokio::time::sleep(Duration::from_millis(500)).await;
         leader.restart();
     }
+
     tokio::time::sleep(Duration::from_secs(1)).await;
     should_stop.store(true, SeqCst);
     let mut results = Vec::new();
@@ -248,6 +263,7 @@ async fn transfers_stay_atomic_while_the_leader_is_repeatedly_killed() {
         results.extend(caller.await.unwrap());
     }
     cluster.wait_for_no_transactions().await;
+
     let (mut done, mut undone, mut unknown) = (0, 0, 0);
     let steps = |part: &RunningParticipant| -> HashSet<String> {
         part.account.steps().into_iter().collect()
@@ -263,6 +279,7 @@ async fn transfers_stay_atomic_while_the_leader_is_repeatedly_killed() {
         };
         let (tried, committed, rolled_back) = (has("try"), has("commit"), has("rollback"));
         let context = format!("{key}: {results:?} {tried:?} {committed:?} {rolled_back:?}");
+
         match committed {
             [true, true] => assert!(rolled_back == [false, false] && cents > 0, "{context}"),
             [false, false] => assert!(
@@ -271,6 +288,7 @@ async fn transfers_stay_atomic_while_the_leader_is_repeatedly_killed() {
             ),
             _ => panic!("half done: {context}"),
         }
+
         match results {
             Ok(()) => {
                 done += 1;
@@ -290,6 +308,7 @@ async fn transfers_stay_atomic_while_the_leader_is_repeatedly_killed() {
             Err(WorkError::Transaction(_)) => unknown += 1,
         }
     }
+
     println!("{done} done, {undone} undone, {unknown} with an unknown outcome");
     assert!(done > 50 && undone > 10, "{done} {undone}");
 }
@@ -405,6 +424,7 @@ impl ParticipantProcess {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
+
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let addr =
             lines.find_map(|line| Some(line.unwrap().strip_prefix("listening on ")?.to_owned()));
@@ -424,12 +444,14 @@ async fn killed_participant_receives_the_decision_after_its_restart() {
     let steps = directory.path().join("steps");
     let read = || fs::read_to_string(&steps).unwrap_or_default();
     let mut expected = String::new();
+
     for commits in [true, false] {
         let mut process = ParticipantProcess::start(&cluster, &steps);
         let xid = client.begin("k", Duration::from_secs(60)).await.unwrap();
         let call = participant_client(&process.url).with(CallOptions::default());
         let tried = diwan::tx::in_transaction(&*xid, call.change(String::new(), 0)).await;
         assert_eq!(tried.unwrap(), "");
+
         process.child.kill();
         let (status, done) = if commits {
             (client.commit(&xid).await, GlobalStatus::CommitRetrying)
@@ -437,6 +459,7 @@ async fn killed_participant_receives_the_decision_after_its_restart() {
             (client.rollback(&xid).await, GlobalStatus::RollbackRetrying)
         };
         assert_eq!(status, Ok(done));
+
         let _again = ParticipantProcess::start(&cluster, &steps);
         cluster.wait_for_no_transactions().await;
         let word = if commits { "commit" } else { "rollback" };

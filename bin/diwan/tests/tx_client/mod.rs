@@ -55,6 +55,7 @@ fn start_cluster(count: usize) -> TxCluster {
     let root = tempfile::tempdir().unwrap();
     let ids: Vec<String> = (0..count).map(|_| free_address()).collect();
     let (peers, mut listens) = (ids.join(","), Vec::new());
+
     let node = |id: &String| {
         let (listen, http) = (free_address(), free_address());
         let config = root.path().join(format!("{id}.toml"));
@@ -72,6 +73,7 @@ fn start_cluster(count: usize) -> TxCluster {
         ];
         start_node(root.path(), id, &arguments)
     };
+
     let mut nodes: Vec<Node> = ids.iter().map(node).collect();
     nodes.iter().for_each(Node::wait_for_groups);
 
@@ -295,11 +297,13 @@ async fn two_participants_commit_or_roll_back_together() {
         start_participant(&cluster, "one"),
         start_participant(&cluster, "other"),
     );
+
     let xid = transfer(&client, &first, &second, [5, 5]).await.unwrap();
     assert!(xid.starts_with(&cluster.listen[0]), "{xid}");
     assert_eq!(first.account.steps(), ["try a 5", "commit a 5"]);
     assert_eq!(second.account.steps(), ["try b 5", "commit b 5"]);
     assert_eq!(client.status(&xid).await, Ok(GlobalStatus::Finished));
+
     // The second participant rejects its try.
     let rejected = transfer(&client, &first, &second, [7, -7]).await;
     assert!(
@@ -310,6 +314,7 @@ async fn two_participants_commit_or_roll_back_together() {
     // The second branch was registered, so it is rolled back although its try failed.
     assert_eq!(second.account.steps()[2..], ["rollback b -7"]);
     cluster.wait_for_no_transactions().await;
+
     // Check the counters. Outside a transaction, no try is made and no XID is sent.
     let counters = client.counters();
     assert_eq!((counters.begun, counters.ended), (2, 2));
@@ -317,6 +322,7 @@ async fn two_participants_commit_or_roll_back_together() {
         counters.connections >= 1 && counters.end_failed == 0,
         "{counters}"
     );
+
     let counters = first.tx.counters();
     let branches = (
         counters.branches_registered,
@@ -326,6 +332,7 @@ async fn two_participants_commit_or_roll_back_together() {
     assert_eq!(branches, (2, 1, 1));
     let line = "\ndiwan_tx_client_branches_committed_total 1\n";
     assert!(counters.to_string().contains(line), "{counters}");
+
     let alone = first.change("a", 1).await;
     assert!(
         matches!(&alone, Err(WorkError::Other(reason)) if reason == "TCC action one was called outside a transaction")
@@ -342,6 +349,7 @@ async fn timed_out_panicking_or_dropped_work_is_rolled_back() {
         timeout: Duration::from_millis(700),
         ..Transactional::new("short")
     };
+
     // The coordinator rolls the transaction back, and the caller gets the timeout error when its
     // body finishes.
     let late = short.run(&client, async {
@@ -358,6 +366,7 @@ async fn timed_out_panicking_or_dropped_work_is_rolled_back() {
         "{late:?}"
     );
     assert_eq!(first.account.steps(), ["try a 1", "rollback a 1"]);
+
     // Committing a timed-out or unknown transaction returns the corresponding status.
     let xid = client
         .begin("late", Duration::from_millis(1))
@@ -410,6 +419,7 @@ async fn outer(
     fail: bool,
 ) -> Result<[String; 3], WorkError> {
     let before = current_xid().unwrap_or_default();
+
     let nested = Transactional {
         propagation: inner,
         ..Transactional::new("inner")
@@ -426,6 +436,7 @@ async fn outer(
         Ok(inside) | Err(WorkError::Other(inside)) => inside,
         Err(WorkError::Transaction(error)) => error.to_string(),
     };
+
     // The outer transaction stays open regardless of the inner result.
     assert_eq!(client.status(&before).await.unwrap(), GlobalStatus::Begin);
     Ok([before, inside, current_xid().unwrap_or_default()])
@@ -435,6 +446,7 @@ async fn outer(
 async fn nested_work_follows_its_propagation_mode() {
     let cluster = start_single_node();
     let client = cluster.client("shop");
+
     for fail in [false, true] {
         for (propagation, joins) in [
             (Propagation::Required, true),
@@ -455,6 +467,7 @@ async fn nested_work_follows_its_propagation_mode() {
             }
         }
     }
+
     // Check each propagation without an outer transaction.
     let alone = |propagation| Transactional {
         propagation,
@@ -469,6 +482,7 @@ async fn nested_work_follows_its_propagation_mode() {
         let none = alone(propagation).run(&client, xid()).await.unwrap();
         assert_eq!(none, None, "{propagation:?}");
     }
+
     let mandatory = alone(Propagation::Mandatory).run(&client, xid()).await;
     assert!(matches!(
         mandatory,
@@ -507,11 +521,13 @@ async fn transactional_functions_use_their_own_or_the_installed_client() {
         without_client,
         Err(WorkError::Transaction(TransactionError::NoClient))
     ));
+
     tx.install().unwrap();
     assert!(tx.install().is_err());
     let shop = Shop { tx };
     let (inner, names) = shop.order(Vec::new()).await.unwrap();
     assert_ne!([inner], *names);
+
     let failed = shop.order(vec!["x".into()]).await;
     assert!(matches!(failed, Err(WorkError::Other(reason)) if reason == "deliberate failure"));
     cluster.wait_for_no_transactions().await;
@@ -525,6 +541,7 @@ async fn failed_branch_commit_is_retried() {
         start_participant(&cluster, "one"),
         start_participant(&cluster, "other"),
     );
+
     first.account.panics.store(true, SeqCst);
     second.account.fails.store(true, SeqCst);
     // The call succeeds once the commit is decided, although the branches are still being retried.
@@ -534,6 +551,7 @@ async fn failed_branch_commit_is_retried() {
         "{}",
         cluster.list_transactions()
     );
+
     first.account.panics.store(false, SeqCst);
     second.account.fails.store(false, SeqCst);
     cluster.wait_for_no_transactions().await;

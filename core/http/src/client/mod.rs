@@ -158,6 +158,7 @@ impl Client {
         limits: Limits,
     ) -> Result<Response<Bytes>, Error> {
         let request = complete_request(origin, request, body)?;
+
         let mut connection = match &self.pool {
             Some(pool) => pool.take(origin).await,
             None => None,
@@ -166,6 +167,7 @@ impl Client {
             let connected = timeout(limit, self.connect(origin)).await;
             connection = Some(connected.map_err(|_| Error::ConnectTimeout(limit))??);
         }
+
         let exchange = async {
             let connection = match connection {
                 Some(connection) => connection,
@@ -178,6 +180,7 @@ impl Client {
             }
             Ok(Response::from_parts(head, bytes))
         };
+
         let response = timeout(limits.timeout, exchange).await;
         response.map_err(|_| Error::Timeout(limits.timeout))?
     }
@@ -242,9 +245,11 @@ pub fn send_blocking(
         let client = Client::default().with_title_case_headers();
         runtime.block_on(client.send(origin, request, body, limits))
     };
+
     if tokio::runtime::Handle::try_current().is_err() {
         return send();
     }
+
     // Tokio panics if a thread that already drives a runtime starts another one.
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().spawn_scoped(scope, send);

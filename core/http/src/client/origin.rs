@@ -40,10 +40,12 @@ impl Origin {
         if !is_tls && !scheme.eq_ignore_ascii_case("http") {
             return Err(UrlError::Scheme(url.to_owned()));
         }
+
         let uri = format!("http://{rest}").parse::<Uri>();
         let uri = uri.map_err(|error| UrlError::Syntax(url.to_owned(), error))?;
         let host = uri.host().filter(|host| !host.is_empty());
         let host = host.ok_or_else(|| UrlError::NoHost(url.to_owned()))?;
+
         let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
         let path = uri.path_and_query().map_or("", |path| path.as_str());
         let address = format!("{host}:{port}");
@@ -84,6 +86,7 @@ mod tests {
             let expected = (Origin { is_tls, address }, path.into());
             assert_eq!(Origin::parse(url).unwrap(), expected);
         }
+
         let (origin, _) = Origin::parse("https://[::1]:1/").unwrap();
         assert_eq!(origin.server_name(), "::1");
         for invalid in ["https://", "http://", "", "http://a b", "ftp://h"] {

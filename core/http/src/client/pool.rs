@@ -53,11 +53,13 @@ impl Pool {
         if self.reuse.needs_keep_alive_header && !is_kept_alive {
             return;
         }
+
         let entry = (connection, Instant::now());
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(connections) = idle.get_mut(origin) {
             return connections.push(entry);
         }
+
         // Servers that are gone are removed here, so that the map does not grow without bound.
         idle.retain(|_, server_connections| {
             server_connections

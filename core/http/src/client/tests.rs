@@ -15,6 +15,7 @@ fn start_server(response: &'static str) -> (Origin, Receiver<(usize, String)>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let origin = Origin::plain(listener.local_addr().unwrap());
     let (sender, heads) = channel();
+
     std::thread::spawn(move || {
         for (number, stream) in listener.incoming().enumerate() {
             let (mut stream, sender) = (BufReader::new(stream.unwrap()), sender.clone());
@@ -29,6 +30,7 @@ fn start_server(response: &'static str) -> (Origin, Receiver<(usize, String)>) {
             });
         }
     });
+
     (origin, heads)
 }
 
@@ -45,6 +47,7 @@ async fn connections_are_reused_as_configured() {
             needs_keep_alive_header,
         })
     };
+
     for (client, response, second_connection) in [
         (Client::default(), KEEP_ALIVE_RESPONSE, 1),
         (reuse(60, false), OK_RESPONSE, 0),
@@ -67,6 +70,7 @@ async fn errors_report_whether_the_request_may_have_arrived() {
     let client = Client::default();
     let short = Limits::new(Duration::from_millis(50), 4).with_connect_timeout(LIMITS.timeout);
     let large = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n";
+
     for (response, limits, message) in [
         ("", short, "no response within 50ms"),
         (
@@ -83,6 +87,7 @@ async fn errors_report_whether_the_request_may_have_arrived() {
         assert!(error.to_string().contains(message), "{error}");
         assert!(!error.was_not_sent(), "{error}");
     }
+
     // A socket that is bound but does not listen refuses connections.
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind(([127, 0, 0, 1], 0).into()).unwrap();

@@ -77,6 +77,7 @@ async fn read_and_check_body(
 ) -> Response {
     let (head, mut body) = request.into_parts();
     let (limit, syntax) = rules(&head);
+
     let rejection = match read_body(&mut body, limit, &CLIENT_MEMORY).await {
         Ok((bytes, mut reservation)) => {
             match check_element_limits(&head, &bytes, syntax, &mut reservation) {
@@ -92,16 +93,19 @@ async fn read_and_check_body(
             error.into()
         }
     };
+
     let status = if let BodyRejection::Body(error) = &rejection {
         StatusCode::from_u16(error.http_status()).unwrap_or(StatusCode::BAD_REQUEST)
     } else {
         CLIENT_MEMORY.count_too_large();
         StatusCode::PAYLOAD_TOO_LARGE
     };
+
     let mut response = match syntax {
         Syntax::Otlp => otlp_error(&head.headers, status, &rejection),
         _ => ApiError::with_status(status, &rejection).into_response(),
     };
+
     if status == StatusCode::SERVICE_UNAVAILABLE {
         response.headers_mut().insert(header::RETRY_AFTER, 1.into());
     }
@@ -140,9 +144,11 @@ fn check_element_limits(
             )
         }
     };
+
     if is_form {
         Parameters::check_count(body)?;
     }
+
     if is_json {
         let tree_bytes = json_tree_bytes(body);
         check_estimate(body, tree_bytes)?;

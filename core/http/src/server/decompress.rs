@@ -50,9 +50,11 @@ pub fn decompress(encoding: &str, body: Bytes) -> Result<Bytes, DecompressError>
             )));
         }
     };
+
     read_result.map_err(|error| {
         DecompressError::Malformed(format!("malformed {encoding} body: {error}"))
     })?;
+
     if plain.len() > DECOMPRESSED_BYTES_MAX {
         return Err(DecompressError::TooLarge);
     }
@@ -65,11 +67,13 @@ fn read_snappy(block: &[u8]) -> Result<Vec<u8>, DecompressError> {
     if length > DECOMPRESSED_BYTES_MAX {
         return Err(DecompressError::TooLarge);
     }
+
     // The decoder allocates the declared length, so a short block must not declare a large one.
     if length > block.len().saturating_mul(SNAPPY_EXPANSION_MAX) {
         let reason = "malformed snappy: the block is too short for its declared length";
         return Err(DecompressError::Malformed(reason.to_owned()));
     }
+
     snap::raw::Decoder::new()
         .decompress_vec(block)
         .map_err(malformed)
@@ -117,12 +121,14 @@ mod tests {
         ] {
             let parts = [compress(b"sp"), compress(b"ans")].concat();
             assert_eq!(decompress(name, parts.into()).unwrap(), "spans");
+
             let bomb = compress(&vec![0; DECOMPRESSED_BYTES_MAX / 16]).repeat(17);
             assert!(bomb.len() < 100_000);
             assert!(matches!(
                 decompress(name, bomb.into()),
                 Err(DecompressError::TooLarge)
             ));
+
             assert!(decompress(name, Bytes::from("not compressed")).is_err());
         }
         assert!(decompress("br", Bytes::new()).is_err());

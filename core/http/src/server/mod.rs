@@ -76,6 +76,7 @@ async fn serve_requests(
     {
         return;
     }
+
     let service = service_fn(move |mut request: Request<_>| {
         request.extensions_mut().insert(ConnectInfo(from));
         if let Some(tls) = tls {
@@ -84,6 +85,7 @@ async fn serve_requests(
         }
         router.clone().oneshot(request)
     });
+
     let mut http = Builder::new(TokioExecutor::new());
     http.http1()
         .timer(TokioTimer::new())
@@ -93,6 +95,7 @@ async fn serve_requests(
     http.http2()
         .timer(TokioTimer::new())
         .keep_alive_interval(IDLE_TIMEOUT);
+
     // An application's own routes may use WebSockets.
     let connection = http.serve_connection_with_upgrades(TokioIo::new(stream), service);
     if let Err(error) = connection.await {
@@ -124,6 +127,7 @@ mod tests {
             sleep(IDLE_TIMEOUT * 2).await;
             "late"
         };
+
         let complete_request = "GET / HTTP/1.1\r\n\r\n";
         for (sent, expected_body, idle_periods) in [
             ("", "", 1),
@@ -133,6 +137,7 @@ mod tests {
             let (mut client, server) = tokio::io::duplex(1024);
             let router = Router::new().fallback(slow_handler);
             tokio::spawn(serve_connection(server, ([127, 0, 0, 1], 1).into(), router));
+
             let (started, mut received) = (Instant::now(), String::new());
             client.write_all(sent.as_bytes()).await.unwrap();
             client.read_to_string(&mut received).await.unwrap();

@@ -132,6 +132,7 @@ where
 {
     let declared = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     check_length(declared, limit, budget)?;
+
     let mut transfer = Transfer::start(declared, budget).await?;
     while let Some(chunk) = transfer.next_chunk(body).await? {
         let length = transfer.bytes.len() + chunk.len();
@@ -140,6 +141,7 @@ where
         transfer.reservation.try_grow(length)?;
         transfer.bytes.extend_from_slice(&chunk);
     }
+
     Ok((transfer.bytes.into(), transfer.reservation))
 }
 
@@ -186,6 +188,7 @@ impl<B: Body<Data = Bytes, Error: Display> + Unpin> GrpcReader<B> {
     /// See [`BodyError`]. The reader must be dropped after an error.
     pub async fn next(&mut self) -> Result<Option<GrpcMessage>, BodyError> {
         let truncated = || BodyError::Incomplete("the stream ends inside a message".to_owned());
+
         while self.prefix_filled < GRPC_PREFIX_BYTES {
             if self.unread.is_empty() {
                 match next_chunk(&mut self.body).await? {
@@ -197,8 +200,11 @@ impl<B: Body<Data = Bytes, Error: Display> + Unpin> GrpcReader<B> {
             self.prefix[self.prefix_filled] = self.unread.split_to(1)[0];
             self.prefix_filled += 1;
         }
+
         let [flag, length @ ..] = self.prefix;
         let length = u32::from_be_bytes(length) as usize;
+
+        // A cancelled call may have started the transfer already.
         let transfer = match &mut self.transfer {
             Some(transfer) => transfer,
             none => {
@@ -206,6 +212,7 @@ impl<B: Body<Data = Bytes, Error: Display> + Unpin> GrpcReader<B> {
                 none.insert(Transfer::start(length, self.budget).await?)
             }
         };
+
         while transfer.bytes.len() < length {
             if self.unread.is_empty() {
                 let chunk = transfer.next_chunk(&mut self.body).await?;
@@ -215,6 +222,7 @@ impl<B: Body<Data = Bytes, Error: Display> + Unpin> GrpcReader<B> {
             let part = self.unread.split_to(count);
             transfer.bytes.extend_from_slice(&part);
         }
+
         self.prefix_filled = 0;
         Ok(self.transfer.take().map(|transfer| GrpcMessage {
             is_compressed: flag != 0,

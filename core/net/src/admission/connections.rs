@@ -72,6 +72,7 @@ impl ConnectionPool {
         if self.open.fetch_add(1, Relaxed) < limit {
             return Some(slot);
         }
+
         if let Some(rejected) = count_for_log(&self.rejected) {
             tracing::warn!(
                 pool = self.name,

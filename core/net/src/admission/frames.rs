@@ -49,6 +49,7 @@ impl FrameMemory {
         now: Instant,
     ) -> Result<Option<Instant>, CloseReason> {
         let (received, wanted) = (inbox.partial_bytes(), inbox.wanted_bytes());
+
         if wanted <= SCRATCH_BYTES {
             if received <= UNCHARGED_BYTES || !matches!(self.state, FrameState::Idle) {
                 self.reservation.release();
@@ -57,6 +58,7 @@ impl FrameMemory {
             self.cover_buffer(received)?;
             return Ok(None);
         }
+
         if self.reservation.cover_request(wanted) {
             if !matches!(self.state, FrameState::Receiving { .. }) {
                 self.state = FrameState::Receiving { since: now };
@@ -64,11 +66,13 @@ impl FrameMemory {
             }
             return Ok(None);
         }
+
         self.cover_buffer(received)?;
         let since = match self.state {
             FrameState::Waiting { since } => since,
             FrameState::Idle | FrameState::Receiving { .. } => now,
         };
+
         if now >= since + WAIT_TIMEOUT {
             return Err(self.memory_exhausted());
         }
@@ -87,6 +91,7 @@ impl FrameMemory {
         let FrameState::Receiving { since } = self.state else {
             return Ok(None);
         };
+
         let deadline = receive_deadline(since, last_read, inbox.partial_bytes());
         if now >= deadline {
             self.reservation.budget().count_too_slow();

@@ -165,6 +165,7 @@ impl MemoryBudget {
         if reservation.cover_request(request_bytes) {
             return Ok(reservation);
         }
+
         let _waiter = Waiter(self);
         if self.waiters.fetch_add(1, Relaxed) < WAITERS_MAX {
             let deadline = Instant::now() + WAIT_TIMEOUT;
@@ -175,6 +176,7 @@ impl MemoryBudget {
                 }
             }
         }
+
         Err(self.count_exhausted())
     }
 
@@ -217,6 +219,7 @@ impl Reservation {
         if charge <= self.charge {
             return true;
         }
+
         let increase = charge - self.charge;
         let mut used = self.budget.used();
         loop {
@@ -229,6 +232,7 @@ impl Reservation {
                 Err(current) => used = current,
             }
         }
+
         self.charge = charge;
         true
     }

@@ -76,6 +76,7 @@ impl Client {
             ..SharedServerState::default()
         });
         let stats = shared.stats.clone();
+
         let peers = (0..options.connections.max(1))
             .map(|_| {
                 let (commands, mailbox) = mpsc::unbounded_channel();
@@ -84,6 +85,7 @@ impl Client {
                     shared: PeerShared::new(addr, state, options.session.calls_max),
                     commands,
                 };
+
                 let slot = (peer.shared.clone(), peer.commands.downgrade());
                 let (options, shared) = (options.clone(), shared.clone());
                 workers.spawn(next_worker(), move || async move {
@@ -101,6 +103,7 @@ impl Client {
                 peer
             })
             .collect();
+
         Self {
             peers,
             next: AtomicUsize::new(0),
@@ -166,6 +169,7 @@ impl ConnectionTask {
         if self.options.lazy && !self.wait_for_command().await {
             return self.peer.set_state(PeerState::Closed);
         }
+
         let mut backoff = self.options.reconnect.0;
         loop {
             self.peer.set_state(PeerState::Connecting);
@@ -192,6 +196,7 @@ impl ConnectionTask {
                     reason
                 }
             };
+
             self.peer.set_state(PeerState::Down);
             if !self
                 .fail_calls_until(Instant::now() + with_jitter(backoff), &failure)
@@ -236,11 +241,13 @@ impl ConnectionTask {
                     Stream::Tls(Box::new(stream.into()))
                 }
             };
+
             if let Some(factory) = &self.options.opening {
                 opening::perform_handshake(&mut stream, &mut *factory()).await?;
             }
             Ok::<_, io::Error>(stream)
         };
+
         let limit = self.options.connect_timeout;
         match timeout(limit, attempt).await {
             Ok(Ok(stream)) => Ok(stream),
@@ -259,6 +266,7 @@ impl ConnectionTask {
             timeout: self.options.heartbeat_timeout,
             failures_max: self.options.heartbeat_failures_max,
         };
+
         let peer = Peer {
             shared: self.peer.clone(),
             commands,
@@ -272,9 +280,11 @@ impl ConnectionTask {
             heartbeats,
         );
         drop(peer);
+
         self.peer.set_state(PeerState::Connected);
         Stats::add(&self.shared.stats.connections_opened, 1);
         self.report_event(&ClientEvent::Connected(self.peer.addr));
+
         match Driver::new(stream, connection, Box::new(session)).await {
             CloseReason::Requested => None,
             reason => Some(reason.to_string()),
@@ -302,6 +312,7 @@ impl ConnectionTask {
                 }
             }
         };
+
         tokio::select! {
             () = fail => false,
             () = sleep_until(deadline) => true,

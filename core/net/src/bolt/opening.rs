@@ -38,6 +38,7 @@ pub(super) async fn perform_handshake(
         let Some(request) = next.map_err(io::Error::other)? else {
             break;
         };
+
         stream.write_all(&request).await?;
         stream.flush().await?;
         response = Some(read_response(stream, id).await?);
@@ -48,6 +49,7 @@ pub(super) async fn perform_handshake(
 async fn read_response(stream: &mut Stream, id: u32) -> io::Result<OwnedFrame> {
     let invalid_data = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
     let mut bytes = Vec::new();
+
     loop {
         match decode(&bytes, RESPONSE_BYTES_MAX) {
             Ok(Decoded::Frame { frame, bytes: end }) => {
@@ -71,6 +73,7 @@ async fn read_response(stream: &mut Stream, id: u32) -> io::Result<OwnedFrame> {
             }
             Err(error) => return Err(invalid_data(error.to_string())),
         }
+
         let mut chunk = [0; 512];
         match stream.read(&mut chunk).await? {
             0 => {

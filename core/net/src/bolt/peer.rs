@@ -132,6 +132,7 @@ impl Peer {
             response,
             is_in_flight: true,
         };
+
         if self.shared.calls.fetch_add(1, Relaxed) >= self.shared.calls_max {
             let limit = self.shared.calls_max;
             let _ = reply.send(Err(CallError::TooManyCalls {
@@ -140,12 +141,14 @@ impl Peer {
             }));
             return call;
         }
+
         call.id = self.shared.next_id();
         let mut frame = Vec::new();
         if let Err(error) = write(&mut frame, call.id) {
             let _ = reply.send(Err(error));
             return call;
         }
+
         let deadline = Instant::now() + timeout;
         let command = Command::Call {
             id: call.id,
@@ -159,6 +162,7 @@ impl Peer {
         {
             let _ = reply.send(Err(self.closed_error()));
         }
+
         call
     }
 
@@ -178,6 +182,7 @@ impl Peer {
                 limit,
             });
         }
+
         let mut frame = Vec::new();
         write(&mut frame, self.shared.next_id())?;
         self.shared.oneways.fetch_add(1, Relaxed);

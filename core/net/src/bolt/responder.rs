@@ -67,6 +67,7 @@ impl Responder {
         if self.has_responded {
             return Ok(());
         }
+
         self.connection.write(|outbox| {
             let mut writer = FrameWriter::begin(outbox.buffer(), self.head.response(status), class);
             write(&mut writer);

@@ -124,6 +124,7 @@ impl BoltSession {
     fn handle_request(&mut self, frame: Frame<'_>) {
         let stats = self.connection.stats();
         let mut responder = Responder::new(self.connection.clone(), frame.head);
+
         if self.connection.is_draining() && responder.wants_response() {
             // Reject with "busy", the only status on which SOFARPC's Java client fails over. It
             // retries immediately and might pick this server again. So delay the rejection until
@@ -164,6 +165,7 @@ impl BoltSession {
             }
             return;
         }
+
         match self
             .calls
             .as_mut()
@@ -190,6 +192,7 @@ impl BoltSession {
             self.options.frame_bytes_max,
         );
         tracing::warn!(remote = %addr, id = oversized.head.id, bytes, limit, "rejected a frame that exceeds the size limit");
+
         if oversized.head.wants_response() {
             Responder::new(self.connection.clone(), oversized.head)
                 .send_status(Status::ServerDeserialException);
@@ -207,6 +210,7 @@ impl BoltSession {
         let Some(state) = &mut self.heartbeats else {
             return Ok(None);
         };
+
         if let Some((_, deadline)) = state.in_flight {
             if now < deadline {
                 return Ok(Some(deadline));
@@ -214,9 +218,11 @@ impl BoltSession {
             state.in_flight = None;
             state.failures += 1;
         }
+
         if state.failures >= state.settings.failures_max {
             return Err(CloseReason::Heartbeat(state.failures));
         }
+
         // Any received data shows that the peer is alive, so postpone the heartbeat.
         let quiet_until = self.connection.last_read() + state.settings.interval;
         if quiet_until > state.next_due && state.failures == 0 {
@@ -225,6 +231,7 @@ impl BoltSession {
         if now < state.next_due {
             return Ok(Some(state.next_due));
         }
+
         let Some(calls) = &self.calls else {
             return Ok(None);
         };
@@ -233,6 +240,7 @@ impl BoltSession {
             // A heartbeat has no parts that could be too long.
             let _ = FrameWriter::begin(outbox.buffer(), Head::heartbeat(id, 1), b"").finish();
         });
+
         state.in_flight = Some((id, now + state.settings.timeout));
         state.next_due = now + state.settings.interval;
         Ok(Some(now + state.settings.timeout))
@@ -243,6 +251,7 @@ impl Session for BoltSession {
     fn receive(&mut self, input: &[u8]) -> Result<Received, CloseReason> {
         let mut consumed = 0;
         let mut frames = 0;
+
         let outcome = loop {
             match decode(&input[consumed..], self.options.frame_bytes_max) {
                 Ok(Decoded::Frame { frame, bytes }) => {
@@ -272,6 +281,7 @@ impl Session for BoltSession {
                 Err(error) => break Err(CloseReason::Framing(error.to_string())),
             }
         };
+
         Stats::add(&self.connection.stats().frames_in, frames);
         outcome
     }
@@ -282,9 +292,11 @@ impl Session for BoltSession {
             self.finish();
         }
         let release_at = self.held_since.and(release_at);
+
         let Some(calls) = &mut self.calls else {
             return Ok(release_at);
         };
+
         calls.process_commands(cx, &self.connection);
         let deadline = calls.expire_calls(now, &self.connection);
         let heartbeat = self.poll_heartbeats(now)?;
@@ -310,6 +322,7 @@ impl Session for BoltSession {
                 reason: reason.to_string(),
             }));
         }
+
         if self.heartbeats.is_none() {
             // A server connection never reconnects.
             calls.shared.set_state(PeerState::Closed);
@@ -329,6 +342,7 @@ impl PeerSource for BoltSession {
             );
             OutgoingCalls::new(&Peer { shared, commands }, Rc::new(RefCell::new(mailbox)))
         });
+
         let commands = calls.commands.upgrade().unwrap_or_else(|| {
             // Every earlier handle was dropped, and the mailbox with them.
             let (commands, mailbox) = mpsc::unbounded_channel();
@@ -336,6 +350,7 @@ impl PeerSource for BoltSession {
             calls.mailbox = Rc::new(RefCell::new(mailbox));
             commands
         });
+
         Peer {
             shared: calls.shared.clone(),
             commands,
@@ -359,6 +374,7 @@ impl OutgoingCalls {
         while let Poll::Ready(command) = mailbox.poll_recv(cx) {
             let outbox_bytes = connection.outbox().borrow().bytes();
             let is_full = outbox_bytes > connection.limits.outbox_bytes_max;
+
             match command {
                 Some(Command::Call {
                     id,
@@ -409,6 +425,7 @@ impl OutgoingCalls {
             self.deadlines
                 .retain(|Reverse((_, id))| self.pending.contains_key(id));
         }
+
         while let Some(&Reverse((deadline, id))) = self.deadlines.peek() {
             if self.pending.contains_key(&id) && deadline > now {
                 return Some(deadline);

@@ -25,6 +25,7 @@ impl Handler for ActionHandler {
     fn request(&self, mut incoming: Incoming<'_>) {
         let content = incoming.frame.content.to_vec();
         let action = String::from_utf8_lossy(incoming.frame.class).into_owned();
+
         match action.as_str() {
             "echo" => respond_with(&mut incoming, &content),
             "later" => {
@@ -32,6 +33,7 @@ impl Handler for ActionHandler {
                 let mut responder = incoming.responder;
                 let wait =
                     Duration::from_millis(String::from_utf8_lossy(&content).parse().unwrap());
+
                 tokio::task::spawn_local(async move {
                     tokio::time::sleep(wait).await;
                     responder
@@ -45,6 +47,7 @@ impl Handler for ActionHandler {
                 let peer = incoming.peer();
                 let mut responder = incoming.responder;
                 responder.defer();
+
                 tokio::task::spawn_local(async move {
                     let callback_result = call_action(&peer, "echo", b"are you there?").await;
                     let text = format!(

@@ -83,6 +83,7 @@ pub(super) async fn run_transfers(
         .filter_map(|line| Some((line.number, line.content.as_ref().ok()?.clone())))
         .collect();
     let (kill_service_at, kill_node_at) = (transfers.len() / 3, transfers.len() * 2 / 3);
+
     let queue = Arc::new((AtomicUsize::new(0), transfers));
     let (report, mut reported) = mpsc::unbounded_channel();
     for _ in 0..in_flight {
@@ -96,6 +97,7 @@ pub(super) async fn run_transfers(
     let (mut service, mut node) = (Outage::default(), Outage::default());
     let (overload_at, mut overload) = (queue.1.len() / 2, None);
     let (limit_at, mut limit_lowered) = (queue.1.len() * 2 / 5, false);
+
     while let Some(outcome) = reported.recv().await {
         finished.push(outcome);
         progress.advance(finished.len());
@@ -113,12 +115,14 @@ pub(super) async fn run_transfers(
             node = restart_node(bank, &progress).await?;
         }
     }
+
     progress.finish();
     let duration = started.elapsed();
     let overload = match overload {
         Some(overload) => Some(overload.await.map_err(io::Error::other)??),
         None => None,
     };
+
     let bad = lines.iter().filter_map(|line| {
         let bad = line.content.as_ref().err()?;
         let outcome = Outcome::BadLine(bad.reason.clone());
@@ -131,6 +135,7 @@ pub(super) async fn run_transfers(
     });
     finished.extend(bad);
     finished.sort_by_key(|outcome| outcome.number);
+
     Ok(RunResults {
         mode: bank.mode(),
         nodes: bank.node_count(),
@@ -245,6 +250,7 @@ async fn send_until_final(http: &mut JsonClient, transfer: &Transfer, started: I
         to: transfer.to.clone(),
         amount: transfer.amount.to_string(),
     };
+
     loop {
         let problem = match http.post::<TransferResponse>("/transfers", &request).await {
             Ok((_, response)) => match (response.status.as_str(), response.reason) {
@@ -265,6 +271,7 @@ async fn send_until_final(http: &mut JsonClient, transfer: &Transfer, started: I
 pub(super) fn write_result(path: &Path, outcomes: &[LineOutcome]) -> io::Result<()> {
     let mut writer = csv::Writer::from_path(path)?;
     writer.write_record(["line", "id", "from", "to", "cents", "outcome", "reason"])?;
+
     for LineOutcome {
         number,
         transfer,
@@ -281,12 +288,14 @@ pub(super) fn write_result(path: &Path, outcomes: &[LineOutcome]) -> io::Result<
                 transfer.amount.0.to_string(),
             ),
         };
+
         let reason = match outcome {
             Outcome::Done => "",
             Outcome::Rejected(reason) | Outcome::Unknown(reason) | Outcome::BadLine(reason) => {
                 reason
             }
         };
+
         writer.write_record([
             &number.to_string(),
             id,

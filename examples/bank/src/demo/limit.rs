@@ -43,6 +43,7 @@ async fn put_limit(node: SocketAddr, limit: &str, audience: Value) -> io::Result
         "description": "maximum amount of one transfer",
         "audience": audience,
     });
+
     let path = format!("/config/v1/items/{LIMIT_CONFIG_NAME}");
     let (status, response) = JsonClient::new(node).put::<Value>(&path, &value).await?;
     match status {

@@ -45,6 +45,7 @@ pub(super) async fn start_proxy(
 ) -> io::Result<Child> {
     let file = directory.join("mesh.json");
     std::fs::write(&file, proxy_configuration(listen, registry).to_string())?;
+
     let mut child = Command::new(&program[0])
         .args(&program[1..])
         .args(["--lifeline", "--config"])
@@ -53,6 +54,7 @@ pub(super) async fn start_proxy(
         .stdin(Stdio::piped())
         .kill_on_drop(true)
         .spawn()?;
+
     let listening = async {
         while TcpStream::connect(listen).await.is_err() {
             if let Some(status) = child.try_wait()? {
@@ -64,6 +66,7 @@ pub(super) async fn start_proxy(
         }
         Ok(())
     };
+
     let timeout_error = || {
         Err(io::Error::other(
             "timed out waiting for the network proxy to start",

@@ -121,6 +121,7 @@ async fn run_demo(
         None => TRANSFERS_CSV.to_vec(),
     };
     let mut lines = read_lines(&file);
+
     println!("Diwan demo: a small bank moves money while its processes are killed.");
     if UNOPTIMISED {
         println!("This build is unoptimised, so its timings are not representative.");
@@ -132,6 +133,7 @@ async fn run_demo(
             lines.truncate(UNOPTIMISED_LINES);
         }
     }
+
     let directory = match &options.data {
         Some(directory) => directory.clone(),
         None => std::env::temp_dir().join(format!("diwan-demo-{}", std::process::id())),
@@ -148,6 +150,7 @@ async fn run_demo(
     };
     let nodes = usize::try_from(options.nodes)?;
     let diwan = programs.invoked_as.clone();
+
     println!("\n[1/3] Starting Diwan, two account services and a gateway.");
     let mut bank = BankProcesses::start(programs, mode, parts, (&directory, nodes)).await?;
     if options.verbose {
@@ -159,11 +162,13 @@ async fn run_demo(
     } else {
         None
     };
+
     let before = verify::read_books(&bank).await?;
     println!("[2/3] Running the transfers as {}.", mode.name());
     let results = drive::run_transfers(&mut bank, &lines, options.in_flight.max(1)).await?;
     let result_file = directory.join("result.csv");
     drive::write_result(&result_file, &results.outcomes)?;
+
     println!("[3/3] Restarting both account services and checking every balance on disk.");
     let open = match mode {
         Mode::Sagas => None,
@@ -178,6 +183,7 @@ async fn run_demo(
     // Kill and replace both account services, so that the balances are read from disk.
     bank.replace_accounts().await?;
     let after = verify::read_books(&bank).await?;
+
     let report = Report::new(
         &lines,
         &results,
@@ -187,6 +193,7 @@ async fn run_demo(
         started.elapsed(),
         options.file.is_some(),
     );
+
     let passed = report.verdict() == Verdict::Passed;
     if options.verbose || !passed {
         print!("{report}");
@@ -208,6 +215,7 @@ async fn run_demo(
     } else if passed {
         print!("{}", summary::next_steps(&diwan));
     }
+
     bank.stop().await;
     if options.data.is_none() && passed {
         // Keep the result file for the user to inspect.

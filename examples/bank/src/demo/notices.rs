@@ -45,6 +45,7 @@ impl NotificationConsumer {
                 Ok(())
             }
         });
+
         Ok(Self {
             seen,
             consumer: consumer.await?,
@@ -59,11 +60,13 @@ impl NotificationConsumer {
             .filter(|line| line.outcome == Outcome::Done)
             .filter_map(|line| Some(line.transfer.as_ref()?.id.clone()));
         let done: BTreeSet<String> = done.collect();
+
         let seen = || self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let started = Instant::now();
         while !seen().is_superset(&done) && started.elapsed() < WAIT_TIMEOUT {
             sleep(Duration::from_millis(20)).await;
         }
+
         let notified = seen().clone();
         self.consumer.stop().await;
         NotificationCounts {

@@ -64,6 +64,7 @@ impl OverloadResult {
                 counts
             });
         }
+
         let mut total = Self::default();
         while let Some(counts) = readers.join_next().await {
             let counts = counts.map_err(io::Error::other)?;
@@ -71,6 +72,7 @@ impl OverloadResult {
             total.limited += counts.limited;
             total.failed += counts.failed;
         }
+
         total.duration = started.elapsed();
         Ok(total)
     }
@@ -82,6 +84,7 @@ impl OverloadResult {
         // full limit.
         let served_max = (self.duration.as_secs_f64() + 2.0) * VIEWS_PER_SECOND_MAX as f64;
         let holds = self.limited > 0 && self.failed == 0 && self.served as f64 <= served_max;
+
         let text = format!(
             "an overload of {} reads in {:.1} s: {} were served, {} were rejected by the limit of {VIEWS_PER_SECOND_MAX} per second",
             self.served + self.limited + self.failed,
@@ -89,6 +92,7 @@ impl OverloadResult {
             self.served,
             self.limited
         );
+
         let breaker = match self.breaker {
             Some((reads, open)) => format!(
                 "a circuit breaker opened after {reads} reads had failed, and closed again after {:.1} s",
@@ -105,6 +109,7 @@ async fn trip_and_close_breaker(client: &AccountsClient) -> Option<(usize, Durat
     let is_open = |error: &RpcError<AccountException>| {
         error.retry_after().is_some() && error.to_string().contains("degrade rule")
     };
+
     let (started, mut failed) = (Instant::now(), 0);
     loop {
         match client.view(MISSING_ACCOUNT.into()).await {
@@ -115,6 +120,7 @@ async fn trip_and_close_breaker(client: &AccountsClient) -> Option<(usize, Durat
             _ => failed += 1,
         }
     }
+
     let opened = Instant::now();
     while client.view(ACCOUNT.into()).await.is_err() {
         if opened.elapsed() > WAIT_TIMEOUT {

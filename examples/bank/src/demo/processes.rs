@@ -107,6 +107,7 @@ impl BankProcesses {
         let mesh = parts.mesh.then_some(addresses[0][MESH_ADDRESS_INDEX]);
         let nodes = start_nodes(&programs.node, (mode, parts), &addresses, mesh, directory).await?;
         let node = &nodes[0];
+
         let mesh = match mesh {
             Some(addr) => {
                 let child =
@@ -115,10 +116,12 @@ impl BankProcesses {
             }
             None => None,
         };
+
         limit::publish_initial_limit(node.admin).await?;
         let registry = node.registry.to_string();
         let mut accounts = Vec::new();
         let work = node.work.to_string();
+
         let option = match mode {
             Mode::Sagas => "--sagas",
             Mode::Tcc => "--coordinator",
@@ -141,6 +144,7 @@ impl BankProcesses {
         if let Some((_, addr)) = &mesh {
             arguments.extend(["--mesh".to_owned(), addr.to_string()]);
         }
+
         for (from, to) in SHARDS {
             let shard = Shard::new(from, to);
             let store = directory.join(format!("accounts-{from}.redb"));
@@ -153,6 +157,7 @@ impl BankProcesses {
                 child,
             });
         }
+
         let (gateway, gateway_addr) =
             start_service(&programs.bank, &arguments, node.traces).await?;
         Ok(Self {
@@ -245,6 +250,7 @@ impl BankProcesses {
             .iter()
             .map(|account| format!("account {} on {}", account.shard, account.addr))
             .collect();
+
         format!(
             "{} with the registry on {} and {} on {}, {}, gateway on {}{}",
             match self.nodes.len() {
@@ -372,6 +378,7 @@ async fn start_nodes(
         .iter()
         .map(|node_addresses| format!("\"{}\"", node_addresses[0]))
         .collect();
+
     let mut nodes = Vec::new();
     for (number, addresses) in (1..).zip(cluster_addresses) {
         let data = match number {
@@ -387,6 +394,7 @@ async fn start_nodes(
             data,
         )?);
     }
+
     for node in &mut nodes {
         wait_until_listening(&mut node.child, node.registry).await?;
     }
@@ -420,6 +428,7 @@ fn start_node(
         spare,
         _,
     ] = *addresses;
+
     let services = SHARDS.map(|(from, to)| {
         let name = format!(
             "com.diwan.bank.Accounts:1.0:{}",
@@ -429,6 +438,7 @@ fn start_node(
             format!("\"{name}\" = \"bolt://{mesh}/{name}\"\n")
         })
     });
+
     let (coordinator, sagas) = if mode == Mode::Tcc {
         (work, spare)
     } else {
@@ -448,10 +458,12 @@ fn start_node(
             format!("[saga]\nenabled = false\n[tx]\nlisten = \"{work}\"\nhttp = \"{console}\"")
         }
     };
+
     let peers = match peers {
         [_] => String::new(),
         peers => format!("peers = [{}]\n", peers.join(", ")),
     };
+
     std::fs::create_dir_all(&data)?;
     let file = data.with_extension("toml");
     let text = format!(
@@ -461,11 +473,13 @@ fn start_node(
          transaction_check_after_ms = 1000\ntransaction_check_every_ms = 1000\n"
     );
     std::fs::write(&file, text)?;
+
     let mut command = program.to_vec();
     command.extend(["--lifeline", "--config"].map(str::to_owned));
     command.push(file.to_string_lossy().into_owned());
     command.push("--data".to_owned());
     command.push(data.to_string_lossy().into_owned());
+
     Ok(Node {
         child: spawn_node(&command)?,
         data,
@@ -502,6 +516,7 @@ async fn wait_until_listening(child: &mut Child, address: SocketAddr) -> io::Res
         }
         Ok(())
     };
+
     timeout(NODE_START_TIMEOUT, listening)
         .await
         .unwrap_or_else(|_| {
@@ -530,6 +545,7 @@ fn free_addresses(nodes: usize) -> io::Result<Vec<[SocketAddr; ADDRESSES_PER_NOD
         let is_free = TcpListener::bind(addr).is_ok() && TcpListener::bind(grpc).is_ok();
         is_free.then_some(addr)
     });
+
     let free: Vec<SocketAddr> = free.take(ADDRESSES_PER_NODE * nodes).collect();
     let (cluster_addresses, _) = free.as_chunks();
     if cluster_addresses.len() == nodes {
@@ -550,6 +566,7 @@ async fn start_account(
     let store = store.to_string_lossy();
     let (accounts, opening) = (shard.to_string(), OPENING_CENTS.to_string());
     let guard = node.guard.to_string();
+
     let arguments = [
         "account",
         "--lifeline",
@@ -594,6 +611,7 @@ async fn start_service(
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()?;
+
     let stdout = child
         .stdout
         .take()
@@ -607,6 +625,7 @@ async fn start_service(
             return Ok((child, addr));
         }
     }
+
     let status = child.wait().await?;
     Err(io::Error::other(format!(
         "{} exited during startup: {status}",

@@ -75,6 +75,7 @@ impl Report {
                 rejected_lines.push((*number, reason.clone()));
             }
         }
+
         let count = |wanted: &str| {
             outcomes
                 .iter()
@@ -87,6 +88,7 @@ impl Report {
             .map(|line| line.duration)
             .collect();
         latencies.sort_unstable();
+
         Self {
             lines: lines.len(),
             valid: lines.iter().filter(|line| line.content.is_ok()).count(),
@@ -141,6 +143,7 @@ impl Report {
                 ),
             ),
         ];
+
         conditions.extend(self.overload.iter().flat_map(OverloadResult::checks));
         if let Some(open) = self.open {
             conditions.push((
@@ -148,6 +151,7 @@ impl Report {
                 format!("{open} transactions are left open at the node"),
             ));
         }
+
         if let Some(count) = self.notices {
             // A transfer with an unknown outcome may also have a notification.
             let holds = !count.differ || self.unknown > 0 && count.notices >= count.transfers;
@@ -159,21 +163,25 @@ impl Report {
             );
             conditions.push((holds, text));
         }
+
         if self.is_user_file {
             let unknown = format!("{} transfers have an unknown outcome", self.unknown);
             conditions.push((self.unknown == 0, unknown));
             return conditions;
         }
+
         if let Some(rejected_count) = self.over_limit {
             let text = format!(
                 "a rollout lowered the limit for one transfer to {LOWERED_LIMIT} under load: it rejected {rejected_count} transfers"
             );
             conditions.push((rejected_count > 0, text));
         }
+
         let share = (self.done * 100).checked_div(self.valid).unwrap_or(100);
         let enough =
             format!("{share}% of the valid transfers completed (minimum {DONE_PERCENT_MIN}%)");
         conditions.push((share >= DONE_PERCENT_MIN, enough));
+
         for (what, outage) in [("service", self.service), ("node", self.node)] {
             let count = outage.in_flight_count;
             let in_flight_text =
@@ -230,6 +238,7 @@ fn generalize_reason(reason: &str) -> String {
                 .bytes()
                 .all(|byte| byte.is_ascii_digit() || byte == b'-')
     };
+
     let reason = reason.split(", in line").next().unwrap_or_default();
     let words: Vec<&str> = reason
         .split(' ')
@@ -248,6 +257,7 @@ impl fmt::Display for Report {
             self.done, self.lines
         )?;
         f.write_str(&self.rejections())?;
+
         if self.unknown > 0 {
             writeln!(f, "unknown         {}", self.unknown)?;
         }
@@ -263,6 +273,7 @@ impl fmt::Display for Report {
             self.percentile(50),
             self.percentile(99)
         )?;
+
         writeln!(f)?;
         for (holds, condition) in self.checks() {
             writeln!(
@@ -271,6 +282,7 @@ impl fmt::Display for Report {
                 if holds { "ok    " } else { "FAILED" }
             )?;
         }
+
         for difference in self.differences.iter().take(DIFFERENCES_SHOWN) {
             writeln!(f, "         {difference}")?;
         }

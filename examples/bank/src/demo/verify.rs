@@ -22,6 +22,7 @@ pub(super) async fn read_books(bank: &BankProcesses) -> Result<Books, Box<dyn st
                 .into_iter()
                 .map(|account| (account.account.clone(), account)),
         );
+
         let mut after = None;
         loop {
             let page = client.entries(after.clone(), PAGE_ENTRIES).await?;
@@ -56,6 +57,7 @@ pub(super) fn find_differences(
         .iter()
         .map(|(name, account)| (name.as_str(), account.balance_cents))
         .collect();
+
     // Transfers of an earlier run on the same stores are in both books.
     let mut sides: BTreeMap<(&str, bool), (&str, i64)> = BTreeMap::new();
     for entry in &before.entries {
@@ -64,6 +66,7 @@ pub(super) fn find_differences(
             (&entry.account, entry.cents),
         );
     }
+
     for LineOutcome {
         transfer,
         outcome,
@@ -89,6 +92,7 @@ pub(super) fn find_differences(
             _ => {}
         }
     }
+
     for (name, account) in &after.accounts {
         let expected_cents = expected.get(name.as_str()).copied().unwrap_or_default();
         if account.balance_cents != expected_cents {
@@ -104,6 +108,7 @@ pub(super) fn find_differences(
             ));
         }
     }
+
     if after.accounts.len() != expected.len() {
         problems.push(format!(
             "{} accounts, should be {}",
@@ -111,6 +116,7 @@ pub(super) fn find_differences(
             expected.len()
         ));
     }
+
     for entry in &after.entries {
         match sides.remove(&(entry.transfer.as_str(), entry.debit)) {
             Some(side) if side == (entry.account.as_str(), entry.cents) => {}
@@ -124,6 +130,7 @@ pub(super) fn find_differences(
             )),
         }
     }
+
     for (transfer, debit) in sides.keys() {
         let side = if *debit { "debit" } else { "credit" };
         problems.push(format!(
@@ -189,11 +196,13 @@ mod tests {
         let before = books_with([100, 100], &[]);
         let done = [line_with(Outcome::Done)];
         let rejected = [line_with(Outcome::Rejected("no".into()))];
+
         assert_eq!(
             find_differences(&done, &before, &books_with([95, 105], &[DEBIT, CREDIT])),
             [""; 0]
         );
         assert_eq!(find_differences(&rejected, &before, &before), [""; 0]);
+
         let cases: [(&[LineOutcome], Books, usize); 6] = [
             (&done, books_with([95, 100], &[DEBIT]), 2),
             (&done, books_with([100, 100], &[]), 4),
@@ -218,6 +227,7 @@ mod tests {
             let problems = find_differences(outcomes, &before, after);
             assert_eq!(problems.len(), *count, "case {index}: {problems:#?}");
         }
+
         let mut held = before.clone();
         if let Some(account) = held.accounts.get_mut("A0000") {
             account.held_cents = 1;

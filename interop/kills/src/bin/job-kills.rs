@@ -75,6 +75,7 @@ impl ReceivedRuns {
                 ));
             }
         }
+
         let deliveries = self.runs.values().flat_map(BTreeMap::values);
         Ok(deliveries.filter(|deliveries| **deliveries > 1).count())
     }
@@ -96,9 +97,11 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
         addresses: ports.map(|port| loopback_address(port + 2)).collect(),
         token: String::new(),
     };
+
     for node in &mut nodes {
         node.start(&arguments.diwan)?;
     }
+
     let executor = Executor::start("load", Arc::new(admins)).map_err(|error| error.to_string())?;
     let mut received = ReceivedRuns::default();
     let jobs: BTreeSet<u64> = (0..arguments.jobs).collect();
@@ -109,16 +112,19 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
     for job in &jobs {
         request_any_node(&nodes, &format!("PUT /job/v1/jobs/load-{job}"), &body)?;
     }
+
     let (mut longest_gap, mut killed) = (Duration::ZERO, 0);
     while killed < arguments.kills {
         thread::sleep(Duration::from_millis(random.between(100, 1_500)));
         let Some(leader) = nodes.iter().position(|node| node.is_leader_of("job")) else {
             continue;
         };
+
         received.add(executor.take_runs());
         let killed_at = Instant::now();
         nodes[leader].kill();
         killed += 1;
+
         // Runs that were in flight during the kill do not show that a new leader is working.
         thread::sleep(Duration::from_millis(50));
         received.add(executor.take_runs());
@@ -135,12 +141,15 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
             thread::sleep(Duration::from_millis(5));
             received.add(executor.take_runs());
         }
+
         longest_gap = longest_gap.max(killed_at.elapsed());
         nodes[leader].start(&arguments.diwan)?;
     }
+
     for job in &jobs {
         request_any_node(&nodes, &format!("POST /job/v1/jobs/load-{job}/pause"), "")?;
     }
+
     let is_quiet = |received: &mut ReceivedRuns| {
         let count_before = received.count;
         thread::sleep(Duration::from_secs(3));
@@ -149,6 +158,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
     };
     let deadline = Instant::now() + WAIT_TIMEOUT;
     while !is_quiet(&mut received) && Instant::now() < deadline {}
+
     let redelivered = received.check(arguments.every_ms)?;
     Ok(format!(
         "{killed} leader kills, {} due times: none lost, none scheduled twice; {redelivered} runs \

@@ -94,6 +94,7 @@ async fn produce_messages(producer: Producer, record: Arc<MessageRecord>) {
             0
         };
         let body = format!("{number}{}", " ".repeat(bytes));
+
         match producer.send(Message::new(TOPIC, body)).await {
             Ok(_) => drop(lock_ignoring_poison(&record.acknowledged).insert(number)),
             Err(_) => drop(record.failed_sends.fetch_add(1, Relaxed)),
@@ -131,6 +132,7 @@ fn wait_until_consumed(
     while !record.lost_messages().is_empty() && started.elapsed() < 2 * WAIT_TIMEOUT {
         thread::sleep(Duration::from_millis(50));
     }
+
     let (lost, acknowledged) = (
         record.lost_messages(),
         lock_ignoring_poison(&record.acknowledged).len(),
@@ -161,12 +163,14 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
             16 << 20,
         )
     };
+
     let mut nodes = configure_cluster("mq", location, arguments.disk.as_deref(), config)?;
     let ports = (arguments.port..).step_by(10).take(nodes.len());
     let name_servers: Vec<String> = ports.map(|port| loopback_address(port + 2)).collect();
     for node in &mut nodes {
         node.start(&arguments.diwan)?;
     }
+
     let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
     let record = Arc::new(MessageRecord::default());
     let options = MqOptions {
@@ -174,6 +178,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
         send_timeout: WAIT_TIMEOUT,
         ..MqOptions::new(name_servers)
     };
+
     let mut senders = Vec::new();
     let consumer = runtime.block_on(async {
         let producer = Producer::start("kills", options.clone()).await?;
@@ -187,12 +192,14 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
     });
     let consumer = consumer.map_err(|error| error.to_string())?;
     wait_until_accepted(&nodes, &record)?;
+
     let (mut failover_times, mut losses, mut killed) = (Vec::new(), Losses::default(), 0);
     while killed < arguments.kills {
         thread::sleep(Duration::from_millis(random.between(100, 1_500)));
         let Some(leader) = nodes.iter().position(|node| node.is_leader_of("mq")) else {
             continue;
         };
+
         killed += 1;
         let is_power_failure = killed % POWER_FAILS_EVERY == 0;
         let started = Instant::now();
@@ -205,6 +212,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
                 }
             }
         }
+
         // Acknowledgements that were in flight during the kill do not show that a new leader is
         // working.
         thread::sleep(Duration::from_millis(20));
@@ -214,6 +222,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
             nodes[leader].start(&arguments.diwan)?;
         }
     }
+
     record.should_stop.store(true, Relaxed);
     // The set of acknowledged messages must be final before the consumer is compared with it.
     // Otherwise a send that completes after the wait below would be reported as lost.
@@ -222,11 +231,13 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
             .block_on(sender)
             .map_err(|error| error.to_string())?;
     }
+
     wait_until_consumed(&nodes, &record, "the running consumer")?;
     runtime.block_on(consumer.stop());
     let acknowledged = lock_ignoring_poison(&record.acknowledged).len();
     let counts = std::mem::take(&mut *lock_ignoring_poison(&record.consumed));
     let duplicates: u32 = counts.values().map(|count| count - 1).sum();
+
     let replay = runtime.block_on(start_consumer("replay", options, record.clone()));
     let replay = replay.map_err(|error| error.to_string())?;
     wait_until_consumed(&nodes, &record, "a consumer that starts at the beginning")?;
@@ -246,6 +257,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
             log_tails(&nodes)
         ));
     }
+
     failover_times.sort_unstable();
     let (median, longest) = (
         failover_times.get(failover_times.len() / 2),

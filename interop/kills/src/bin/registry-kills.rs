@@ -126,12 +126,14 @@ fn configure_nodes(arguments: &Arguments, network: &Network) -> Result<Vec<Node>
         .iter()
         .map(ToString::to_string)
         .collect();
+
     let mut nodes = Vec::new();
     for (index, address) in network.addresses().iter().enumerate() {
         let (ip, port) = (address.ip(), address.port());
         let directory = arguments.place.join(index.to_string());
         std::fs::create_dir_all(&directory).map_err(|error| error.to_string())?;
         let config = directory.join("config.toml");
+
         let text = format!(
             "node = \"{address}\"\nadmin = \"127.0.0.1:{}\"\ndata = {:?}\npeers = {peers:?}\n[tx]\nenabled = false\n[saga]\nenabled = false\n[registry]\nenabled = true\n\
              listen = \"{ip}:{}\"\nsession_http = \"{ip}:{}\"\nmeta_http = \"{ip}:{}\"\nguard_ms = {GUARD_MS}\n",
@@ -142,6 +144,7 @@ fn configure_nodes(arguments: &Arguments, network: &Network) -> Result<Vec<Node>
             port + 4,
         );
         std::fs::write(&config, text).map_err(|error| error.to_string())?;
+
         nodes.push(Node {
             address: *address,
             namespace: network.namespace(index),
@@ -164,10 +167,12 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
     } else {
         Network::loopback(&ports)
     };
+
     let mut nodes = configure_nodes(arguments, &network)?;
     for node in &mut nodes {
         node.start(&arguments.diwan)?;
     }
+
     let shared = Arc::new(TestState {
         expected: Mutex::default(),
         sessions: nodes.iter().map(|node| node.session).collect(),
@@ -186,6 +191,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
             thread::spawn(move || Client::new(number, shared, random).run())
         })
         .collect();
+
     let outcome = (|| {
         if network.can_cut() {
             thread::sleep(Duration::from_secs(1));
@@ -194,6 +200,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
         wait_until(&shared, Duration::from_secs(30), |expected| {
             expected.live.len() >= arguments.clients
         })?;
+
         let mut fault_counts = BTreeMap::<&str, u32>::new();
         for number in 0..arguments.faults {
             mark_established_instances(&shared)?;
@@ -209,6 +216,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
             )?;
             *fault_counts.entry(fault_name).or_default() += 1;
             println!("{:.1} s {fault_name}", started.elapsed().as_secs_f64());
+
             for node in &mut nodes {
                 let exit_status = node.process.exit_status();
                 if let Some(status) = exit_status {
@@ -220,6 +228,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
                 }
             }
         }
+
         mark_established_instances(&shared)?;
         shared.churn.store(false, Ordering::Relaxed);
         // A lost node's instances are kept for 30 s, and then the shrink guard may hold them.
@@ -228,6 +237,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
             Duration::from_millis(45_000 + GUARD_MS),
             |expected| all_clients_converged(expected, arguments.clients),
         )?;
+
         let expected = shared.lock_expected();
         let (live, established) = (expected.live.len(), expected.established.len());
         Ok(format!(
@@ -239,6 +249,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
             established
         ))
     })();
+
     shared.stop.store(true, Ordering::Relaxed);
     for client in clients {
         let _ = client.join();
@@ -342,6 +353,7 @@ fn inject_fault(
     let sleep_between = |random: &mut Random, low, high| {
         thread::sleep(Duration::from_millis(random.between(low, high)));
     };
+
     match kind {
         0 => {
             nodes[victim].stop_with(Signal::KILL);
@@ -349,6 +361,7 @@ fn inject_fault(
             nodes[victim].start(program)?;
             Ok("killed")
         }
+
         1 => {
             for node in nodes.iter_mut() {
                 node.process.signal(Signal::KILL);
@@ -359,12 +372,14 @@ fn inject_fault(
             }
             Ok("all killed")
         }
+
         2 => {
             nodes[victim].process.signal(Signal::STOP);
             sleep_between(random, 500, 8_000);
             nodes[victim].process.signal(Signal::CONT);
             Ok("frozen")
         }
+
         3 => {
             for node in nodes.iter_mut() {
                 node.stop_with(Signal::TERM);
@@ -373,6 +388,7 @@ fn inject_fault(
             }
             Ok("restarted in turn")
         }
+
         _ => {
             let cuts_both_directions = random.chance(2, 3);
             for other in 0..nodes.len() {
@@ -421,6 +437,7 @@ impl Client {
         for _ in 0..2 {
             self.add_instance();
         }
+
         while !self.shared.stop.load(Ordering::Relaxed) {
             let node = self.random.below(self.shared.sessions.len() as u64) as usize;
             let session = self.shared.sessions[node];
@@ -444,6 +461,7 @@ impl Client {
         for key in self.instances.clone() {
             self.publish(&mut connection, &key, true)?;
         }
+
         for service in 0..SERVICES {
             let request = Request::SubscriberRegister(SubscriberRegister {
                 scope: Some("global".into()),
@@ -457,6 +475,7 @@ impl Client {
             });
             self.call(&mut connection, &request)?;
         }
+
         let mut next_beat = Instant::now();
         let mut next_change = Instant::now();
         while !self.shared.stop.load(Ordering::Relaxed) {
@@ -465,6 +484,7 @@ impl Client {
                 connection.send_heartbeat()?;
             }
             self.read_frames(&mut connection, None)?;
+
             if self.shared.churn.load(Ordering::Relaxed)
                 && self.random.chance(1, 100)
                 && Instant::now() >= next_change
@@ -501,6 +521,7 @@ impl Client {
             }]),
             base: base_register(key.0, key.1.clone(), event, if register { 1 } else { 2 }),
         });
+
         if register {
             let mut expected = self.shared.lock_expected();
             expected.live.insert(key.clone());
@@ -542,6 +563,7 @@ impl Client {
             }
             Err(error) => return Err(error),
         }
+
         let input = std::mem::take(&mut connection.input);
         let mut rest = &input[..];
         let mut has_response = false;
@@ -561,6 +583,7 @@ impl Client {
                 Err(error) => return Err(std::io::Error::other(error)),
             }
         }
+
         connection.input = rest.to_vec();
         Ok(has_response)
     }
@@ -571,6 +594,7 @@ impl Client {
         else {
             return;
         };
+
         self.shared.pushes.fetch_add(1, Ordering::Relaxed);
         let service = data
             .data_id
@@ -584,6 +608,7 @@ impl Client {
             .filter_map(|item| item.data)
             .collect();
         let version = data.version.unwrap_or_default();
+
         let mut expected = self.shared.lock_expected();
         for id in &list {
             let reporting_nodes = expected
@@ -592,6 +617,7 @@ impl Client {
                 .or_default();
             reporting_nodes.insert(self.node_index);
         }
+
         let established = expected
             .established
             .iter()
@@ -612,6 +638,7 @@ impl Client {
                 self.number, self.node_index
             ));
         }
+
         // Like real clients, ignore a push whose version is not newer.
         let latest_version = self.versions.entry(service).or_default();
         if version > *latest_version {

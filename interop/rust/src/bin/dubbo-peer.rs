@@ -78,6 +78,7 @@ async fn run_providers(url: &str, scheme: &str) -> Result<(), Box<dyn Error>> {
         let server = Server::builder("127.0.0.1:0")
             .workers(1)
             .publish(Published::from(GreeterServer::new(RustGreeter)).unique_id(group));
+
         let announcement = Announcement {
             notice: Duration::ZERO,
             ..Announcement::default()
@@ -88,8 +89,10 @@ async fn run_providers(url: &str, scheme: &str) -> Result<(), Box<dyn Error>> {
             registry,
         ));
     }
+
     println!("listening");
     terminated.recv().await;
+
     let mut sessions = Vec::new();
     for (server, registry) in servers {
         server.stop(Duration::from_secs(5)).await;
@@ -107,6 +110,7 @@ async fn call_providers(url: &str, only: Option<&str>) -> Result<(), Box<dyn Err
             if only.is_some_and(|only| only != language) {
                 continue;
             }
+
             let options = ConsumerOptions {
                 version: version.into(),
                 unique_id: group.into(),
@@ -114,6 +118,7 @@ async fn call_providers(url: &str, only: Option<&str>) -> Result<(), Box<dyn Err
                 ..ConsumerOptions::default()
             };
             let greeter = GreeterClient::discovered(&registry, options)?;
+
             let greeting = loop {
                 match greeter.greet("Ann".into()).await {
                     Ok(greeting) => break greeting,
@@ -144,6 +149,7 @@ async fn check_config_updates(url: &str, silent_conflicts: bool) -> Result<(), B
     struct Pool {
         size: u32,
     }
+
     let (writer, reader) = (
         NacosClient::start(url.parse()?)?,
         NacosClient::start(url.parse()?)?,
@@ -153,9 +159,11 @@ async fn check_config_updates(url: &str, silent_conflicts: bool) -> Result<(), B
     while reader.get("pool.yaml").await?.is_none() {
         sleep(Duration::from_millis(50)).await;
     }
+
     let mut pool = reader.watch::<Pool>("pool.yaml").await?;
     assert_eq!(pool.get().size, 1);
     println!("ok read");
+
     writer
         .replace("pool.yaml", Some("size: 1"), "size: 2")
         .await?;
@@ -163,6 +171,7 @@ async fn check_config_updates(url: &str, silent_conflicts: bool) -> Result<(), B
     let stale = writer.replace("pool.yaml", Some("size: 1"), "size: 3");
     assert_eq!(stale.await.is_ok(), silent_conflicts);
     println!("ok update");
+
     writer.publish("pool.yaml", "size: large").await?;
     while pool.rejected_updates() == 0 {
         sleep(Duration::from_millis(20)).await;

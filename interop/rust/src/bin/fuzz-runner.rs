@@ -343,12 +343,14 @@ fn main() -> ExitCode {
         Ok(_) => return report_failure(&format!("no frames in {}", arguments.frames.display())),
         Err(error) => return report_failure(&format!("{}: {error}", arguments.frames.display())),
     };
+
     if let Some(directory) = &arguments.corpus {
         return match write_corpus(directory, &frames) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => report_failure(&format!("{}: {error}", directory.display())),
         };
     }
+
     let fresh_seed = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(1, |since| since.as_nanos() as u64);
@@ -356,6 +358,7 @@ fn main() -> ExitCode {
         Some(seed) => vec![seed],
         None => vec![FIXED_SEED, fresh_seed],
     };
+
     let is_selected = |target: &&FuzzTarget| {
         let only = arguments.target.as_deref();
         only.is_none_or(|name| name == target.name)
@@ -379,6 +382,7 @@ fn main() -> ExitCode {
             )?;
         }
     };
+
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let result = thread::scope(|scope| {
         // Use the main thread's stack size, because debug builds need much stack.
@@ -394,6 +398,7 @@ fn main() -> ExitCode {
             result.unwrap_or_else(|_| Err("the runner itself panicked".to_owned()))
         })
     });
+
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(message) => report_failure(&message),
@@ -507,6 +512,7 @@ fn load_corpus(kind: CorpusKind, frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
         CorpusKind::Batch => return diwan_replica::fuzz::batch_seeds(&raft_messages()),
         CorpusKind::Contents => {}
     }
+
     let content = |frame: &Vec<u8>| match decode(frame, FRAME_BYTES_MAX) {
         Ok(Decoded::Frame { frame, .. }) => Some(frame.content.to_vec()),
         _ => None,
@@ -557,6 +563,7 @@ fn read_frames(directory: &Path) -> io::Result<Vec<Vec<u8>>> {
         }
     }
     files.sort();
+
     let mut frames = Vec::new();
     for file in files {
         let text = fs::read_to_string(file)?;

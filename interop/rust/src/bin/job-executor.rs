@@ -77,6 +77,7 @@ async fn main() -> Result {
         .scheduler(arguments.admin)
         .listen(format!("127.0.0.1:{}", arguments.port))
         .token(arguments.token);
+
     let handlers = [
         tick(),
         echo(),
@@ -88,6 +89,7 @@ async fn main() -> Result {
     let executor = handlers
         .into_iter()
         .fold(builder, |builder, handler| builder.handler(handler));
+
     let executor = executor.start().await?;
     terminated.recv().await;
     executor.stop(Duration::from_secs(3)).await;

@@ -38,6 +38,7 @@ async fn main() -> ExitCode {
     if let Err(error) = tracer.connect_by_environment("guest") {
         eprintln!("{error}");
     }
+
     let variant = if arguments.sofa { "?variant=sofa" } else { "" };
     let url = format!(
         "{}://{}:{}{variant}",
@@ -50,6 +51,7 @@ async fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+
     let mut run = CaseRunner::new(arguments.only, arguments.skip);
     run_kitchen_cases(&mut run, &remote, arguments.calls, arguments.seed).await;
     tracer.flush(std::time::Duration::from_secs(5));

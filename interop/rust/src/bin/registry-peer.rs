@@ -73,11 +73,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }),
         None => Servers::Ask(vec![arguments.endpoint]),
     };
+
     let registry = RegistryClient::start(RegistryOptions {
         app: Some("registry-peer".to_owned()),
         events: Some(Arc::new(|event| eprintln!("{event:?}"))),
         ..RegistryOptions::new(servers)
     })?;
+
     match arguments.side {
         Side::Provide { port } => run_provider(&registry, port, &arguments.unique_id).await,
         Side::Consume => run_consumer(&registry, arguments.unique_id).await,
@@ -108,6 +110,7 @@ async fn run_consumer(registry: &RegistryClient, unique_id: String) -> Result<()
             format!("the provider has an unexpected weight or timeout: {provider:?}").into(),
         );
     }
+
     let options = ConsumerOptions {
         unique_id,
         // On a busy host, a JVM's first response takes longer than the 2 s timeout that it
@@ -116,12 +119,14 @@ async fn run_consumer(registry: &RegistryClient, unique_id: String) -> Result<()
         ..ConsumerOptions::default()
     };
     let echo = EchoClient::discovered(registry, options)?;
+
     for call in 0..1000 {
         let text = format!("call {call}");
         if echo.echo(text.clone()).await? != text {
             return Err("the echo differs from the request".into());
         }
     }
+
     println!("ready");
     let deregistered = list.wait_for(|providers| providers.is_empty());
     timeout(WAIT_TIMEOUT, deregistered).await??;
@@ -141,8 +146,10 @@ async fn follow_providers(
         ..ConsumerOptions::default()
     };
     let echo = EchoClient::discovered(registry, options)?;
+
     let listed = list.wait_for(|providers| !providers.is_empty());
     timeout(WAIT_TIMEOUT, listed).await??;
+
     let mut terminated = signal(SignalKind::terminate())?;
     let (mut calls, mut failed, mut listed) = (0, 0, 0);
     loop {
@@ -150,6 +157,7 @@ async fn follow_providers(
         if std::mem::replace(&mut listed, provider_count) != provider_count {
             println!("providers {provider_count}");
         }
+
         let text = format!("call {calls}");
         match echo.echo(text.clone()).await {
             Ok(response) if response == text => {}
@@ -159,6 +167,7 @@ async fn follow_providers(
                 println!("failed: {error}");
             }
         }
+
         calls += 1;
         let pause = sleep(Duration::from_millis(1));
         if timeout(Duration::ZERO, terminated.recv()).await.is_ok() {

@@ -187,6 +187,7 @@ impl RunningParticipant {
     fn start(coordinator: &str, name: &str) -> Result<Self, Error> {
         let account = Account::default();
         let options = TxOptions::new(name, coordinator.split(','));
+
         // A coordinator may remember the actions of an earlier run.
         let name = format!("tx-check-{name}-{}", std::process::id());
         let action = ChangeBalance {
@@ -195,6 +196,7 @@ impl RunningParticipant {
         };
         let client = TxClient::start(options)?;
         let tcc = client.tcc(action)?;
+
         let participant = ParticipantService {
             client,
             tcc: tcc.clone(),
@@ -203,6 +205,7 @@ impl RunningParticipant {
         let server = Server::builder("127.0.0.1:0")
             .publish(ParticipantServer::new(participant))
             .start()?;
+
         let url = format!("bolt://{}", server.local_addr());
         Ok(Self {
             account,
@@ -282,6 +285,7 @@ impl Scenarios {
             self.client.commit(&xid).await?,
             GlobalStatus::Committed,
         )?;
+
         let xid = self.client.begin("empty", WAIT_TIMEOUT).await?;
         check_equal(
             "rollback",
@@ -293,6 +297,7 @@ impl Scenarios {
             self.client.status(&xid).await?,
             GlobalStatus::Finished,
         )?;
+
         let unknown = "127.0.0.1:8091:1";
         let status = self.client.commit(unknown).await?;
         check_equal("commit of an unknown XID", status, GlobalStatus::Finished)?;
@@ -362,6 +367,7 @@ impl Scenarios {
             let steps = self.first.wait_for_steps(2).await;
             steps.map_err(|error| WorkError::Other(error.to_string()))
         };
+
         match short.run(&self.client, work).await {
             Err(WorkError::Transaction(TransactionError::TimedOut { .. })) => Ok(()),
             other => Err(format!("{other:?}").into()),
@@ -371,6 +377,7 @@ impl Scenarios {
     async fn check_late_branch_is_rejected(&self) -> Result<(), Error> {
         let xid = self.client.begin("late", WAIT_TIMEOUT).await?;
         self.client.rollback(&xid).await?;
+
         let arguments = [("cents".to_owned(), 1)].into();
         let late = in_transaction(&*xid, self.first.tcc.prepare(&arguments)).await;
         let expected_codes = [
@@ -396,6 +403,7 @@ impl Scenarios {
                 propagation,
                 ..Transactional::new("inner")
             };
+
             let work = async {
                 self.first.change(1).await?;
                 // The inner transaction fails, and the outer one ignores the error.
@@ -406,6 +414,7 @@ impl Scenarios {
                 let _ = inner.await;
                 Ok::<_, WorkError>(())
             };
+
             let result = Transactional::new("outer").run(&self.client, work).await;
             result.map_err(|error| format!("{error:?}"))?;
             check_equal("one", self.first.take_steps(), ["try 1", "commit 1"])?;
@@ -426,6 +435,7 @@ async fn run_scenarios(coordinator: &str) -> Result<bool, Error> {
         first: RunningParticipant::start(coordinator, "one")?,
         second: RunningParticipant::start(coordinator, "other")?,
     };
+
     let mut passed = true;
     let mut report = |name: &str, result: Result<(), Error>| match result {
         Ok(()) => println!("PASS {name}"),
@@ -437,6 +447,7 @@ async fn run_scenarios(coordinator: &str) -> Result<bool, Error> {
             scenarios.second.take_steps();
         }
     };
+
     report(
         "transactions without branches",
         scenarios.check_transactions_without_branches().await,
@@ -486,6 +497,7 @@ async fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+
     match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,

@@ -41,16 +41,19 @@ async fn check_streams(remote: &Remote) -> Outcome {
         BeltClient::INTERFACE
     };
     let belt = BeltClient::over(remote.generic_consumer(interface)?).with(options_with_timeout());
+
     check_equal(
         &(0..300).map(sample_dish).collect(),
         &collect_stream(belt.serve(Some(300)).await?).await?,
     )?;
+
     let error = expect_failure(collect_stream(belt.serve(Some(-1)).await?).await)?.to_string();
     check_true(&error, error.contains("jammed"))?;
     check_equal(
         &5050,
         &belt.sum(Streaming::iter((1..=100).map(Some))).await?,
     )?;
+
     let (sender, dishes) = Streaming::channel();
     let mut responses = belt.remake(dishes).await?;
     // Each response arrives before the next request is sent.
@@ -74,6 +77,7 @@ async fn check_protobuf_streams(remote: &Remote) -> Outcome {
         &(0..2000).map(cook_with_portions).collect(),
         &collect_stream(belt.repeat(cook_with_portions(2000)).await?).await?,
     )?;
+
     // Dropping an endless stream cancels it, and leaves the connection usable.
     check_equal(
         &Some(cook_with_portions(0)),
@@ -83,6 +87,7 @@ async fn check_protobuf_streams(remote: &Remote) -> Outcome {
             .message()
             .await?,
     )?;
+
     check_equal(
         &cook_with_portions(5050),
         &belt
@@ -114,6 +119,7 @@ async fn check_rest_routes(remote: &Remote) -> Outcome {
             &menu.find(number, name).await?,
         )?;
     }
+
     check_equal(
         &remake_dish(sample_dish(5)),
         &menu.remake(sample_dish(5)).await?,
@@ -122,6 +128,7 @@ async fn check_rest_routes(remote: &Remote) -> Outcome {
         &"7=\"\u{4e2d}",
         &&*menu.note("7".into(), "\"\u{4e2d}".into()).await?,
     )?;
+
     menu.remove(1).await?;
     let error = expect_failure(menu.remove(-1).await)?;
     check_true(&error.to_string(), matches!(error, RpcError::Thrown(_)))

@@ -79,6 +79,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         check_equal(&expected, &expect_declared_exception(error)?)
     })
     .await;
+
     run.case("exception-cause", async {
         let thrown = expect_declared_exception(expect_failure(
             kitchen.refuse_because(some_text("late"), 7).await,
@@ -94,6 +95,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         )
     })
     .await;
+
     run.case("exception-undeclared", async {
         match expect_failure(kitchen.burn(some_text("toast")).await)? {
             RpcError::Exception(thrown) => check_equal(
@@ -104,6 +106,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         }
     })
     .await;
+
     const KITCHEN: &str = "com.diwan.interop.Kitchen";
     let string = "java.lang.String";
     let nowhere = expect_not_found(remote, "com.diwan.interop.Nowhere", "anything", string);
@@ -112,6 +115,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
     run.case("unknown-method", fry).await;
     let next = expect_not_found(remote, KITCHEN, "nextInt", string);
     run.case("unknown-signature", next).await;
+
     // For servers such as sofa-rpc-node, which report these failures only as text.
     run.opt_in_case("error-texts", async {
         let error = expect_failure(kitchen.refuse(some_text("closed \u{4e2d}"), 451).await)?;
@@ -130,6 +134,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         Ok(())
     })
     .await;
+
     run.case("timeout", check_timeout(remote)).await;
     run.opt_in_case("busy", check_busy_error(remote)).await;
     run.opt_in_case("stopping", async {
@@ -144,6 +149,7 @@ async fn check_timeout(remote: &Remote) -> Outcome {
         timeout: Some(Duration::from_millis(500)),
         ..CallOptions::default()
     });
+
     let started = Instant::now();
     let outcome = short_timeout_client.slow(some_text("late"), 1200).await;
     expect_error_kind(outcome, ErrorKind::Timeout, "500ms")?;
@@ -152,6 +158,7 @@ async fn check_timeout(remote: &Remote) -> Outcome {
         &format!("timed out after {elapsed_ms} ms"),
         (450..1100).contains(&elapsed_ms),
     )?;
+
     // The late response arrives during these calls, and must not be matched to either of them.
     check_equal(
         &some_text("on time"),

@@ -28,6 +28,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         check_equal(&Some(8), &eight.as_i64())
     })
     .await;
+
     run.case("generic-object", async {
         let knife = Value::object(
             "com.diwan.interop.Knife",
@@ -40,6 +41,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         check_equal(&(Some(21), Some(false)), &(diameter, lid))
     })
     .await;
+
     run.case("generic-list", check_shared_argument(remote))
         .await;
     run.case("generic-exception", async {
@@ -75,12 +77,14 @@ async fn check_shared_argument(remote: &Remote) -> Outcome {
     let both = builder.list(None, &[tag, containing_list]);
     let both = builder.finish(both);
     let arguments: Vec<Value<'_>> = both.items().filter_map(|item| both.at(item)).collect();
+
     let signatures = ["java.lang.Object"; 2];
     let response = call_generic(remote, "pair", &signatures, &arguments).await?;
     let items: Vec<_> = response.items().collect();
     let [list, tag] = items[..] else {
         return Err(response.describe().into());
     };
+
     check_equal(&Some("com.diwan.interop.Tag"), &tag.class_name())?;
     let inner: Vec<_> = list.items().collect();
     let is_same = matches!(inner[..], [inner] if inner.ptr_eq(tag));

@@ -61,6 +61,7 @@ pub async fn run_greeting_cases(run: &mut CaseRunner, addr: SocketAddr) {
             handler: Some(Arc::new(handler)),
             ..ClientOptions::default()
         };
+
         let head = Head {
             version,
             switch,
@@ -88,6 +89,7 @@ async fn run_cases_for_version(run: &mut CaseRunner, prefix: &str, caller: &Gree
         )
     })
     .await;
+
     run.case(&format!("{prefix}-oneway"), async {
         let before = caller.greet("count", 0).await?.count;
         for _ in 0..3 {
@@ -103,6 +105,7 @@ async fn run_cases_for_version(run: &mut CaseRunner, prefix: &str, caller: &Gree
         }
     })
     .await;
+
     run.case(&format!("{prefix}-timeout"), async {
         let (peer, greeting) = (caller.client.peer(), Greeting::new("sleep", 600));
         let short_timeout = Duration::from_millis(300);
@@ -117,16 +120,19 @@ async fn run_cases_for_version(run: &mut CaseRunner, prefix: &str, caller: &Gree
         check_equal(&Greeting::new("x", 1), &caller.greet("x", 0).await?)
     })
     .await;
+
     run.case(&format!("{prefix}-exception"), async {
         let text = expect_error_text(caller, GREETING_CLASS, "throw").await;
         check_true(&text, text.contains("thrown 5"))
     })
     .await;
+
     run.case(&format!("{prefix}-no-processor"), async {
         let text = expect_error_text(caller, b"com.diwan.interop.Tag", "nobody").await;
         check_true(&text, text.contains("com.diwan.interop.Tag"))
     })
     .await;
+
     run.case(&format!("{prefix}-server-calls"), async {
         let response = caller.greet("call me", 21).await?;
         check_equal(&Greeting::new("client got: from the server", 42), &response)

@@ -37,6 +37,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         check_equal(&(before + 15), &kitchen.counter().await?)
     })
     .await;
+
     run.case("future", async {
         let reverse = tokio::spawn({
             let kitchen = kitchen.clone();
@@ -48,6 +49,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         check_equal(&remote.local.remake(Some(sample_dish(5))).await, &remade)
     })
     .await;
+
     run.case("callback", async {
         let (send, receive) = oneshot::channel();
         let caller = kitchen.clone();
@@ -65,6 +67,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         }
     })
     .await;
+
     run.case("overtaking", async {
         // With two calls in flight on one connection, the quick response does not wait for the slow
         // one.
@@ -81,6 +84,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         check_equal(&vec![Ok(some_text("quick")), Ok(some_text("slow"))], &order)
     })
     .await;
+
     run.case("unique-id", async {
         let annex = remote.kitchen_with(ConsumerOptions {
             unique_id: "annex".into(),
@@ -92,6 +96,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         check_equal(&(main, before + 3), &after)
     })
     .await;
+
     run.case("baggage", async {
         let response_baggage = ResponseBaggage::default();
         // Java reads HTTP headers as Latin-1.
@@ -115,6 +120,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         )
     })
     .await;
+
     run.case("heartbeat", check_heartbeats(remote)).await;
     run.case("echo-service", check_echo_service(remote)).await;
     run_protobuf_cases(run, remote).await;
@@ -136,9 +142,11 @@ async fn check_heartbeats(remote: &Remote) -> Outcome {
         }),
         ..ClientOptions::default()
     };
+
     let connect = |addr: SocketAddr| {
         Client::connect(addr, options.clone()).map_err(|error| error.to_string())
     };
+
     // As a control, a connection to a server that never responds must be closed.
     let silent_listener = TcpListener::bind("127.0.0.1:0")
         .await
@@ -151,6 +159,7 @@ async fn check_heartbeats(remote: &Remote) -> Outcome {
     let addr = remote.url.trim_start_matches("bolt://").parse();
     let addr: SocketAddr = addr.map_err(|error| format!("{}: {error}", remote.url))?;
     let (_ignored, responsive_client) = (connect(silent_addr)?, connect(addr)?);
+
     let events = || {
         closed
             .lock()
@@ -162,6 +171,7 @@ async fn check_heartbeats(remote: &Remote) -> Outcome {
         sleep(Duration::from_millis(50)).await;
     }
     sleep(Duration::from_millis(500)).await;
+
     let events = events();
     let is_silent_server = |event: &(SocketAddr, String)| event.0 == silent_addr;
     check_true(

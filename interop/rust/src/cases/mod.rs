@@ -229,6 +229,7 @@ fn check_equal<T: PartialEq + Debug>(expected: &T, actual: &T) -> Outcome {
     if expected == actual {
         return Ok(());
     }
+
     let (expected, actual) = (format!("{expected:?}"), format!("{actual:?}"));
     let common_prefix = (expected.chars().zip(actual.chars())).take_while(|(a, b)| a == b);
     let position = common_prefix.count();
@@ -240,6 +241,7 @@ fn check_equal<T: PartialEq + Debug>(expected: &T, actual: &T) -> Outcome {
                 .collect::<String>(),
         )
     };
+
     Err(CaseFailure(format!(
         "at {position} expected {} but got {}",
         excerpt(&expected),

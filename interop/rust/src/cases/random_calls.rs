@@ -21,6 +21,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote, calls: u32,
         Ok(())
     })
     .await;
+
     let count = calls.div_ceil(10);
     run.case(
         "rotation-everything",
@@ -45,6 +46,7 @@ async fn check_random_call(
             let response = kitchen.tidy(sent).await?;
             check_equal(&format!("{expected:?}"), &format!("{response:?}"))
         }
+
         1 => check_random_string(kitchen, local, random).await,
         2 => {
             let shift = random.below(31);
@@ -59,6 +61,7 @@ async fn check_random_call(
                 &kitchen.next_long(sent).await?,
             )
         }
+
         4 => {
             let sent =
                 (f64::from(random.below(70_000)) - 35_000.0) / f64::from(random.below(9) + 1);
@@ -71,6 +74,7 @@ async fn check_random_call(
             let sent = Some(patterned_bytes(random.below(3000) as usize));
             check_equal(&local.flip(sent.clone()).await, &kitchen.flip(sent).await?)
         }
+
         6 => {
             let sent = (0..random.below(12)).map(|_| Some(sample_dish(random.below(1000) as i32)));
             let sent = Some(sent.collect::<Vec<_>>());
@@ -79,6 +83,7 @@ async fn check_random_call(
                 &kitchen.reverse_dishes(sent).await?,
             )
         }
+
         7 => check_random_dish(kitchen, local, random).await,
         _ => {
             let count = random.below(50);
@@ -149,6 +154,7 @@ async fn check_concurrent_callers(remote: &Remote, seed: u64) -> Outcome {
             })
         })
         .collect();
+
     for caller in callers {
         caller.await.map_err(|error| error.to_string())??;
     }

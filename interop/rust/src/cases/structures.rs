@@ -44,6 +44,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         count_spices,
         [Some(spices.clone()), Some(vec![]), None]
     );
+
     let lists = [
         Some(vec![]),
         Some(sample_dishes(1)),
@@ -60,6 +61,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         None,
     ];
     each!(run, remote, "linked-list", rotate_dishes, lists);
+
     let sets = [
         Some(HashSet::new()),
         Some(word_set(&["a", "b\u{fc}", "c"])),
@@ -72,6 +74,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
     };
     let tags = HashSet::from([tag("x", 1), tag("y", 70_000)]);
     each!(run, remote, "set-of-objects", heavier, [Some(tags.clone())]);
+
     let maps = [
         Some(HashMap::new()),
         Some(dish_map(5)),
@@ -82,6 +85,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
     let names = [(1, "one"), (-70_000, "low"), (3, "three")];
     let names: HashMap<i32, String> = names.map(|(number, name)| (number, name.into())).into();
     each!(run, remote, "map-int-keys", invert, [Some(names.clone())]);
+
     let letters = "0123456789".repeat(4);
     let arrays = [
         Some(JavaArray(vec![])),
@@ -119,6 +123,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         half_doubles,
         arrays.into_iter().chain([None])
     );
+
     let menu = vec![Some(sample_dish(1)), None, Some(sample_dish(2))];
     each!(
         run,
@@ -135,6 +140,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         transpose,
         [Some(JavaArray(rows.clone())), Some(JavaArray(vec![])), None]
     );
+
     each!(
         run,
         remote,
@@ -151,6 +157,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         exchange,
         [Some(new_knife(12.9)), Some(new_pan(30, true)), None]
     );
+
     let nested = Everything {
         inner: Some(Box::new(sample_everything(3))),
         tool: Some(new_pan(31, true)),
@@ -183,6 +190,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         check_true("the ring closes", closes)
     })
     .await;
+
     run.case("cycle-null", async {
         check_true("null", remote.kitchen.swap_peers(None).await?.is_none())
     })
@@ -193,6 +201,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         check_equal(&0, &remote.kitchen.reach(None).await?)
     })
     .await;
+
     run.case("ring", check_ring(remote, 40)).await;
     // The `next` references are nested 400 levels deep on the wire.
     run.case("deep", async {
@@ -200,6 +209,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         check_ring(remote, 400).await
     })
     .await;
+
     run.case("shared", async {
         let twins = remote
             .kitchen
@@ -212,6 +222,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         check_true("the very same object twice", first.ptr_eq(second))
     })
     .await;
+
     run.case("shared-arguments", async {
         let node = Some(isolated_node("one"));
         let same = remote.kitchen.same(node.clone(), node.clone()).await?;
@@ -223,6 +234,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         check_equal(&false, &other)
     })
     .await;
+
     run.case("object", check_untyped_objects(remote)).await;
     run.case("arguments", async {
         let response = remote.kitchen.join(
@@ -241,6 +253,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         )
     })
     .await;
+
     run.case("void", async {
         let before = remote.kitchen.counter().await?;
         remote.kitchen.add(7).await?;
@@ -294,6 +307,7 @@ async fn check_untyped_objects(remote: &Remote) -> Outcome {
         Value::object("com.diwan.interop.Pan", pan),
         Value::list(Some("java.util.LinkedList"), []),
     ];
+
     for pair in values.chunks(2) {
         let [first, second] = pair else { continue };
         let response = remote.kitchen.pair(first.clone(), second.clone()).await?;

@@ -32,6 +32,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         next_short,
         [0, i16::MIN, i16::MAX, 255, -2048]
     );
+
     let ints = [
         0,
         -1,
@@ -52,6 +53,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         i32::MAX,
     ];
     each!(run, remote, "int", next_int, ints);
+
     let longs = [
         0,
         -8,
@@ -74,6 +76,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         i64::MAX,
     ];
     each!(run, remote, "long", next_long, longs);
+
     let floats = [
         0.0,
         1.0,
@@ -88,6 +91,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
     ];
     // Compare the bits, so that NaN equals itself.
     each!(run, remote, "float", half_float, floats, f64::to_bits);
+
     let doubles = [
         0.0,
         2.0,
@@ -104,8 +108,10 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         std::f64::consts::PI,
     ];
     each!(run, remote, "double", half_double, doubles, f64::to_bits);
+
     let chars = ['a', '\u{e9}', '\u{4e2d}', '\0', '\u{d7fe}'];
     each!(run, remote, "char", next_char, chars);
+
     run.case("boxed", async {
         let kitchen = &remote.kitchen;
         check_equal(&kitchen.not_boxed(Some(true)).await?, &Some(false))?;
@@ -120,6 +126,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         check_equal(&letter, &Some("l".into()))
     })
     .await;
+
     run.case("boxed-null", async {
         let kitchen = &remote.kitchen;
         check_equal(&kitchen.not_boxed(None).await?, &None)?;
@@ -144,6 +151,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         utf16_length,
         some_texts(&["", UNICODE, "\u{1f600}"])
     );
+
     let long = [
         digits(32_768),
         digits(65_536),
@@ -151,6 +159,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         long_text(true),
     ];
     each!(run, remote, "string-long", reverse, all_some(&long));
+
     each!(run, remote, "bytes-0", flip, [Some(patterned_bytes(0))]);
     each!(run, remote, "bytes-15", flip, [Some(patterned_bytes(15))]);
     each!(run, remote, "bytes-16", flip, [Some(patterned_bytes(16))]);
@@ -184,6 +193,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         -128_849_018_940_000,
     ];
     each!(run, remote, "date", next_day, with_null(&dates.map(Date)));
+
     let decimals = [
         "0",
         "-0.00",
@@ -198,6 +208,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         negate,
         with_null(&decimals.map(parse_decimal))
     );
+
     let integers = [
         0,
         -3,
@@ -213,6 +224,7 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         square,
         with_null(&integers.map(BigInteger::from))
     );
+
     let locales = ["zh_CN", "en_US", "de"].map(|text| Locale::new(text).unwrap_or_default());
     each!(run, remote, "locale", language, with_null(&locales));
     each!(

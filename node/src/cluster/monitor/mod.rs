@@ -85,6 +85,7 @@ impl Monitor {
         let path = data.join("members");
         let memory: PersistentState = diwan_state_file::load(&path).unwrap_or_default();
         let assessment = Assessment::new(memory.fences.clone());
+
         let monitor = Self {
             node,
             memory: watch::Sender::new(memory),

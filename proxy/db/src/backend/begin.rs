@@ -18,6 +18,7 @@ impl Backend {
         let Some(begin_sql) = self.pending_begin.take() else {
             return Ok(());
         };
+
         self.pending_responses += 1;
         let payload = concat_bytes(&[&[Command::QUERY], &begin_sql[..]]);
         self.packets.write_command(&payload);
@@ -25,6 +26,7 @@ impl Backend {
             Ok(()) => self.finish_control(1).await,
             Err(error) => Err(self.connection_lost(error)),
         };
+
         if result.is_err() {
             self.pending_begin = Some(begin_sql);
         }
@@ -51,6 +53,7 @@ impl Backend {
     /// Sends a `COM_QUERY`, together with a pending transaction start if both fit into one command.
     pub(crate) async fn send_query(&mut self, sql: &[u8]) -> Result<(), BackendError> {
         self.guard_against_multi_statements(sql).await?;
+
         let fits = |begin_sql: &mut Vec<u8>| {
             self.allows_multi_statements
                 && begin_sql.len() + sql.len() + 2 <= self.command_bytes_max
@@ -58,6 +61,7 @@ impl Backend {
         let Some(begin_sql) = self.pending_begin.take_if(fits) else {
             return self.send(&concat_bytes(&[&[Command::QUERY], sql])).await;
         };
+
         let payload = concat_bytes(&[&[Command::QUERY], &begin_sql[..], b";", sql]);
         let sent = self.send(&payload).await;
         match sent {

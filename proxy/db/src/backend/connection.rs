@@ -168,6 +168,7 @@ impl Backend {
         kind: ConnectionOptions,
     ) -> Result<Self, BackendError> {
         let name: Arc<str> = source.name.as_str().into();
+
         let unavailable = |reason: String| BackendError::Away {
             name: name.clone(),
             why: format!("{}: {reason}", source.address),
@@ -176,6 +177,7 @@ impl Backend {
             LoginError::Server(error) => BackendError::Server(error),
             error => unavailable(error.to_string()),
         };
+
         let (stream, first_packet) = connect_and_read_handshake(source)
             .await
             .map_err(map_login_error)?;
@@ -188,12 +190,14 @@ impl Backend {
                 });
             }
         };
+
         let missing = CAPABILITIES & !handshake.capabilities;
         if missing & (Capabilities::SESSION_TRACK | Capabilities::DEPRECATE_EOF) != 0 {
             return Err(unavailable(
                 "the server lacks session state tracking; MariaDB 10.2, MySQL 5.7 or later is required".into(),
             ));
         }
+
         let login = Login {
             capabilities: CAPABILITIES | kind.capabilities,
             extended_capabilities: handshake.extended_capabilities
@@ -204,6 +208,7 @@ impl Backend {
             attributes: b"\x0c_client_name\x05diwan".to_vec(),
             ..Login::default()
         };
+
         let (transport, _) = match log_in_to_server(source, stream, &handshake, login).await {
             Err(LoginError::NeedsTls) => {
                 let secure = source
@@ -213,6 +218,7 @@ impl Backend {
             }
             entered => entered.map_err(map_login_error)?,
         };
+
         let assignments =
             Some(source.session_variables.as_bytes()).filter(|bytes| !bytes.is_empty());
         let mut backend = Self {
@@ -240,6 +246,7 @@ impl Backend {
             permit: None,
             command_bytes_max: usize::MAX,
         };
+
         backend.initialise().await?;
         Ok(backend)
     }
@@ -385,6 +392,7 @@ impl Backend {
             }
             Err(error) => return Err(self.connection_lost(error)),
         };
+
         if payload.first() == Some(&0xff) {
             self.pending_responses = self.pending_responses.saturating_sub(1);
             let error = ServerError::read(&payload);
@@ -401,6 +409,7 @@ impl Backend {
         if done.status & ServerStatus::MORE_RESULTS == 0 {
             self.pending_responses = self.pending_responses.saturating_sub(1);
         }
+
         self.is_autocommit = done.status & ServerStatus::AUTOCOMMIT != 0;
         for change in &done.changes {
             match change {
@@ -489,11 +498,13 @@ impl Backend {
         for sql in statements {
             self.guard_against_multi_statements(sql.as_ref()).await?;
         }
+
         for sql in statements {
             self.pending_responses += 1;
             let payload = concat_bytes(&[&[Command::QUERY], sql.as_ref()]);
             self.packets.write_command(&payload);
         }
+
         let sent = timeout(CONTROL_TIMEOUT, self.packets.flush()).await;
         sent.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
             .map_err(|error| self.connection_lost(error))
@@ -513,6 +524,7 @@ impl Backend {
             }
             outcome
         };
+
         let finished = timeout(CONTROL_TIMEOUT, finishing).await;
         finished.unwrap_or_else(|_| {
             Err(BackendError::Lost {
@@ -631,6 +643,7 @@ impl Backend {
         if variables.set_statement_from(&self.variables).is_none() {
             self.reset().await?;
         }
+
         let (mut wanted, mut present) = (variables.clone(), self.variables.clone());
         while let Some(set) = wanted.set_statement_from(&present).flatten() {
             let error = match self.run_control(&[set]).await {
@@ -645,6 +658,7 @@ impl Backend {
             wanted = Arc::new(settable);
             present = present.without_read_only(&error).map_or(present, Arc::new);
         }
+
         self.changed_variables.clear();
         self.variables = variables.clone();
         Ok(())
@@ -660,10 +674,12 @@ impl Backend {
                 self.connection_lost("cannot reset the connection while a transaction is open")
             );
         }
+
         self.send(&[Command::RESET_CONNECTION]).await?;
         self.finish_control(1).await?;
         self.statements.clear();
         self.variables = Arc::default();
+
         // MySQL resets the character set to the server's default instead of the login's. If the
         // server rejects this collation, it has also used its default at login.
         let id = self.kind.charset;
@@ -681,6 +697,7 @@ impl Backend {
         if let Some(statement) = self.statements.get(sql) {
             return Ok(statement);
         }
+
         self.guard_against_multi_statements(sql).await?;
         self.send(&concat_bytes(&[&[Command::STMT_PREPARE], sql]))
             .await?;
@@ -691,6 +708,7 @@ impl Backend {
         self.read_definitions(prepared.parameters.into()).await?;
         let columns = self.read_definitions(prepared.columns.into()).await?;
         self.pending_responses = self.pending_responses.saturating_sub(1);
+
         let statement = Statement {
             id: prepared.statement,
             columns: columns.into(),

@@ -71,6 +71,7 @@ impl Pool {
             idle: (0..cores).map(|_| Mutex::default()).collect(),
             command_bytes_max: AtomicUsize::new(usize::MAX),
         };
+
         Self {
             source_pools: sources.iter().zip(breakers).map(new_source_pool).collect(),
             is_retired: AtomicBool::new(false),
@@ -121,6 +122,7 @@ impl Pool {
                 ),
             });
         };
+
         loop {
             if source_pool.breaker.is_open() {
                 return Err(BackendError::Away {
@@ -145,9 +147,11 @@ impl Pool {
                     backend
                 }
             };
+
             if !is_new && !backend.is_idle_and_open().await {
                 continue;
             }
+
             match backend.apply_variables(variables).await {
                 // The pooled connection was closed while idle, so try another one.
                 Err(BackendError::Lost { .. }) if !is_new => {}
@@ -177,6 +181,8 @@ impl Pool {
         self.source_pools[backend.source]
             .lock_idle(core)
             .push(backend);
+
+        // The permit is released last, so that its next holder finds the idle connection.
         drop(permit);
     }
 
@@ -227,12 +233,14 @@ impl SourcePool {
             if let Some(local) = take_match(self.lock_idle(core)) {
                 return Ok(local);
             }
+
             if let Ok(opened) = self.open_permits.clone().try_acquire_owned() {
                 return Err(PoolSlot { core, opened });
             }
             if let Some(borrowed) = self.all_idle().find_map(take_match) {
                 return Ok(borrowed);
             }
+
             // Close an idle connection of another kind to free a slot.
             if let Some(mut idle) = self.all_idle().find(|idle| !idle.is_empty()) {
                 idle.remove(0);

@@ -61,6 +61,7 @@ impl StatementCache {
         } else {
             None
         };
+
         let oldest = oldest.map(|(sql, _)| sql.clone());
         let evicted = oldest.and_then(|sql| self.entries.remove(&sql));
         self.entries
@@ -99,10 +100,12 @@ mod tests {
             id: id as u32,
             columns: Arc::default(),
         };
+
         for id in 0..STATEMENTS_MAX {
             assert!(cache.get(&[id as u8]).is_none());
             assert_eq!(cache.add(&[id as u8], statement_with_id(id)), None);
         }
+
         assert_eq!(cache.get(&[0]).unwrap().id, 0);
         assert_eq!(cache.add(b"another", statement_with_id(99)), Some(1));
         assert!(cache.get(&[1]).is_none() && cache.get(&[0]).is_some());

@@ -67,6 +67,7 @@ impl Variables {
         if is_proxy_managed(name) || is_server_maintained(name) {
             return;
         }
+
         let literal = match value {
             // Session tracking reports NULL as an empty string, which is not a valid character set
             // name.
@@ -74,6 +75,7 @@ impl Variables {
             value if is_number(value) => value.to_vec(),
             value => quote_literal(value),
         };
+
         // Setting the connection's character set also resets its collation.
         if name == b"character_set_connection" {
             self.system.remove(&b"collation_connection"[..]);
@@ -150,6 +152,7 @@ impl Variables {
         if !has_all_names(&self.system, &other.system) || !has_all_names(&self.user, &other.user) {
             return None;
         }
+
         let mut sql = Vec::new();
         let mut add = |sigil: &[u8], name: &[u8], literal: &[u8]| {
             sql.extend_from_slice(if sql.is_empty() { b"SET " } else { b", " });
@@ -157,6 +160,7 @@ impl Variables {
                 sql.extend_from_slice(part);
             }
         };
+
         // The sorted order matters: `collation_connection` must be set after
         // `character_set_connection`.
         for (name, literal) in &self.system {
@@ -183,6 +187,7 @@ mod tests {
         for name in ["statement_id", "last_gtid", "query_counter", "wait_timeout"] {
             variables.set_system(name.as_bytes(), b"9");
         }
+
         let error = |number, name: &str| {
             let message = format!("Variable '{name}' is a read only variable");
             ServerError::new(number, b"HY000", message)
@@ -192,6 +197,7 @@ mod tests {
             None
         );
         assert_eq!(variables.without_read_only(&error(1238, "other")), None);
+
         let rest = variables.without_read_only(&error(1238, "query_counter"));
         let sql = rest
             .unwrap()
@@ -209,6 +215,7 @@ mod tests {
         first.set_system(b"wait_timeout", b"9");
         first.set_system(b"autocommit", b"OFF");
         first.set_user(b"`x y`", b"42".to_vec());
+
         let sql = first.set_statement_from(&defaults).unwrap().unwrap();
         assert_eq!(
             String::from_utf8(sql).unwrap(),
@@ -216,10 +223,12 @@ mod tests {
         );
         assert_eq!(first.set_statement_from(&first), Some(None));
         assert_eq!(defaults.set_statement_from(&first), None);
+
         let mut second = first.clone();
         second.set_system(b"time_zone", b"+01:00");
         let sql = second.set_statement_from(&first).unwrap().unwrap();
         assert_eq!(sql, b"SET SESSION time_zone = '+01:00'");
+
         assert_eq!(quote_literal(b"a'b"), b"x'612762'");
         assert!(
             is_number(b"-1.50") && !is_number(b"1.") && !is_number(b"") && !is_number(b"1.2.3")

@@ -57,10 +57,12 @@ impl Database {
             ),
             None => (name.clone(), Route::Source(source_index(name))),
         };
+
         let indexes = config.sources.iter().map(|(_, source_index)| *source_index);
         let physical: Vec<String> = indexes
             .map(|source_index| settings.sources[source_index].database.clone())
             .collect();
+
         let options = Options {
             database: config.name.clone(),
             physical_databases: physical.clone(),
@@ -69,6 +71,7 @@ impl Database {
             cache_bytes_max: PLAN_CACHE_BYTES / settings.databases.len(),
             ..options
         };
+
         let planner = Planner::new(config.rules.clone(), options);
         Self {
             name: config.name.clone(),

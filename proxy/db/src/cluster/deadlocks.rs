@@ -44,6 +44,7 @@ pub(super) async fn monitor_deadlocks(cluster: Weak<Cluster>) {
             connections.clear();
             continue;
         }
+
         let outcome = timeout(CHECK_TIMEOUT, cluster.break_deadlock(&mut connections)).await;
         if !matches!(outcome, Ok(Ok(()))) {
             tracing::debug!(?outcome, "failed to read lock waits for deadlock detection");
@@ -95,6 +96,7 @@ impl Cluster {
                 }
                 other => other?,
             };
+
             connections.insert(source, backend);
             let session_of = |value: &Option<Vec<u8>>| {
                 let text = std::str::from_utf8(value.as_deref()?).ok()?;
@@ -105,9 +107,11 @@ impl Cluster {
                 _ => None,
             }));
         }
+
         let Some(cycle) = find_cycle(&waits) else {
             return Ok(());
         };
+
         // The databases were queried at different times. The cycle is real only if none of its
         // sessions has made progress since.
         let (still_waiting, _) = self.waiting_sessions();
@@ -124,6 +128,7 @@ impl Cluster {
         if !cycle.iter().all(is_still_waiting) {
             return Ok(());
         }
+
         let in_cycle = still_waiting
             .iter()
             .filter(|entry| cycle.contains(&entry.session));
@@ -149,6 +154,7 @@ fn find_cycle(waits: &[(u32, u32)]) -> Option<Vec<u32>> {
     for (waiting, owner) in waits {
         waits_for.entry(*waiting).or_default().push(*owner);
     }
+
     // Repeatedly remove sessions that wait for no remaining session, because they cannot be in a
     // cycle. Every path among the remaining sessions then leads to a cycle.
     loop {
@@ -162,6 +168,7 @@ fn find_cycle(waits: &[(u32, u32)]) -> Option<Vec<u32>> {
             break;
         }
     }
+
     let mut path = vec![*waits_for.keys().min()?];
     loop {
         let owner = waits_for.get(path.last()?)?.first()?;

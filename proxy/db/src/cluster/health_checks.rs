@@ -92,6 +92,7 @@ impl Cluster {
             ),
             Err(error) => self.record_failure(source, error, started),
         }
+
         self.publish_availability(source);
         health.checked.send_replace(Some(started));
         outcome.ok().flatten()
@@ -162,6 +163,7 @@ impl Cluster {
         if let Some(logs) = &self.recovery_logs {
             timeout(CHECK_TIMEOUT, self.recover_branches(logs, &mut backend)).await??;
         }
+
         health.observed().recovered_at = Some(started);
         health
             .accepts_writes
@@ -246,6 +248,7 @@ impl Cluster {
         if self.is_expected_writable(backend.source) {
             return Ok(Lag::Stopped);
         }
+
         if self.health[backend.source].observed().lag != Lag::Unknown {
             tracing::warn!(database = %backend.name, reason, "cannot read the lag of a replica; it serves reads even if it is out of date");
         }

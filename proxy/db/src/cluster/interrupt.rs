@@ -34,11 +34,13 @@ impl Cluster {
                 activity if activity.is_cancelled => activity.backends.clone(),
                 _ => return,
             };
+
             let kill = |(source, connection)| self.clone().kill_query(source, connection);
             let kills: JoinSet<_> = backends.into_iter().map(kill).collect();
             for error in kills.join_all().await.into_iter().filter_map(Result::err) {
                 tracing::warn!(session = session.id, %error, "failed to cancel a statement with KILL QUERY");
             }
+
             drop(kill_guard);
             sleep(delay).await;
             delay *= 2;

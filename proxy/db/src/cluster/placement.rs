@@ -38,6 +38,7 @@ impl<'a> Verification<'a> {
             new,
             checks: Vec::new(),
         };
+
         verification.connect_to_new_primaries().await?;
         old.read_schemas(&old.primaries(), 0).await;
         new.read_schemas(&new.primaries(), 0).await;
@@ -107,6 +108,7 @@ impl<'a> Verification<'a> {
                     .get("rules")
                     .map(write_yaml)
             });
+
         let is_unread = |name: &str| before.tables_of(name).or(after.tables_of(name)).is_none();
         for (name, _) in before.shards() {
             if is_unread(name) && (old_rules != new_rules || after.primary(name).is_err()) {
@@ -219,6 +221,7 @@ impl<'a> Verification<'a> {
             let violation = outcome.map_err(|error| {
                 ChangeError::Unverified(format!("cannot read {}: {error}", check.table))
             })?;
+
             if let Some(cause) = violation {
                 return Err(ChangeError::Misplaced {
                     table: check.table.clone(),

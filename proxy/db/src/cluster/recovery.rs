@@ -43,6 +43,7 @@ impl Cluster {
                 .error_number()
                 .is_some_and(|error_number| RECOVER_DENIED.contains(&error_number))
         });
+
         // With one primary, every commit has a single phase and leaves nothing to recover.
         let lacks_grant = is_denied && self.logs.is_some() && self.primaries().len() > 1;
         if !health.lacks_grant.swap(lacks_grant, Relaxed)
@@ -50,6 +51,7 @@ impl Cluster {
         {
             tracing::error!("the proxy is not ready: {message}");
         }
+
         if is_denied {
             return Ok(());
         }
@@ -67,6 +69,7 @@ impl Cluster {
             .unconfirmed
             .fetch_add(recovery.unconfirmed, Relaxed);
         counters.inherited.fetch_add(recovery.inherited, Relaxed);
+
         if health.foreign_branches.swap(recovery.foreign, Relaxed) < recovery.foreign {
             tracing::warn!(
                 database = self.settings.sources[source].name,

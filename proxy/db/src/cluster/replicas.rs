@@ -80,6 +80,7 @@ impl ReplicaGroup {
         if is_for_primary {
             return self.primary();
         }
+
         // A transaction keeps its server, so that it reads one consistent snapshot.
         if let Some(current) =
             held.find(|source| self.replicas.contains(source) && can_serve(*source))
@@ -103,6 +104,7 @@ impl ReplicaGroup {
                 chosen.unwrap_or(0)
             }
         };
+
         let rotation = (0..count).map(|step| self.replicas[(first + step) % count]);
         let mut available = rotation.filter(|source| can_serve(*source));
         available.next().unwrap_or(self.primary())
@@ -132,6 +134,7 @@ mod tests {
             is_in_transaction: false,
             needs_primary: false,
         };
+
         assert_eq!(
             [(); 3].map(|()| replicas.choose_source(&read, empty(), |_| true)),
             [1, 2, 1]
@@ -142,6 +145,7 @@ mod tests {
         );
         assert_eq!(replicas.choose_source(&read, empty(), |_| false), 0);
         assert_eq!(replicas.choose_source(&read, once(2), |_| true), 2);
+
         for preference in [
             ReadPreference {
                 access: Access::Lock,
@@ -162,6 +166,7 @@ mod tests {
                 "{preference:?}"
             );
         }
+
         group.balancer = LoadBalancer::Weighted(vec![0, 5]);
         let replicas = ReplicaGroup::new(&group, source_index);
         assert_eq!(

@@ -65,6 +65,7 @@ impl Cluster {
         let Some(group) = self.following_group(source) else {
             return self.primaries().contains(&source);
         };
+
         let _election = group
             .election
             .lock()

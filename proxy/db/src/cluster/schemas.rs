@@ -117,6 +117,7 @@ pub(super) async fn monitor_schema(cluster: Weak<Cluster>, source: usize) {
         let Some(cluster) = cluster.upgrade() else {
             return;
         };
+
         if !cluster.reachable_primaries().contains(&source) {
             counters.clear();
             continue;
@@ -176,6 +177,7 @@ impl Cluster {
                 .map(|source| self.read_schema(source, core)),
         )
         .await;
+
         for error in outcomes.iter().filter_map(|outcome| outcome.as_ref().err()) {
             tracing::warn!(%error, "failed to read the database schema; will retry later");
         }

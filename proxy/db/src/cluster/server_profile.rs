@@ -39,6 +39,7 @@ pub(super) async fn wait_for_server_profile(
                     continue;
                 }
             };
+
             match query_session_defaults(source_index, settings).await {
                 Ok(defaults) => return (proxy_handshake(handshake, &defaults), defaults),
                 Err(error) => tracing::warn!(%error, "failed to read the settings of the database"),
@@ -61,6 +62,7 @@ fn proxy_handshake(handshake: ServerHandshake, defaults: &SessionDefaults) -> Se
     } else {
         0
     };
+
     ServerHandshake {
         status: ServerStatus::AUTOCOMMIT | escapes,
         capabilities: handshake.capabilities & Capabilities::MYSQL
@@ -96,6 +98,7 @@ async fn query_session_defaults(
         Cluster::internal_connection_options(),
     )
     .await?;
+
     let mut defaults = SessionDefaults::default();
     let sql = b"SELECT CHARACTER_SET_NAME, ID FROM information_schema.COLLATIONS WHERE IS_DEFAULT = 'Yes'";
     for row in backend.query_rows(sql).await? {
@@ -105,6 +108,7 @@ async fn query_session_defaults(
             defaults.collations.insert(name.clone(), id);
         }
     }
+
     for row in backend
         .query_rows(b"SELECT @@sql_mode, @@div_precision_increment")
         .await?

@@ -22,13 +22,16 @@ pub(super) async fn start_shared_log_tasks(logs: &Arc<DecisionLogs>, keys: Keys)
     if logs.own_log().number.is_none() {
         return;
     }
+
     // Load the state of the other proxies' logs before recovery inspects any branch.
     let _ = logs.check_peer_logs().await;
     let mut reservation = KeyReservation::default();
     reservation.renew(logs, &keys).await;
+
     let task_logs = logs.clone();
     let keep_alive_task = tokio::spawn(async move { task_logs.reacquire_when_lost().await });
     tokio::spawn(watch_peer_logs(Arc::downgrade(logs)));
+
     let logs = Arc::downgrade(logs);
     tokio::spawn(async move {
         loop {
@@ -66,12 +69,14 @@ impl KeyReservation {
         if own_log.number == self.number && self.until_ms > now_ms + RESERVATION_MS / 2 {
             return;
         }
+
         let Some(number) = own_log.number else { return };
         let until_ms = now_ms.max(number.used_until_ms) + RESERVATION_MS;
         if let Err(error) = own_log.reserve(until_ms).await {
             tracing::warn!(%error, "failed to extend the SNOWFLAKE key reservation; will retry");
             return;
         }
+
         (self.number, self.until_ms) = (Some(number), until_ms);
         keys.set_worker(Worker {
             number: number.worker,

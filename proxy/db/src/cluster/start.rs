@@ -176,6 +176,7 @@ impl Cluster {
                  committed on only some of them"
             );
         }
+
         if let Some(logs) = &self.recovery_logs {
             logs.set_databases(source_names(&self.settings));
         }

@@ -47,6 +47,7 @@ impl ConfigReader {
         let named = map_entries(Some(node))
             .iter()
             .map(|entry| (Some(entry.key.clone()), &entry.node));
+
         for (name, user) in listed.map(|user| (None, user)).chain(named) {
             let field_text = |key: &str| user.get(key).map(scalar_text).unwrap_or_default();
             let (account, password) = match &user.value {
@@ -59,11 +60,13 @@ impl ConfigReader {
                     field_text("password"),
                 ),
             };
+
             let (name, host) = split_grantee(&account);
             if name.is_empty() {
                 self.report_error(file, user.line, "authority.users: expected NAME@HOST");
                 continue;
             }
+
             for entry in map_entries(Some(user)) {
                 if !["user", "password", "admin", "authorizedSchemas"].contains(&&*entry.key) {
                     self.report_ignored(
@@ -73,6 +76,7 @@ impl ConfigReader {
                     );
                 }
             }
+
             let schemas = field_text("authorizedSchemas");
             let databases = (!schemas.is_empty()).then(|| {
                 schemas
@@ -98,6 +102,7 @@ impl ConfigReader {
             "DATABASE_PERMITTED" | "SCHEMA_PERMITTED" | "SCHEMA_PRIVILEGES_PERMITTED" => {}
             _ => return self.report_error(file, node.line, format!("authority.privilege: unknown type '{kind}'; use ALL_PERMITTED or DATABASE_PERMITTED")),
         }
+
         let keys = ["user-database-mappings", "user-schema-mappings"];
         let Some(list) = keys.iter().find_map(|key| node.get("props")?.get(key)) else {
             return self.report_error(
@@ -106,6 +111,7 @@ impl ConfigReader {
                 "authority.privilege: props.user-database-mappings is missing",
             );
         };
+
         let mut mappings = Vec::new();
         for item in scalar_text(list)
             .split(',')
@@ -130,6 +136,7 @@ impl ConfigReader {
                 database: database.trim().to_owned(),
             });
         }
+
         self.mappings = Some(mappings);
     }
 
@@ -142,12 +149,14 @@ impl ConfigReader {
             mapping.name.eq_ignore_ascii_case(&user.name)
                 && (mapping.host == "%" || mapping.host.eq_ignore_ascii_case(&user.host))
         };
+
         for user in &mut self.users {
             let granted = mappings.iter().filter(|mapping| applies(mapping, user));
             let granted: Vec<String> = granted.map(|mapping| mapping.database.clone()).collect();
             user.databases =
                 (!user.is_admin && !granted.iter().any(|name| name == "*")).then_some(granted);
         }
+
         for mapping @ DatabaseMapping {
             location: (file, line),
             name,
@@ -166,6 +175,7 @@ impl ConfigReader {
             } else {
                 continue;
             };
+
             self.report(
                 file,
                 *line,

@@ -64,6 +64,7 @@ impl ConfigReader {
         if !matches!(node.value, Value::Map(_) | Value::Null) {
             return self.report_error(file, node.line, "dataSources must be a mapping");
         }
+
         for entry in map_entries(Some(node)) {
             let field_text = |keys: &[&str]| {
                 let mut nodes = [&entry.node].into_iter().chain(common);
@@ -72,6 +73,7 @@ impl ConfigReader {
                     .map(scalar_text)
                     .unwrap_or_default()
             };
+
             let (url, key_path) = (field_text(&URL_KEYS), format!("dataSources.{}", entry.key));
             match DataSource::from_url(&url, &field_text(&USER_KEYS), &field_text(&["password"])) {
                 Ok(source) => section.sources.push(DataSource {
@@ -86,6 +88,7 @@ impl ConfigReader {
                     self.report_error(file, entry.line, format!("{key_path}.url: {reason}"))
                 }
             }
+
             let is_used = |key: &&str| {
                 [URL_KEYS, USER_KEYS, POOL_SIZE_KEYS, ["password", TAG]]
                     .iter()
@@ -95,6 +98,7 @@ impl ConfigReader {
                 .iter()
                 .chain(map_entries(common))
                 .map(|entry| &*entry.key);
+
             for (kind, unused) in [
                 ("keys", keys.filter(|key| !is_used(key)).collect()),
                 ("URL options", unused_options(&url)),
@@ -123,6 +127,7 @@ impl ConfigReader {
                 .filter(|section| section.sources.iter().any(|source| source.name == name));
             owners.count() > 1
         };
+
         let (mut databases, mut sources): (Vec<LogicalDatabase>, _) = (Vec::new(), Vec::new());
         for section in &sections {
             let (line, name) = match (&section.name, section.sources.first()) {
@@ -138,6 +143,7 @@ impl ConfigReader {
                 (Some(name), _) => name.clone(),
                 (None, Some(first)) => (1, first.database.clone()),
             };
+
             if section.name.is_some() && name.is_empty() {
                 self.report_error(&section.file, line, "databaseName is empty");
             }
@@ -151,6 +157,7 @@ impl ConfigReader {
                     format!("the database {name} is defined twice"),
                 );
             }
+
             let (groups, rules) = self.read_rules(section);
             let mut source_indexes = Vec::new();
             for source in &section.sources {
@@ -175,6 +182,7 @@ impl ConfigReader {
                     ..source.clone()
                 });
             }
+
             databases.push(LogicalDatabase {
                 name,
                 sources: source_indexes,
@@ -203,6 +211,7 @@ impl ConfigReader {
             }
             return sections;
         }
+
         let mut merged = DatabaseSection::default();
         for section in sections {
             if !section.rules.is_empty() && !merged.rules.is_empty() {
@@ -244,12 +253,14 @@ impl ConfigReader {
                 groups.push(group);
             }
         }
+
         let is_placement = |rule: &Node| {
             matches!(
                 rule.get(TAG).map(scalar_text).as_deref(),
                 Some("SINGLE" | "BROADCAST")
             )
         };
+
         // These two rules have no effect with a single data source.
         let is_plain = section.sources.len() == 1 && section.rules.iter().all(is_placement);
         let table_rules: Vec<&Node> = section
@@ -257,6 +268,7 @@ impl ConfigReader {
             .iter()
             .filter(|rule| !is_plain && !is_group_rule(rule))
             .collect();
+
         let (rules, diagnostics) =
             Rules::read(&table_rules, &logical_sources(&section.sources, &groups));
         for diagnostic in diagnostics {

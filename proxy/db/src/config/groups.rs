@@ -87,6 +87,7 @@ pub(super) fn read_groups(rule: &Node, report_error: &mut impl FnMut(u32, String
         );
         return Vec::new();
     };
+
     let mut groups = Vec::new();
     for entry in entries {
         let text = |key: &str| entry.node.get(key).map(scalar_text).unwrap_or_default();
@@ -102,12 +103,14 @@ pub(super) fn read_groups(rule: &Node, report_error: &mut impl FnMut(u32, String
                 .flatten()
                 .find_map(|node| keys.iter().find_map(|key| node.get(key)))
         };
+
         let mut report_group_error = |text: String| {
             report_error(
                 entry.line,
                 format!("dataSourceGroups.{}: {text}", entry.key),
             );
         };
+
         let replicas: Vec<String> = match find([
             "readDataSourceNames",
             "read-data-source-names",
@@ -127,6 +130,7 @@ pub(super) fn read_groups(rule: &Node, report_error: &mut impl FnMut(u32, String
                 .map(scalar_text)
                 .collect(),
         };
+
         let primary = find([
             "writeDataSourceName",
             "write-data-source-name",
@@ -134,10 +138,12 @@ pub(super) fn read_groups(rule: &Node, report_error: &mut impl FnMut(u32, String
         ])
         .map(scalar_text)
         .unwrap_or_default();
+
         if primary.is_empty() || replicas.is_empty() {
             report_group_error("writeDataSourceName and readDataSourceNames are required; the discovery of servers is not supported".into());
             continue;
         }
+
         let in_transaction = match &*text("transactionalReadQueryStrategy") {
             "PRIMARY" => InTransaction::Primary,
             "" if defaults_to_primary(rule, &entry.node) => InTransaction::Primary,
@@ -149,6 +155,7 @@ pub(super) fn read_groups(rule: &Node, report_error: &mut impl FnMut(u32, String
                 continue;
             }
         };
+
         let balancer = match &*text("loadBalancerName") {
             "" => LoadBalancer::RoundRobin,
             name => {
@@ -187,6 +194,7 @@ pub(super) fn read_groups(rule: &Node, report_error: &mut impl FnMut(u32, String
                 }
             }
         };
+
         let follows_primary = match &*text("followPrimary") {
             "true" => true,
             "" | "false" => false,
@@ -195,6 +203,7 @@ pub(super) fn read_groups(rule: &Node, report_error: &mut impl FnMut(u32, String
                 continue;
             }
         };
+
         groups.push(Group {
             name: entry.key.clone(),
             primary,

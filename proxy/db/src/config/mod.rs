@@ -228,6 +228,7 @@ impl Settings {
                 sources.push(source);
             }
         }
+
         self.sources = sources;
     }
 }

@@ -78,11 +78,13 @@ fn build_settings(
     if reader.users.is_empty() {
         reader.report_error(path, 1, "authority.users: at least one user is required");
     }
+
     let (databases, sources) = reader.build_databases();
     if sources.is_empty() {
         reader.report_error(path, 1, "dataSources: at least one data source is required");
     }
     reader.apply_database_mappings(&databases);
+
     if reader
         .diagnostics
         .iter()
@@ -90,6 +92,7 @@ fn build_settings(
     {
         return Err(reader.diagnostics);
     }
+
     // A relay does not read statements, so it can apply neither privileges nor column rules.
     let needs_checks =
         reader.users.iter().any(User::is_restricted) || databases[0].rules.has_protected_columns();
@@ -135,6 +138,7 @@ impl ConfigReader {
         let Ok(directory) = fs::read_dir(path) else {
             return vec![path.to_owned()];
         };
+
         let is_config_file = |path: &PathBuf| {
             let name = path
                 .file_name()
@@ -145,6 +149,7 @@ impl ConfigReader {
             name.ends_with(".yaml")
                 && (is_database || name == "global.yaml" || name == "server.yaml")
         };
+
         let mut files: Vec<PathBuf> = directory.flatten().map(|entry| entry.path()).collect();
         files.retain(is_config_file);
         files.sort();
@@ -168,6 +173,7 @@ impl ConfigReader {
                 .map_err(|error| error.to_string())
                 .and_then(|bytes| decode_skipping_non_utf8_comments(&bytes)),
         };
+
         match text {
             Ok(text) => self.read_text(file, &text),
             Err(reason) => self.report_error(file, 1, reason),
@@ -189,6 +195,7 @@ impl ConfigReader {
                 "the top level of the file must be a mapping",
             );
         }
+
         let mut section = DatabaseSection {
             file: file.to_owned(),
             ..DatabaseSection::default()
@@ -215,6 +222,7 @@ impl ConfigReader {
                 key => self.report_error(file, entry.line, format!("unknown key {key}")),
             }
         }
+
         if section.name.is_some() || !section.sources.is_empty() || !section.rules.is_empty() {
             self.sections.push(section);
         }
@@ -278,6 +286,7 @@ impl ConfigReader {
                     continue;
                 }
             };
+
             match scalar_text(&entry.node).parse() {
                 Ok(number) => *limit = number,
                 Err(_) => self.report_error(
@@ -287,6 +296,7 @@ impl ConfigReader {
                 ),
             }
         }
+
         if !ignored_keys.is_empty() {
             self.report(
                 file,
@@ -342,6 +352,7 @@ mod tests {
         fs::write(&global, "mode:\n  type: Standalone\nauthority:\n  users:\n    - user: ann@%\n      password: 123\n").unwrap();
         let text = "databaseName: bank\ndataSources:\n  ds_0:\n    url: jdbc:mysql://127.0.0.1:3411/accounts?useSSL=false\n    username: root\n    password: diwan\nrules:\n- !SINGLE\n  tables:\n    - \"*.*\"\n";
         fs::write(&file, text).unwrap();
+
         let (settings, diagnostics) = load_settings(directory.path()).unwrap();
         assert_eq!(
             (&*settings.databases[0].name, &*settings.sources[0].address),
@@ -371,6 +382,7 @@ mod tests {
                  username: root\r\n    maxLifetimeMilliseconds: 1800000\r\nrules: []\r\n"
             )
         };
+
         let server = "rules:\n- !AUTHORITY\n  users: ['root@%:ro:ot', 'ann@:ann']\n  provider:\n    type: SCHEMA_PRIVILEGES_PERMITTED\n    \
             props: {user-schema-mappings: 'root@%=shop, root@%=staff, ann@=shop'}\n- !TRANSACTION {defaultType: LOCAL}\n";
         for (name, text) in [
@@ -382,6 +394,7 @@ mod tests {
         ] {
             fs::write(directory.path().join(name), text).unwrap();
         }
+
         let (settings, diagnostics) = load_settings(directory.path()).unwrap();
         let sources = settings.sources.iter().map(|source| &*source.name);
         assert_eq!(Vec::from_iter(sources), ["shop.ds_0", "staff.ds_0"]);
@@ -418,6 +431,7 @@ mod tests {
             source("two"),
             source("three")
         );
+
         fs::write(&file, &text).unwrap();
         let (settings, _) = load_settings(&file).unwrap();
         let group = &settings.databases[0].groups[0];

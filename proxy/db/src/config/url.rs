@@ -64,12 +64,14 @@ pub(super) fn unused_options(url: &str) -> Vec<&str> {
     } else {
         &[]
     };
+
     let is_used = |name: &str| {
         SUPPORTED_OPTIONS
             .iter()
             .chain(time_zones)
             .any(|used| used.eq_ignore_ascii_case(name))
     };
+
     let options = url
         .split_once('?')
         .map_or("", |(_, options)| options)
@@ -87,6 +89,7 @@ fn session_variables(url: &str) -> String {
             .decode_utf8_lossy()
             .into_owned()
     };
+
     let mut assignments = Vec::from_iter(
         url_option(url, "sessionVariables").map(|text| decoded(text).replace(';', ",")),
     );
@@ -105,6 +108,7 @@ fn session_variables(url: &str) -> String {
         };
         assignments.push(format!("time_zone = '{zone}'"));
     }
+
     assignments.retain(|assignment| !assignment.is_empty());
     assignments.join(", ")
 }
@@ -124,6 +128,7 @@ fn parse_location(url: &str) -> Option<(String, String)> {
         .find_map(|scheme| url.strip_prefix(scheme))?;
     let (address, rest) = rest.split_once('/').unwrap_or((rest, ""));
     let database = rest.split('?').next().unwrap_or_default();
+
     let has_port = address
         .rsplit(':')
         .next()
@@ -147,6 +152,7 @@ fn tls_from_url(url: &str) -> Result<Option<ClientTls>, String> {
         "VERIFY_CA" | "VERIFY_IDENTITY" | "VERIFY_FULL" => true,
         _ => return Err(format!("unknown sslMode={mode}")),
     };
+
     let ca = match option("serverSslCert") {
         None if verifies => {
             return Err(format!(
@@ -156,6 +162,7 @@ fn tls_from_url(url: &str) -> Result<Option<ClientTls>, String> {
         None => None,
         Some(path) => Some(fs::read(path).map_err(|error| format!("{path}: {error}"))?),
     };
+
     let (address, _) = parse_location(url).unwrap_or_default();
     let host = address.rsplit_once(':').map_or("", |(host, _)| host);
     let pem = Pem {
@@ -193,11 +200,13 @@ mod tests {
         assert_eq!(parse_location("jdbc:postgresql://db/x"), None);
         let two_hosts = DataSource::from_url("jdbc:mysql://a:1,b:2/x", "", "");
         assert!(two_hosts.is_err_and(|reason| reason.contains("followPrimary")));
+
         let url = |options: &str| format!("jdbc:mysql://db:3306/x?{options}");
         let tls = |options: &str| tls_from_url(&url(options));
         assert!(tls("useSSL=false").is_ok_and(|tls| tls.is_none()));
         assert!(tls("a=b&sslMode=REQUIRED").is_ok_and(|tls| tls.is_some()));
         assert!(tls("sslMode=VERIFY_CA").is_err_and(|reason| reason.contains("serverSslCert")));
+
         let options =
             url("sessionVariables=a=1;b=%27x%27&serverTimezone=GMT%2B8&characterEncoding=utf8");
         assert_eq!(session_variables(&options), "a=1,b='x'");
@@ -205,9 +214,11 @@ mod tests {
             unused_options(&options),
             ["serverTimezone", "characterEncoding"]
         );
+
         let forced = format!("{options}&{FORCE_TIME_ZONE}=true");
         assert_eq!(session_variables(&forced), "a=1,b='x', time_zone = '+8:00'");
         assert_eq!(unused_options(&forced), ["characterEncoding"]);
+
         let key = |options: &str| server_key_from_url(&url(options));
         assert_eq!(key("useSSL=false"), Ok(ServerKey::Unknown));
         assert_eq!(key("allowPublicKeyRetrieval=true"), Ok(ServerKey::Asked));

@@ -114,6 +114,7 @@ impl LiveConfig {
         base.suspended_by = None;
         let current = self.cluster();
         let new = Cluster::new(stored.settings()?, &self.options, Some(&current)).await?;
+
         if former.files.is_empty() || former.files == stored.files || !new.settings.verifies_changes
         {
             return self

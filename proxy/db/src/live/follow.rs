@@ -36,6 +36,7 @@ pub(super) async fn follow_shared_config(live: Weak<LiveConfig>, logs: SharedLog
             .err()
             .map(ToString::to_string)
             .unwrap_or_default();
+
         if !error.is_empty() && error != last_error {
             tracing::warn!(error, "cannot follow the shared configuration; will retry");
         }
@@ -106,6 +107,7 @@ impl LiveConfig {
     pub(super) async fn catch_up(&self, logs: &SharedLogs) -> Result<u64, StartError> {
         let mut applied = self.applied.lock().await;
         let mut version = read_version(logs).await?;
+
         if version.epoch < applied.version.epoch {
             tracing::warn!(
                 "the log store has an older configuration than this proxy; replacing it"

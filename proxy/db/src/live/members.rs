@@ -103,6 +103,7 @@ impl Membership {
                     .await?
                 }
             };
+
             if let Reply::Taken { term } = reply {
                 return Ok(Self {
                     log,

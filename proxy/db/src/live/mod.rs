@@ -130,6 +130,7 @@ impl LiveConfig {
         let cluster = Cluster::new(settings, options, None).await?;
         cluster.activate(None).await;
         cluster.suspend_writes(&applied.version.suspended).await;
+
         let live = Arc::new(Self {
             lease: cluster.lease.clone(),
             cluster: RwLock::new(cluster),
@@ -150,6 +151,7 @@ impl LiveConfig {
             ));
             tasks.spawn(follow::watch_peers(Arc::downgrade(&live), logs.clone()));
         }
+
         // The other proxies respect a suspension only if its owner is in their list.
         while live.lease.wait_until_valid().await.is_err() {}
 
@@ -240,6 +242,7 @@ impl LiveConfig {
             };
             let _ = timeout(LEAVE_TIMEOUT, resign).await;
         }
+
         if let Some(logs) = &self.cluster().recovery_logs {
             logs.release_all().await;
         }

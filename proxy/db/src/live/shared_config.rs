@@ -171,6 +171,7 @@ async fn try_publish(
                 "it is larger than {VALUE_BYTES_MAX} bytes"
             )));
         }
+
         let request = Request::PutPiece {
             term,
             snapshot: version.configuration,

@@ -60,10 +60,12 @@ pub(crate) async fn exchange_handshake(
         capabilities: greeting.capabilities | offered,
         ..greeting.clone()
     };
+
     let mut channel = LoginChannel::new(&mut client, 0);
     channel.write(&greeting.write()).await?;
     let mut response = channel.read().await?;
     let mut sequence = channel.sequence;
+
     let connection = match tls.filter(|_| Login::is_tls_request(&response)) {
         None => Connection::Plain(client),
         Some(tls) => {
@@ -75,6 +77,7 @@ pub(crate) async fn exchange_handshake(
             Connection::Tls(Box::new(secured))
         }
     };
+
     let mut login = Login::read(&response)?;
     // TLS applies only between the client and the proxy.
     login.capabilities &= !Capabilities::TLS;
@@ -128,11 +131,13 @@ async fn request_auth_switch<S: AsyncRead + AsyncWrite + Unpin>(
     } else {
         NATIVE_PASSWORD
     };
+
     let mut switch = vec![0xfe];
     switch.extend_from_slice(plugin.as_bytes());
     switch.push(0);
     switch.extend_from_slice(salt);
     switch.push(0);
+
     client.write(&switch).await?;
     Ok((plugin, client.read().await?))
 }
@@ -153,6 +158,7 @@ async fn verify_proof<S: AsyncRead + AsyncWrite + Unpin>(
     let Some(user) = find_authenticated_user(settings, &name, peer, (plugin, salt, &proof)) else {
         return client.reject(access_denied(&name, peer, &proof)).await;
     };
+
     // The proxy has the password, so full authentication is never needed.
     let accepts_fast_auth = !attributes
         .windows(CLIENT_WITHOUT_FAST_AUTH.len())
@@ -181,6 +187,7 @@ pub(crate) async fn authenticate_client<S: AsyncRead + AsyncWrite + Unpin>(
         // own.
         request_auth_switch(client, &login.plugin, &greeting.salt).await?
     };
+
     verify_proof(
         settings,
         client,

@@ -66,11 +66,13 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> LoginChannel<'a, S> {
             if length > PACKET_BYTES_MAX {
                 return Err(LoginError::TooLong(length));
             }
+
             self.sequence = sequence.wrapping_add(1);
             let mut payload = vec![0; length];
             self.stream.read_exact(&mut payload).await?;
             Ok(payload)
         };
+
         let read = timeout(LOGIN_TIMEOUT, reading).await;
         read.map_err(|_| LoginError::Late)?
     }

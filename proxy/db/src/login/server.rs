@@ -50,15 +50,18 @@ pub(crate) async fn log_in_to_server(
         let ok_packet = send_credentials(source, &mut channel, greeting, login).await?;
         return Ok((Connection::Plain(stream), ok_packet));
     };
+
     if greeting.capabilities & Capabilities::TLS == 0 {
         return Err(LoginError::Refused(format!(
             "{} does not support TLS",
             source.name
         )));
     }
+
     login.capabilities |= Capabilities::TLS;
     let mut channel = LoginChannel::new(&mut stream, 1);
     channel.write(&login.write_tls_request()).await?;
+
     let secured = timeout(CONNECT_TIMEOUT, tls.connect(stream)).await;
     let mut secured = secured.map_err(|_| LoginError::Late)??;
     let mut channel = LoginChannel::new(&mut secured, 2);
@@ -81,6 +84,7 @@ async fn send_credentials<S: AsyncRead + AsyncWrite + Unpin>(
         plugin: greeting.plugin.clone(),
         ..login
     };
+
     server.write(&login.write()).await?;
     run_auth_exchange(source, server, &greeting.salt, is_secure).await
 }
@@ -102,6 +106,7 @@ pub(crate) async fn log_in_again<S: AsyncRead + AsyncWrite + Unpin>(
         user: source.user.clone().into_bytes(),
         ..request.clone()
     };
+
     let mut server = LoginChannel::new(stream, 0);
     let payload = request.write(&proof.unwrap_or_default(), &greeting.plugin);
     server.write(&payload).await?;
@@ -118,6 +123,7 @@ pub(crate) async fn set_session_variables<S: AsyncRead + AsyncWrite + Unpin>(
     if source.session_variables.is_empty() {
         return Ok(logged_in);
     }
+
     let mut server = LoginChannel::new(stream, 0);
     server
         .write(
@@ -151,9 +157,11 @@ async fn run_auth_exchange<S: AsyncRead + AsyncWrite + Unpin>(
             "the server requested an unsupported authentication plugin: {plugin}"
         ))
     };
+
     let password = source.password.as_bytes();
     let mut salt = salt.to_vec();
     let mut is_key_requested = false;
+
     loop {
         let payload = server.read().await?;
         match AuthReply::read(&payload)? {
@@ -235,6 +243,7 @@ mod tests {
     async fn mock_mysql_server(mut stream: tokio::io::DuplexStream, pem: &[u8]) -> Vec<Vec<u8>> {
         let mut channel = LoginChannel::new(&mut stream, 1);
         let mut received = vec![channel.read().await.unwrap()];
+
         channel.write(&[1, 4]).await.unwrap();
         let mut packet = channel.read().await.unwrap();
         if packet == [REQUEST_PUBLIC_KEY] {
@@ -242,6 +251,7 @@ mod tests {
             received.push(packet);
             packet = channel.read().await.unwrap();
         }
+
         received.push(packet);
         channel.write(&[0, 0, 0, 2, 0, 0, 0]).await.unwrap();
         received
@@ -259,6 +269,7 @@ Y8W2VrSGMqMXGLxrIabolyFX69LtZQWUxMh92vy3gOcwjBwhiSGjKTnz+k9P7cED
 OQIDAQAB
 -----END PUBLIC KEY-----
 ";
+
         let key = PublicKey::read(pem).unwrap();
         for (server_key, packets) in [
             (ServerKey::Asked, 3),
@@ -279,6 +290,7 @@ OQIDAQAB
                 is_replica: false,
                 shard: String::new(),
             };
+
             let greeting = ServerHandshake {
                 version: b"8.4.0".to_vec(),
                 connection: 1,
@@ -289,10 +301,12 @@ OQIDAQAB
                 salt: [b'x'; 20],
                 plugin: CACHING_SHA2.into(),
             };
+
             let (mut proxy_end, server_end) = duplex(4096);
             let served = tokio::spawn(mock_mysql_server(server_end, pem));
             let mut channel = LoginChannel::new(&mut proxy_end, 1);
             let result = send_credentials(&source, &mut channel, &greeting, Login::default()).await;
+
             if packets == 0 {
                 let reason = result.unwrap_err().to_string();
                 assert!(reason.contains("allowPublicKeyRetrieval"), "{reason}");

@@ -32,6 +32,7 @@ impl Session {
             )
             .into());
         }
+
         self.clear_diagnostics();
         self.commit_or_report().await?;
 

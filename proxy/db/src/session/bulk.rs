@@ -25,20 +25,24 @@ impl Session {
         let bulk = BulkExecute::read(payload, statement.long_data.len(), &statement.types);
         let bulk = bulk.map_err(invalid_arguments_error)?;
         statement.types.clone_from(&bulk.types);
+
         let sql = statement.sql.clone();
         self.bind_statement(id, &sql)?;
         self.handle.begin_activity(Some(&sql));
         self.clear_diagnostics();
+
         let is_implicit = self.transaction.is_none() && self.is_autocommit;
         if is_implicit {
             self.begin_transaction(false, false)
         } else {
             self.create_savepoint(SAVEPOINT).await?
         }
+
         self.cluster.counters.statements.fetch_add(1, Relaxed);
         let previous = self.start_collecting();
         let outcome = self.run_rows(&sql, bulk).await;
         let returned = self.finish_collecting(previous).await;
+
         match outcome.and_then(|done| Ok((done, returned?))) {
             Ok((done, returned)) => {
                 if is_implicit {
@@ -84,6 +88,7 @@ impl Session {
             sources.extend(self.sources_for(&parts, Access::Write)?);
             tokio::task::coop::consume_budget().await;
         }
+
         let lanes = self.acquire_lanes(&Vec::from_iter(sources)).await?;
         self.return_lanes(lanes);
         Ok(())
@@ -97,6 +102,7 @@ impl Session {
         self.acquire_batch_connections(sql, bulk.clone()).await?;
         let (mut total, before) = (None, self.context.last_insert_id);
         let mut first_key = None;
+
         while let Some(row) = bulk.next_row().map_err(invalid_arguments_error)? {
             let stored = self.apply_column_rules(sql, &row)?;
             let plan = self.plan_statement(&stored.sql, &stored.parameters);
@@ -109,6 +115,7 @@ impl Session {
             first_key =
                 first_key.or(Some(self.context.last_insert_id).filter(|key| *key != before));
         }
+
         self.context.last_insert_id = first_key.unwrap_or(before);
         Ok(total.unwrap_or_default())
     }
@@ -123,6 +130,7 @@ impl Session {
             self.finish_response(ResponseEnd::Ok, done);
             return Ok(());
         }
+
         self.client.write_columns(&returned.columns).await?;
         while let Some(row) = returned.next().await? {
             self.client.write_row(&row).await?;

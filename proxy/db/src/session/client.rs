@@ -103,6 +103,7 @@ impl Client {
                 Some(Err(_)) => {}
             },
         }
+
         self.packets.flush_if_full().await
     }
 
@@ -184,6 +185,7 @@ impl Client {
         {
             return;
         }
+
         done.status = done.status & !PROXY_STATUS_FLAGS | self.status & PROXY_STATUS_FLAGS;
         done.changes.retain(|change| match change {
             SessionChange::Variable(name, _) => {
@@ -193,6 +195,7 @@ impl Client {
             SessionChange::Schema(_) => true,
             _ => false,
         });
+
         let tracks = self.has_capability(Capabilities::SESSION_TRACK);
         let payload = match ending {
             ResponseEnd::Ok => done.write(false, tracks),
@@ -223,6 +226,7 @@ impl Client {
             kind: if *is_number { LONGLONG } else { VAR_STRING },
             ..Column::default()
         };
+
         let columns: Vec<Column> = columns.iter().map(column).collect();
         self.write_columns(&columns.iter().map(Column::write).collect::<Vec<_>>())
             .await?;

@@ -102,6 +102,7 @@ impl Session {
             } else {
                 (rest, &[][..])
             };
+
             self.handle.begin_activity(Some(statement));
             if !rest.is_empty() {
                 self.client.status |= ServerStatus::MORE_RESULTS;
@@ -109,6 +110,7 @@ impl Session {
             let outcome = self.run_text_statement(statement).await;
             self.client.status &= !ServerStatus::MORE_RESULTS;
             outcome?;
+
             if self.is_released || self.handle.is_killed() {
                 return Ok(SessionFlow::End);
             }
@@ -197,6 +199,7 @@ impl Session {
             Command::ShowProcesses => return self.show_processes(format).await,
             Command::ShowDiagnostics => return self.show_diagnostics(sql, format).await,
         }
+
         self.send_ok();
         Ok(())
     }
@@ -216,10 +219,14 @@ impl Session {
     /// Resets the session to its initial state.
     async fn reset(&mut self) {
         self.roll_back().await;
+
+        // A pinned connection has session state that the next user must not see, so it is not
+        // pooled.
         for held in self.held.values_mut().filter(|held| held.pin.is_some()) {
             held.backend.mark_broken();
             held.pin = None;
         }
+
         self.clear_diagnostics();
         self.release_connections();
         self.variables = Arc::default();
@@ -235,6 +242,7 @@ impl Session {
     async fn change_user(&mut self, payload: &[u8]) -> Result<SessionFlow, CommandError> {
         let request = ChangeUser::read(payload)?;
         self.reset().await;
+
         let sequence = self.client.packets.sequence;
         let stream = self.client.packets.stream();
         let mut channel = LoginChannel::new(stream, sequence);
@@ -242,6 +250,7 @@ impl Session {
         let changed =
             authenticate_change_user(settings, &mut channel, self.handle.peer.ip(), &request).await;
         self.client.packets.sequence = channel.sequence;
+
         match changed {
             Ok(user) => self.user = user,
             // The client has received the error. MariaDB also closes the connection in this case.
@@ -251,6 +260,7 @@ impl Session {
             }
             Err(error) => return Err(std::io::Error::other(error.to_string()).into()),
         }
+
         self.handle.set_user(&self.user.name);
         if let Some(charset) = request
             .charset
@@ -260,6 +270,7 @@ impl Session {
             self.kind = ConnectionOptions::new(self.client.capabilities, charset);
             self.reset_context();
         }
+
         // The new user must not keep a database that only the previous one may use.
         self.select_database(None);
         let selected = self
@@ -281,6 +292,7 @@ impl Session {
             let text = format!("You are not owner of thread {id}");
             return Err(ServerError::new(1095, b"HY000", text).into());
         }
+
         tracing::info!(
             session = id,
             by = self.handle.id,

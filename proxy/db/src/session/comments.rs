@@ -38,6 +38,7 @@ impl Dialect {
             count @ 5..=6 => count,
             _ => 0,
         };
+
         let text = String::from_utf8_lossy(&code[..digits]);
         let version = text.parse::<u32>().unwrap_or(0);
         // MariaDB ignores comments that are versioned for MySQL 5.7 or later.
@@ -61,6 +62,7 @@ pub(crate) fn resolve_executable_comments<'a>(
     if !sql.contains(&b'!') || !sql.windows(3).any(|part| part == b"/*!" || part == b"/*M") {
         return Cow::Borrowed(sql);
     }
+
     let mut out = sql.to_vec();
     let mut offset = 0;
     let mut is_open = false;
@@ -96,6 +98,7 @@ pub(crate) fn resolve_executable_comments<'a>(
             _ => 1,
         };
     }
+
     Cow::Owned(out)
 }
 
@@ -158,12 +161,14 @@ mod tests {
         let mariadb = Dialect::from_version(b"5.5.5-10.11.19-MariaDB-0+deb12u1");
         let mysql = Dialect::from_version(b"8.0.36");
         assert_eq!((mariadb.version, mysql.version), (101_119, 80_036));
+
         let check = |dialect, sql: &str, expected: &str| {
             let actual = resolve_executable_comments(sql.as_bytes(), dialect, &Context::default());
             let actual = String::from_utf8(actual.into_owned()).unwrap();
             let words: Vec<&str> = actual.split_whitespace().collect();
             assert_eq!(words.join(" "), expected, "{sql}");
         };
+
         check(mariadb, "/*!40101 SET @a = 1 */", "SET @a = 1");
         check(
             mariadb,

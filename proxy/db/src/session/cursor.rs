@@ -67,6 +67,7 @@ impl Cursor {
                 "the result exceeds {CURSOR_BYTES_MAX} bytes"
             )));
         }
+
         let (packets, _) = match &mut self.spill_file {
             Some(spill_file) => spill_file,
             None => {
@@ -149,6 +150,7 @@ impl Session {
     ) -> Result<Option<Box<Cursor>>, CommandError> {
         self.clear_diagnostics();
         self.cluster.counters.statements.fetch_add(1, Relaxed);
+
         let previous = self.start_collecting();
         let outcome = self
             .run_or_federate(plan, &statement.sql, Some(&statement.parameters))
@@ -174,6 +176,7 @@ impl Session {
                 .for_each(|item| self.client.write_definition(item));
             done.status |= ServerStatus::CURSOR_EXISTS;
         }
+
         self.finish_response(ending, done);
         Ok((ending == ResponseEnd::Rows).then_some(cursor))
     }
@@ -188,6 +191,7 @@ impl Session {
             let text = format!("The statement ({statement_id}) has no open cursor");
             return Err(ServerError::new(1421, b"HY000", text).into());
         };
+
         let mut done = OkPacket {
             status: ServerStatus::CURSOR_EXISTS,
             ..OkPacket::default()
@@ -199,6 +203,7 @@ impl Session {
             };
             self.client.write_row(&row).await?;
         }
+
         if done.status == ServerStatus::CURSOR_EXISTS {
             self.prepared.cursors.insert(statement_id, cursor);
         }

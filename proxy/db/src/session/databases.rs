@@ -42,6 +42,7 @@ impl Session {
                     .unwrap_or_default(),
             ),
         };
+
         if !Arc::ptr_eq(&self.client.names, database.planner.names()) {
             self.client.names = database.planner.names().clone();
         }
@@ -58,6 +59,7 @@ impl Session {
         if self.cluster.databases.len() == 1 {
             return Ok(());
         }
+
         let fallback = self.fallback_database();
         let is_other = |other: &Arc<Database>| {
             !Arc::ptr_eq(other, &fallback) && contains_name(sql, &other.name)
@@ -80,6 +82,7 @@ impl Session {
                 }
             }
         }
+
         self.enter_database(chosen.unwrap_or(fallback));
         Ok(())
     }

@@ -87,6 +87,7 @@ async fn table_fingerprints(
             ));
         }
     }
+
     Ok(results)
 }
 
@@ -107,6 +108,7 @@ impl DdlRecord<'_> {
             }),
             _ => None,
         };
+
         let rows = ignore_server_error(backend.query_rows(sql.as_bytes()).await)?;
         Ok(rows.into_iter().filter_map(progress).collect())
     }
@@ -128,6 +130,7 @@ impl DdlRecord<'_> {
                 progress.before, progress.has_failed
             )
         };
+
         let rows: Vec<String> = progress.iter().enumerate().map(row).collect();
         let statements = [
             format!(
@@ -193,6 +196,7 @@ impl Session {
             table: format!("{DDL_RECORD_PREFIX}{}", fingerprint_words(words)),
             sql,
         };
+
         let (mut lanes, names) = (
             self.acquire_lanes(sources).await?,
             self.client.names.clone(),
@@ -200,6 +204,7 @@ impl Session {
         let shares_time = !is_sharded
             && !self.variables.has_fixed_time()
             && self.database.planner.reads_clock(sql, &self.context);
+
         let outcome = async {
             let current = table_fingerprints(&mut lanes, sources, tables, &names).await?;
             let mut progress = record.read(&mut lanes[0].held.backend).await?;
@@ -207,6 +212,7 @@ impl Session {
                 !progress.has_failed && progress.before != *fingerprint_now
             };
             let mut done: Vec<bool> = progress.iter().zip(&current).map(is_done).collect();
+
             // If the shards have no differences, any record is left from a change that has ended.
             if progress.len() != parts.len() || are_equal(&current) || !done.contains(&false) {
                 progress = current
@@ -219,6 +225,7 @@ impl Session {
                 done = vec![false; parts.len()];
                 record.write(&mut lanes[0].held.backend, &progress).await?;
             }
+
             lanes
                 .iter_mut()
                 .for_each(|lane| lane.parts.retain(|part| !done[*part]));
@@ -237,6 +244,7 @@ impl Session {
                     progress[part].has_failed = matches!(outcome, Err(BackendError::Server(_)));
                 }
             }
+
             let changed = done.iter().filter(|is_done| **is_done).count();
             let total = match collect_responses(outcomes) {
                 Ok(responses) => sum_ok_packets(
@@ -269,6 +277,7 @@ impl Session {
             };
             Ok(total)
         };
+
         let outcome = outcome.await;
         if let Ok(total) = &outcome {
             if total.warnings > 0
@@ -279,6 +288,7 @@ impl Session {
             // A record that stays behind is replaced by the next attempt.
             let _ = record.remove(&mut lanes[0].held.backend).await;
         }
+
         if shares_time {
             restart_clocks(&mut lanes).await;
         }

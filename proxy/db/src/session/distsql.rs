@@ -19,6 +19,7 @@ impl Session {
             let text = "Access denied; DistSQL requires a user with `admin: true`";
             return Err(ServerError::new(1227, b"42000", text).into());
         }
+
         self.clear_diagnostics();
         // The text can contain a password, and a suspension of its tables must not wait for it.
         self.handle.begin_activity(Some(b"DistSQL"));
@@ -91,6 +92,7 @@ impl Session {
                 }
                 rejection
             })?;
+
         let Plan {
             action: Action::Run { parts, .. },
             access,

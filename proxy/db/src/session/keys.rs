@@ -36,6 +36,7 @@ impl Session {
             (done.insert_id, self.context.last_insert_id) = (key, key);
             return Ok(());
         }
+
         match plan.last_id {
             LastId::Explicit(key) => done.insert_id = key,
             LastId::Reported if done.insert_id != 0 => self.context.last_insert_id = done.insert_id,
@@ -67,6 +68,7 @@ impl Session {
         if plan.key_probes.is_empty() || plan.generated_key == Some(done.insert_id) {
             return Ok(plan.generated_key);
         }
+
         let sources = self.sources_for(&plan.key_probes, Access::Write)?;
         let responses = self
             .query_all_parts(&plan.key_probes, &sources, None)

@@ -25,6 +25,7 @@ impl Session {
         sources: &[usize],
     ) -> Result<OkPacket, CommandError> {
         self.unlock_tables().await?;
+
         // Lock in data source order, because no server could detect a deadlock across databases.
         let mut ordered: Vec<_> = sources.iter().zip(parts).collect();
         ordered.sort_by_key(|(source, _)| **source);
@@ -39,12 +40,14 @@ impl Session {
                 held.backend.is_locked = outcome.is_ok();
                 self.hold_and_check(held, outcome).await
             };
+
             if let Err(error) = locked.await {
                 self.unlock_tables().await?;
                 return Err(error);
             }
             self.pin_connections(&[source], LOCK_TABLES_PIN.as_bytes());
         }
+
         Ok(OkPacket::default())
     }
 
@@ -54,6 +57,7 @@ impl Session {
         if self.has_table_locks() {
             self.commit_or_report().await?;
         }
+
         let mut failure = None;
         for held in self.held.values_mut().filter(|held| held.branch.is_none()) {
             if held.pin.is_some()
@@ -64,6 +68,7 @@ impl Session {
             held.pin.take_if(|pin| pin == LOCK_TABLES_PIN);
             held.backend.is_locked = false;
         }
+
         self.pin_connections(&[], &[]);
         match failure {
             Some(error) => Err(self.handle_backend_error(error).await),

@@ -48,6 +48,7 @@ impl Session {
         for (part, source) in sources.iter().enumerate() {
             parts.entry(*source).or_default().push_back(part);
         }
+
         let mut lanes = Vec::with_capacity(parts.len());
         for (source, parts) in parts {
             match self.take_connection(source).await {
@@ -77,6 +78,7 @@ impl Session {
     ) -> Result<(ResponseEnd, OkPacket), CommandError> {
         let mut lanes = self.acquire_lanes(sources).await?;
         let outcome = self.merge_parts(&mut lanes, parts, merge, parameters).await;
+
         // If the client has gone, closing the connections is faster than reading their rows.
         let is_abandoned = matches!(outcome, Err(MergeError::Trouble(CommandError::Client(_))));
         for mut lane in lanes {
@@ -84,6 +86,7 @@ impl Session {
                 self.hold_connection(lane.held);
             }
         }
+
         match outcome {
             Ok(done) => Ok((ResponseEnd::Rows, done)),
             Err(MergeError::Trouble(error)) => Err(error),
@@ -102,6 +105,7 @@ impl Session {
         let mut rows: Vec<PartRows> = parts.iter().map(|_| PartRows::Ended).collect();
         let mut total = OkPacket::default();
         let mut bytes = 0;
+
         loop {
             let mut sent = Vec::new();
             for (lane_index, lane) in lanes.iter_mut().enumerate() {
@@ -113,6 +117,7 @@ impl Session {
             if sent.is_empty() {
                 break;
             }
+
             for (lane_index, part) in sent {
                 let lane = &mut lanes[lane_index];
                 columns[part] = read_columns(&mut lane.held.backend).await?;
@@ -124,6 +129,7 @@ impl Session {
                     }
                     continue;
                 }
+
                 // A connection streams one result at a time, so buffer this one before its next
                 // part.
                 let mut buffered = VecDeque::new();
@@ -145,6 +151,7 @@ impl Session {
                 rows[part] = PartRows::Here(buffered);
             }
         }
+
         let format = match parameters {
             None => Format::Text,
             Some(_) => Format::Binary,
@@ -152,6 +159,7 @@ impl Session {
         let mut merger = Merger::new(merge, &columns, format, ROWS_BYTES_MAX)?;
         let mut definitions: Option<Vec<Vec<u8>>> =
             Some(merger.columns().iter().map(Column::write).collect());
+
         loop {
             let step = merger.step()?;
             // Until the response has started, a merge that fails can still run as a federation.
@@ -181,6 +189,7 @@ impl Session {
                         }
                         rows[part] = PartRows::There(lane_index);
                     }
+
                     let next = match &mut rows[part] {
                         PartRows::Here(buffered) => buffered.pop_front(),
                         PartRows::There(lane_index) => {
@@ -194,6 +203,7 @@ impl Session {
                         }
                         PartRows::Later(_) | PartRows::Ended => None,
                     };
+
                     match next {
                         Some(row) => merger.push(part, row.into())?,
                         None => {

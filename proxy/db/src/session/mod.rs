@@ -162,6 +162,7 @@ impl Session {
             results: 0,
             rows: 0,
         };
+
         let mut session = Self {
             kind: ConnectionOptions::new(client.capabilities, login.charset),
             selected: None,
@@ -186,6 +187,7 @@ impl Session {
             proxy_warnings: 0,
             is_released: false,
         };
+
         session.reset_context();
         session.select_database(selected);
         session
@@ -211,6 +213,7 @@ impl Session {
                 Err(error) => break Err(error),
             }
         };
+
         Box::pin(self.clean_up()).await;
         outcome
     }
@@ -263,6 +266,7 @@ impl Session {
                 SessionFlow::End
             }
         };
+
         self.release_connections();
         self.handle.begin_activity(None);
         if self.handle.activity().is_interrupted {
@@ -270,6 +274,7 @@ impl Session {
             // retained connection.
             drop(self.handle.kill_lock.lock().await);
         }
+
         self.client.packets.flush().await?;
         if self.handle.is_close_requested() || self.lost_pin.is_some() {
             Ok(SessionFlow::End)
@@ -328,6 +333,7 @@ impl Session {
                 }
             }
         };
+
         let version = self.cluster.schema_version.load(Relaxed);
         held.backend.expect_schema(version);
         let connection_key = (source, held.backend.id);
@@ -338,6 +344,7 @@ impl Session {
             }
             activity.is_cancelled
         };
+
         let mut joined = if is_cancelled {
             Err(ServerError::new(1317, b"70100", "Query execution was interrupted").into())
         } else {
@@ -359,6 +366,7 @@ impl Session {
                 .run_control(&["SET SESSION autocommit = 1"])
                 .await;
         }
+
         match joined {
             Ok(()) => Ok(held),
             Err(error) => {
@@ -418,6 +426,7 @@ impl Session {
         let is_needed = |held: &HeldConnection| {
             held.branch.is_some() || held.pin.is_some() || held.backend.has_locked_tables()
         };
+
         let mut activity = self.handle.activity();
         while let Some(source) = self
             .held
@@ -432,6 +441,7 @@ impl Session {
                 self.cluster.pool.check_in(held.backend);
             }
         }
+
         let held = &self.held;
         activity
             .backends

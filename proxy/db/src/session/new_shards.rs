@@ -63,6 +63,7 @@ impl Session {
         // Connections are acquired in data source order, so that sessions cannot deadlock.
         let lanes = self.acquire_lanes(sources).await?;
         self.return_lanes(lanes);
+
         for (source, table) in sources.iter().zip(tables) {
             match self.query_table_columns(*source, table).await? {
                 Some(columns) => shards.existing.push(columns),

@@ -11,6 +11,7 @@ pub(crate) fn parameter_to_value(parameter: &Parameter) -> Value {
     let Some(value) = &parameter.value else {
         return Value::Null;
     };
+
     let number = |bytes: usize| {
         let mut buffer = [0; 16];
         let bytes = bytes.min(value.len());
@@ -21,6 +22,7 @@ pub(crate) fn parameter_to_value(parameter: &Parameter) -> Value {
         }
         Value::Integer(i128::from_le_bytes(buffer))
     };
+
     match parameter.kind {
         ColumnType::TINY => number(1),
         ColumnType::SHORT | ColumnType::YEAR => number(2),
@@ -117,6 +119,7 @@ pub(crate) fn value_to_parameter(value: &Value) -> Parameter {
         },
         Value::Text(text) => text_parameter(text),
     };
+
     Parameter {
         kind,
         is_unsigned,
@@ -175,6 +178,7 @@ mod tests {
                 value: Some(value.to_vec()),
             })
         };
+
         assert_eq!(decode(ColumnType::TINY, false, &[0xff]), Value::Integer(-1));
         assert_eq!(decode(ColumnType::TINY, true, &[0xff]), Value::Integer(255));
         assert_eq!(
@@ -185,6 +189,7 @@ mod tests {
             decode(ColumnType::DOUBLE, false, &7_f64.to_le_bytes()),
             Value::Double(7.0)
         );
+
         let text = |text: &str| Value::Text(text.as_bytes().to_vec());
         assert_eq!(
             decode(ColumnType::VAR_STRING, false, b"\x03abc"),
@@ -203,6 +208,7 @@ mod tests {
         );
         let span = [8, 1, 34, 0, 0, 0, 22, 59, 59];
         assert_eq!(decode(ColumnType::TIME, false, &span), text("-838:59:59"));
+
         for value in [
             Value::Null,
             Value::Integer(-5),

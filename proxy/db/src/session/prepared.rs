@@ -95,10 +95,12 @@ impl Session {
         {
             statements.last_id = statements.last_id.wrapping_add(1);
         }
+
         if statements.by_id.len() >= STATEMENTS_MAX {
             let text = format!("Can't create more than {STATEMENTS_MAX} prepared statements");
             return Err(ServerError::new(1461, b"42000", text).into());
         }
+
         let sql = match resolve_executable_comments(&sql, self.cluster.dialect, &self.context) {
             Cow::Borrowed(_) => sql,
             Cow::Owned(resolved_sql) => resolved_sql.into(),
@@ -108,6 +110,7 @@ impl Session {
             columns,
             placeholders,
         } = self.describe_statement(&sql).await?;
+
         // Describe parameters as MariaDB does, which also has no type for them yet.
         let parameter = Column {
             name: b"?".to_vec(),
@@ -124,6 +127,7 @@ impl Session {
             let text = "Prepared statement contains too many placeholders";
             return Err(ServerError::new(1390, b"HY000", text).into());
         };
+
         let statement = PreparedStatement {
             binding: self.new_binding(&sql),
             sql,
@@ -134,6 +138,7 @@ impl Session {
         };
         let statements = &mut self.prepared;
         statements.by_id.insert(statements.last_id, statement);
+
         let response = PrepareResponse {
             statement: statements.last_id,
             columns: column_count,
@@ -190,10 +195,12 @@ impl Session {
         if let Some(long_data_error) = statement.long_data_error.take() {
             return Err(long_data_error.into());
         }
+
         let execute = execute.map_err(invalid_arguments_error)?;
         if let Some(types) = execute.types {
             statement.types = types;
         }
+
         let sql = statement.sql.clone();
         let wants_cursor = execute.flags & ExecuteRequest::CURSOR != 0 && statement.has_columns;
         self.handle.begin_activity(Some(&sql));
@@ -256,6 +263,7 @@ impl Session {
         else {
             return;
         };
+
         let received_bytes = statement
             .long_data
             .iter()

@@ -52,6 +52,7 @@ impl Session {
             );
             return Err(ServerError::new(1045, b"28000", text));
         };
+
         let selected = self
             .selected
             .as_ref()

@@ -36,6 +36,7 @@ impl Session {
             let text = format!("SAVEPOINT {name} does not exist");
             return Err(ServerError::new(1305, b"42000", text).into());
         };
+
         let verb: &[u8] = if releases {
             b"RELEASE SAVEPOINT "
         } else {
@@ -58,6 +59,7 @@ impl Session {
                 failure.get_or_insert(error);
             }
         }
+
         match failure {
             None => Ok(()),
             // The branches may now differ in their savepoints, so roll back the whole transaction.

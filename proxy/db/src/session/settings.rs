@@ -37,6 +37,7 @@ impl Session {
     ) -> Result<OkPacket, CommandError> {
         let mut autocommit = None;
         let mut for_server = Vec::new();
+
         for assignment @ Assignment {
             target,
             value,
@@ -109,11 +110,13 @@ impl Session {
                 _ => for_server.push(assignment),
             }
         }
+
         let done = if for_server.is_empty() {
             OkPacket::default()
         } else {
             self.set_on_server(&for_server).await?
         };
+
         if let Some(autocommit) = autocommit {
             if autocommit && !self.is_autocommit {
                 self.commit_or_report().await?;
@@ -131,6 +134,7 @@ impl Session {
                 "Transaction characteristics can't be changed while a transaction is in progress";
             return Err(ServerError::new(1568, b"25001", text).into());
         }
+
         let text = String::from_utf8_lossy(value).to_ascii_uppercase();
         for part in text.split(',') {
             let part = part.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -139,6 +143,7 @@ impl Session {
                 return Err(ServerError::new(1064, b"42000", text).into());
             }
         }
+
         self.next_characteristics = Some(text.into_bytes());
         Ok(())
     }
@@ -171,6 +176,7 @@ impl Session {
     ) -> Result<String, CommandError> {
         let is_string = matches!(sql.last(), Some(b'\'' | b'"'));
         let mut value = value.clone();
+
         if !is_string && !value.iter().all(u8::is_ascii_alphanumeric) {
             let mut held = self.acquire_connection(self.any_source()).await?;
             let rows = held
@@ -200,10 +206,12 @@ impl Session {
             self.any_source(),
             concat_bytes(&[b"SET ", &clauses.join(&b", "[..])[..]]),
         );
+
         let done = self.run_on_server(source, &sql).await?;
         if done.warnings > 0 {
             self.read_warnings(&[source]).await;
         }
+
         let Some(mut held) = self.held.remove(&source) else {
             return Ok(done);
         };
@@ -223,6 +231,7 @@ impl Session {
             .variables
             .system_literal("collation_connection")
             .is_some();
+
         for Assignment {
             target, value, sql, ..
         } in assignments
@@ -252,6 +261,7 @@ impl Session {
                 _ => {}
             }
         }
+
         self.store_variables(backend, variables, &user_names)
             .await?;
 
@@ -307,6 +317,7 @@ impl Session {
                     .collect::<Vec<u8>>(),
             )
         };
+
         let mode = self
             .variables
             .system_literal("sql_mode")
@@ -315,6 +326,7 @@ impl Session {
             .variables
             .system_literal("div_precision_increment")
             .unwrap_or(&defaults.div_precision_increment);
+
         context.ansi_quotes = has_mode(mode, "ANSI_QUOTES");
         context.no_backslash_escapes = has_mode(mode, "NO_BACKSLASH_ESCAPES");
         context.no_auto_value_on_zero = has_mode(mode, "NO_AUTO_VALUE_ON_ZERO");
@@ -322,9 +334,11 @@ impl Session {
             || ["HIGH_NOT_PRECEDENCE", "NO_UNSIGNED_SUBTRACTION", "ORACLE"]
                 .iter()
                 .any(|flag| has_mode(mode, flag));
+
         let collation =
             text("character_set_client").and_then(|name| defaults.collations.get(&name).copied());
         context.collation = collation.unwrap_or(self.kind.charset.into());
+
         let seconds =
             text("wait_timeout").and_then(|seconds| String::from_utf8_lossy(&seconds).parse().ok());
         self.idle_timeout = Duration::from_secs(seconds.unwrap_or(DEFAULT_IDLE_TIMEOUT_SECONDS));

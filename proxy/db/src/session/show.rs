@@ -65,6 +65,7 @@ impl Session {
             } else {
                 "Sleep"
             };
+
             let mut state = Vec::new();
             if activity.is_in_transaction {
                 state.push("in a transaction".to_owned());
@@ -75,6 +76,7 @@ impl Session {
                     .iter()
                     .map(|pin| format!("connection pinned by: {pin}")),
             );
+
             rows.push(vec![
                 text_cell(session.id.to_string()),
                 text_cell(user),
@@ -86,6 +88,7 @@ impl Session {
                 activity.statement.clone(),
             ]);
         }
+
         let columns = [
             ("Id", true),
             ("User", false),
@@ -110,6 +113,7 @@ impl Session {
             let connections: Vec<String> = backends
                 .map(|(source, id)| format!("{} {id}", sources[*source].name))
                 .collect();
+
             let mut reasons = activity.pins.clone();
             if activity.has_cursors {
                 reasons.push("open cursors (rows buffered in the proxy)".to_owned());
@@ -117,6 +121,7 @@ impl Session {
             if activity.is_in_transaction {
                 reasons.push("a transaction".to_owned());
             }
+
             rows.push(vec![
                 text_cell(session.id.to_string()),
                 text_cell(user),
@@ -125,6 +130,7 @@ impl Session {
                 text_cell(reasons.join("; ")),
             ]);
         }
+
         let columns = [
             ("Id", true),
             ("User", false),
@@ -170,6 +176,7 @@ impl Session {
         let is_wanted =
             |row: &&Vec<Option<Vec<u8>>>| !only_errors || row.first() == Some(&text_cell("Error"));
         let rows: Vec<_> = self.diagnostics.iter().filter(is_wanted).cloned().collect();
+
         if words.contains("COUNT(") {
             let count = text_cell(rows.len().to_string());
             let name = if only_errors {
@@ -182,6 +189,7 @@ impl Session {
                 .send_result_set(&[(&name, true)], &[vec![count]], format)
                 .await;
         }
+
         let columns = [("Level", false), ("Code", true), ("Message", false)];
         self.send_result_set(&columns, &rows, format).await
     }

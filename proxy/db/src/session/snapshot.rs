@@ -103,6 +103,7 @@ impl Session {
         if pause.is_some() {
             self.require_repeatable_reads();
         }
+
         self.begin_transaction(is_read_only, true);
         self.acquire_all(&sources).await?;
         self.set_scope(TransactionScope::Snapshot);

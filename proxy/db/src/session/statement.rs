@@ -123,9 +123,11 @@ pub(super) async fn relay_response(
                 }
             }
         };
+
         if done.status & ServerStatus::MORE_RESULTS == 0 {
             return Ok((ending, done));
         }
+
         let status = client.status;
         client.status |= ServerStatus::MORE_RESULTS;
         client.write_end(ending, done);
@@ -147,6 +149,7 @@ impl Session {
         } else {
             Format::Text
         };
+
         // These statements bypass the planner.
         if is_exact_statement(sql, ["SHOW", "SESSIONS"]) {
             return self.show_sessions(format).await;
@@ -158,6 +161,7 @@ impl Session {
             self.finish_response(ResponseEnd::Ok, OkPacket::default());
             return Ok(());
         }
+
         let plan = self.plan_statement(sql, parameters.unwrap_or_default());
         if !matches!(
             plan,
@@ -168,6 +172,7 @@ impl Session {
         ) {
             self.clear_diagnostics();
         }
+
         let (ending, done) = match plan {
             // A statement that contains only comments succeeds without running.
             Err(rejection) if rejection.number == 1065 => (ResponseEnd::Ok, OkPacket::default()),
@@ -185,6 +190,7 @@ impl Session {
             }) => return Box::pin(self.run_session_command(command, sql, format)).await,
             plan => self.run_or_federate(plan, sql, parameters).await?,
         };
+
         self.finish_response(ending, done);
         Ok(())
     }
@@ -245,6 +251,7 @@ impl Session {
                     ..
                 })
         );
+
         let outcome = match plan {
             Ok(plan) => self.run_plan(plan, sql, parameters).await,
             Err(rejection) => Err(rejection.into()),
@@ -284,6 +291,7 @@ impl Session {
         } else if !self.is_autocommit && self.transaction.is_none() {
             self.begin_transaction(false, false);
         }
+
         // A write with several statements needs a transaction to be atomic.
         let is_divided = plan.access == Access::Write && (parts.len() > 1 || plan.guard.is_some());
         // `SET TRANSACTION` applies to the next transaction, even if that is a single autocommit
@@ -295,9 +303,11 @@ impl Session {
         if is_implicit {
             self.begin_transaction(false, false);
         }
+
         let mut outcome = self
             .run_on_healthy_sources(&plan, parts, &mut sources, sql, parameters)
             .await;
+
         // A statement that has failed may also have left state on its connections.
         if plan.pins_connection {
             self.pin_connections(&sources, sql);
@@ -306,11 +316,13 @@ impl Session {
             let read_back = Box::pin(self.read_back_user_variables(sources[0], sql)).await;
             outcome = outcome.and_then(|response| read_back.map(|()| response));
         }
+
         if is_implicit && outcome.is_ok() {
             Box::pin(self.commit_or_report()).await?;
         } else if is_implicit {
             Box::pin(self.roll_back()).await;
         }
+
         if plan.changes_schema && !plan.pins_connection {
             Box::pin(self.publish_schema(&sources)).await;
         }
@@ -404,6 +416,7 @@ impl Session {
         let Action::Run { parts, merge } = &plan.action else {
             return Ok((ResponseEnd::Ok, OkPacket::default()));
         };
+
         self.reject_non_atomic_write(sources, plan.access, sql)?;
         if let Some(guard) = &plan.guard {
             Box::pin(self.check_guard(guard, parameters)).await?;
@@ -411,6 +424,7 @@ impl Session {
         if plan.last_id == LastId::OnServer {
             Box::pin(self.share_last_id(sources)).await?;
         }
+
         let (ending, mut done) = match merge {
             Merge::Pass => {
                 self.run_single_part(&parts[0], sources[0], plan, parameters)
@@ -437,6 +451,7 @@ impl Session {
             }
             merge => Box::pin(self.run_all_parts(parts, sources, merge, parameters)).await?,
         };
+
         if plan.access == Access::Write {
             for source in sources {
                 if let Some(held) = self.held.get_mut(source) {
@@ -444,10 +459,12 @@ impl Session {
                 }
             }
         }
+
         if ending == ResponseEnd::Rows {
             let backend = self.held.get_mut(&sources[0]).map(|held| &mut held.backend);
             self.context.found_rows = found_rows(plan.found_rows, self.client.rows, backend).await;
         }
+
         // These two strategies run further statements, and so read their warnings themselves.
         if done.warnings > 0 && !matches!(merge, Merge::Copies { .. } | Merge::Definitions { .. }) {
             Box::pin(self.read_warnings(sources)).await;
@@ -526,9 +543,11 @@ impl Session {
                 .get(..6)
                 .is_some_and(|word| word.eq_ignore_ascii_case(b"INSERT"))
         };
+
         if !is_plain || access != Access::Write || self.has_table_locks() && is_insert() {
             return Ok(());
         }
+
         let mut written: Vec<usize> = self
             .held
             .iter()
@@ -563,6 +582,7 @@ impl Session {
         loop {
             let mut held = self.acquire_connection(source).await?;
             is_repeatable &= held.pin.is_none();
+
             let response_start = match send_part(&mut held.backend, part, parameters).await {
                 Ok(()) => held.backend.read_response_start().await,
                 Err(error) => Err(error),
@@ -573,6 +593,7 @@ impl Session {
                 }
                 Err(error) => Err(RelayError::Silence(error)),
             };
+
             match relayed {
                 Ok(relayed) => {
                     self.hold_connection(held);
@@ -605,6 +626,7 @@ impl Session {
             }
             _ => error,
         };
+
         let is_aborted = match &error {
             BackendError::Lost { .. } => true,
             BackendError::Away { .. } => false,
@@ -612,6 +634,7 @@ impl Session {
             // back the others, as a single database would.
             BackendError::Server(error) => matches!(error.number, 1213 | 1402 | 1613 | 1614),
         };
+
         if was_in_transaction && is_aborted {
             self.roll_back().await;
         }

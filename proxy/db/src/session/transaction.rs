@@ -100,6 +100,7 @@ impl Session {
                 )
             }
         };
+
         self.transaction = Some(Transaction {
             scope: TransactionScope::Ordinary,
             mode,
@@ -150,6 +151,7 @@ impl Session {
         if self.context.ansi_quotes && self.cluster.dialect.is_mariadb {
             status |= ServerStatus::ANSI_QUOTES;
         }
+
         self.client.status = status;
         self.handle.activity().is_in_transaction = self.transaction.is_some();
     }
@@ -186,6 +188,7 @@ impl Session {
         if let Some(characteristics) = &transaction.characteristics {
             statements.push(concat_bytes(&[b"SET TRANSACTION ", &characteristics[..]]));
         }
+
         let branch = match &transaction.mode {
             TransactionMode::Xa(undecided) => {
                 let branch = undecided.branch(held.backend.id);
@@ -206,6 +209,7 @@ impl Session {
                 None
             }
         };
+
         for savepoint in &transaction.savepoints {
             statements.push(concat_bytes(&[
                 b"SAVEPOINT ",
@@ -215,6 +219,7 @@ impl Session {
         if !statements.is_empty() {
             held.backend.run_control(&statements).await?;
         }
+
         held.branch = Some(branch);
         if let Some(transaction) = &mut self.transaction {
             transaction.members.insert(held.backend.source);
@@ -273,11 +278,13 @@ impl Session {
         let Some(transaction) = &self.transaction else {
             return CommitOutcome::Committed;
         };
+
         if transaction.scope == TransactionScope::Lost {
             self.roll_back().await;
             let text = "rolled back: a connection of the transaction was lost";
             return CommitOutcome::RolledBack(ServerError::new(1180, b"40001", text));
         }
+
         let is_held = |source| self.member_sources().any(|member| member == source);
         if let Some(lost) = transaction.members.iter().find(|member| !is_held(**member)) {
             let name = &self.cluster.settings.sources[*lost].name;
@@ -285,6 +292,7 @@ impl Session {
             self.roll_back().await;
             return CommitOutcome::RolledBack(ServerError::new(1180, b"40001", text));
         }
+
         if matches!(transaction.mode, TransactionMode::Xa(_))
             && let Some(message) = self.missing_recovery_grant()
         {
@@ -295,6 +303,7 @@ impl Session {
                 format!("rolled back: {message}"),
             ));
         }
+
         let Some(transaction) = self.transaction.take() else {
             return CommitOutcome::Committed;
         };
@@ -302,6 +311,7 @@ impl Session {
             TransactionMode::Xa(undecided) => self.commit_branches(undecided).await,
             TransactionMode::Plain(_) => self.commit_plain().await,
         };
+
         let counters = &self.cluster.counters;
         match &outcome {
             CommitOutcome::Committed | CommitOutcome::CommittedLate(_) => {}
@@ -313,6 +323,7 @@ impl Session {
                 tracing::error!(session = self.handle.id, %error, "transaction outcome is unknown");
             }
         }
+
         self.update_status_flags();
         outcome
     }
@@ -344,12 +355,14 @@ impl Session {
             let Some(mut held) = self.held.remove(&source) else {
                 continue;
             };
+
             if !matches!(outcome, CommitOutcome::Committed) {
                 if roll_back_branch(&mut held).await {
                     self.held.insert(source, held);
                 }
                 continue;
             }
+
             let has_written = held.backend.has_written();
             match held.backend.run_control(&["COMMIT"]).await {
                 Ok(()) => {
@@ -401,6 +414,7 @@ impl Session {
             }
             // Losing a read-only connection does not affect the transaction.
         }
+
         let mut parts: Vec<CommitBranch<'_, Backend>> =
             writers.iter_mut().filter_map(branch_to_commit).collect();
         let outcome =
@@ -412,6 +426,7 @@ impl Session {
                 .branch
                 .filter(|branch| branch.is_none_or(|branch| !finished.contains(&branch)));
         }
+
         for mut held in writers {
             let source = held.backend.source;
             // Recovery can resolve an unfinished branch from another connection only after this one
@@ -423,6 +438,7 @@ impl Session {
                 self.lost_pin = Some(pin);
             }
         }
+
         drop(undecided);
         if !matches!(outcome, CommitOutcome::Committed) {
             (0..self.cluster.settings.sources.len())

@@ -59,6 +59,7 @@ impl Session {
                 None => self.context.integers.remove(&unquoted),
             };
         }
+
         if variables != *self.variables {
             self.variables = Arc::new(variables);
             self.apply_variables();
@@ -76,6 +77,7 @@ fn user_variable_names(sql: &[u8]) -> Vec<Vec<u8>> {
         if *byte != b'@' || is_system {
             continue;
         }
+
         let rest = &sql[offset + 1..];
         let quote = rest.first().copied().filter(|byte| b"`'\"".contains(byte));
         let name: Vec<u8> = match quote {
@@ -90,6 +92,7 @@ fn user_variable_names(sql: &[u8]) -> Vec<Vec<u8>> {
                 rest.iter().take_while(is_part).copied().collect()
             }
         };
+
         let name = quote_identifier(&name.to_ascii_lowercase());
         if name.len() > 2 && !names.contains(&name) {
             names.push(name);
@@ -112,8 +115,10 @@ async fn query_user_variable(
         b"), COLLATION(@",
         b")",
     ];
+
     backend.send_query(&parts.join(name)).await?;
     let mut found = (b"NULL".to_vec(), None);
+
     if let ResponseStart::Columns(columns) = backend.read_response_start().await? {
         let column = columns
             .first()

@@ -53,6 +53,7 @@ async fn read_part_response(
             };
         }
     }
+
     if *bytes > ROWS_BYTES_MAX {
         let text = format!(
             "the rows of RETURNING exceed {ROWS_BYTES_MAX} bytes; change fewer rows at a time"
@@ -73,6 +74,7 @@ pub(super) async fn run_lanes(
 ) {
     outcomes.resize_with(parts.len(), || None);
     let (mut bytes, mut has_failed) = (0, false);
+
     while (continues || !has_failed) && lanes.iter().any(|lane| !lane.parts.is_empty()) {
         let mut sent = Vec::new();
         for (lane_index, lane) in lanes.iter_mut().enumerate() {
@@ -84,6 +86,7 @@ pub(super) async fn run_lanes(
                 ));
             }
         }
+
         for (lane_index, part, sent) in sent {
             let outcome = match sent {
                 Ok(()) => read_part_response(&mut lanes[lane_index].held.backend, &mut bytes).await,
@@ -189,10 +192,12 @@ impl Session {
             .run_atomically(&mut lanes, parts, merge, parameters)
             .await;
         self.return_lanes(lanes);
+
         let responses = match outcome {
             Ok(responses) => responses,
             Err(error) => return Err(self.handle_backend_error(error).await),
         };
+
         let mut ending = ResponseEnd::Ok;
         if let Some(first) = responses.first().filter(|first| !first.columns.is_empty()) {
             self.client.write_columns(&first.columns).await?;
@@ -201,6 +206,7 @@ impl Session {
             }
             ending = ResponseEnd::Rows;
         }
+
         Ok((
             ending,
             sum_ok_packets(responses.into_iter().map(|response| response.done), merge),
@@ -221,6 +227,7 @@ impl Session {
         if has_savepoint {
             control_all(lanes, &format!("SAVEPOINT {SAVEPOINT}")).await?;
         }
+
         let outcome = if let Merge::Copies { generates_keys } = merge {
             self.run_copies(lanes, parts, *generates_keys, parameters)
                 .await
@@ -229,6 +236,7 @@ impl Session {
             run_lanes(lanes, parts, parameters, false, &mut outcomes).await;
             collect_responses(outcomes)
         };
+
         if outcome.is_err() && has_savepoint {
             // A partial statement must not be committed. Closing the connection prevents the
             // transaction from committing.
@@ -275,15 +283,18 @@ impl Session {
         let ((first, others), mut outcomes) = (lanes.split_at_mut(1), Outcomes::new());
         run_lanes(first, parts, parameters, false, &mut outcomes).await;
         let (response, backend) = (collect_responses(outcomes)?, &mut first[0].held.backend);
+
         if response.iter().any(|response| response.done.warnings > 0) {
             let rows = backend.query_rows(b"SHOW WARNINGS").await?;
             self.add_server_warnings(rows);
         }
+
         let key = if generates_keys {
             backend.query_number(b"SELECT LAST_INSERT_ID()").await?
         } else {
             None
         };
+
         let copied = async {
             if let Some(key) = key {
                 control_all(others, &format!("SET insert_id = {key}")).await?;
@@ -292,6 +303,7 @@ impl Session {
             run_lanes(others, parts, parameters, false, &mut outcomes).await;
             collect_responses(outcomes)
         };
+
         match (copied.await, key) {
             (Ok(_), Some(key)) => self.context.last_insert_id = key,
             (Ok(_), None) => {}
@@ -351,10 +363,12 @@ fn sum_info(left: &[u8], right: &[u8]) -> Vec<u8> {
         let text = String::from_utf8_lossy(info).into_owned();
         text.split(' ').map(str::to_owned).collect()
     };
+
     let (left, right) = (words(left), words(right));
     if left.len() != right.len() {
         return Vec::new();
     }
+
     let mut sum = Vec::with_capacity(left.len());
     for (left, right) in left.iter().zip(&right) {
         match (left.parse::<u64>(), right.parse::<u64>()) {
@@ -386,12 +400,14 @@ mod tests {
             ]
             .into_iter()
         };
+
         let total = sum_ok_packets(packets(), &Merge::Sum);
         assert_eq!(
             (total.affected_rows, total.insert_id, total.warnings),
             (3, 7, 2)
         );
         assert_eq!(total.info, b"Rows matched: 5  Changed: 3  Warnings: 2");
+
         let same = sum_ok_packets(packets(), &Merge::Same);
         assert_eq!((same.affected_rows, same.warnings), (2, 1));
         assert_eq!(sum_info(b"Records: 2", b""), b"");

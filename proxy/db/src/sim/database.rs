@@ -148,6 +148,7 @@ impl SimDatabase {
         let words: Vec<&str> = sql.split(' ').collect();
         let open = self.connections.get_mut(&connection);
         let open = open.ok_or_else(|| server_error(1927))?;
+
         match words[..] {
             ["XA", "START", name] => {
                 if open.is_some() {
@@ -291,6 +292,7 @@ impl XaServer for SimConnection {
         let (simulation, database, connection) =
             (self.simulation.clone(), self.database, self.connection);
         let statements = statements.to_vec();
+
         // The database executes the statements even if the proxy has crashed.
         tokio::spawn(async move {
             sleep(simulation.delay()).await;
@@ -305,6 +307,7 @@ impl XaServer for SimConnection {
                     results.push(database.execute(connection, sql));
                 }
             }
+
             sleep(simulation.delay()).await;
             if simulation.drops_message() {
                 simulation

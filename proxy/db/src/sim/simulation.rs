@@ -80,11 +80,13 @@ impl Simulation {
                 transfers: Mutex::default(),
                 recovered_branches: Mutex::default(),
             });
+
             // In a quarter of the runs, each proxy has its log on a local disk.
             let is_shared = !seed.is_multiple_of(4);
             let mut proxies: Vec<JoinHandle<()>> = (0..PROXIES)
                 .map(|proxy| tokio::spawn(run_proxy(simulation.clone(), proxy, is_shared)))
                 .collect();
+
             simulation.inject_faults(&mut proxies, is_shared).await;
             sleep_until(simulation.fault_free_from + FAULT_FREE_PERIOD).await;
             // The clients have stopped, and recovery has had time to finish.
@@ -164,9 +166,11 @@ impl Simulation {
             if self.is_fault_free() {
                 return;
             }
+
             let proxy = self.random_between(0, PROXIES as u64 - 1) as usize;
             let fault_duration = Duration::from_millis(self.random_between(0, 12_000));
             let until = (Instant::now() + fault_duration).min(self.fault_free_from);
+
             match self.random_between(0, 9) {
                 0..=3 => {
                     proxies[proxy].abort();
@@ -200,15 +204,18 @@ impl Simulation {
             }
             sum += database.total_balance();
         }
+
         let expected = DATABASES as i64 * ACCOUNTS as i64 * BALANCE;
         if sum != expected {
             return Err(format!("the total balance is {sum}, expected {expected}"));
         }
+
         let mut report = SimulationReport {
             committed: 0,
             recovered_branches: *self.recovered_branches.lock().unwrap(),
             digest: 0xcbf2_9ce4_8422_2325,
         };
+
         for (number, transfer) in (0..).zip(&*self.transfers.lock().unwrap()) {
             let has_transfer = |index: &&usize| self.database(**index).transfers.contains(&number);
             let committed_count = transfer.databases.iter().filter(has_transfer).count();
@@ -223,6 +230,7 @@ impl Simulation {
                     "transfer {number} is committed on {committed_count} databases: {transfer:?}"
                 ));
             }
+
             report.committed += u64::from(is_committed);
             let bits = u64::from(is_committed) << 1 | u64::from(transfer.is_committed.is_some());
             report.digest = (report.digest ^ bits).wrapping_mul(0x0100_0000_01b3);
@@ -241,6 +249,7 @@ async fn run_proxy(simulation: Arc<Simulation>, proxy: usize, is_shared: bool) {
     } else {
         DecisionLogs::unshared(Decisions::new(store::open_disk_log(&simulation, proxy)))
     };
+
     let logs = Arc::new(logs);
     let mut tasks = JoinSet::new();
     let task_logs = logs.clone();
@@ -248,6 +257,7 @@ async fn run_proxy(simulation: Arc<Simulation>, proxy: usize, is_shared: bool) {
         task_logs.reacquire_when_lost().await;
         std::future::pending::<()>().await;
     });
+
     let task_logs = logs.clone();
     tasks.spawn(async move {
         loop {
@@ -255,6 +265,7 @@ async fn run_proxy(simulation: Arc<Simulation>, proxy: usize, is_shared: bool) {
             let _ = task_logs.check_peer_logs().await;
         }
     });
+
     for database in 0..DATABASES {
         tasks.spawn(run_recovery(
             simulation.clone(),
@@ -313,6 +324,7 @@ async fn run_transfers(simulation: Arc<Simulation>, proxy: usize, logs: Arc<Deci
             (random_below(ACCOUNTS as usize), -amount),
             (random_below(ACCOUNTS as usize), amount),
         ];
+
         let databases: BTreeSet<usize> = sides.into_iter().collect();
         let transfer = {
             let mut transfers = simulation.transfers.lock().unwrap();
@@ -322,6 +334,7 @@ async fn run_transfers(simulation: Arc<Simulation>, proxy: usize, logs: Arc<Deci
             });
             transfers.len() - 1
         };
+
         let mut undecided = logs.begin();
         let mut connections = Vec::new();
         for database in databases {
@@ -341,6 +354,7 @@ async fn run_transfers(simulation: Arc<Simulation>, proxy: usize, logs: Arc<Deci
             }
             connections.push((connection, branch));
         }
+
         // Abandon a partly started transfer. It must leave no changes behind.
         if connections.len()
             < simulation.transfers.lock().unwrap()[transfer]
@@ -349,6 +363,7 @@ async fn run_transfers(simulation: Arc<Simulation>, proxy: usize, logs: Arc<Deci
         {
             continue;
         }
+
         let parts = connections.iter_mut().map(|(server, branch)| CommitBranch {
             server,
             branch: *branch,

@@ -80,6 +80,7 @@ impl LogStore for StoreConnection {
             {
                 return Err(request_lost());
             }
+
             if simulation.drops_message() {
                 // Report a failure, but execute the request later anyway.
                 let (simulation, log) = (simulation.clone(), log.to_owned());
@@ -90,6 +91,7 @@ impl LogStore for StoreConnection {
                 });
                 return Err(request_lost());
             }
+
             let is_append = matches!(request, Request::Append { .. });
             let reply = if simulation.loses_decisions
                 && is_append
@@ -123,6 +125,7 @@ pub(super) fn open_disk_log(simulation: &Arc<Simulation>, proxy: usize) -> Opene
         disks[proxy].epoch += 1;
         disks[proxy].clone()
     };
+
     let (requests, mut received) = mpsc::unbounded_channel();
     let simulation = simulation.clone();
     let task = tokio::spawn(async move {
@@ -141,6 +144,7 @@ pub(super) fn open_disk_log(simulation: &Arc<Simulation>, proxy: usize) -> Opene
             }
         }
     });
+
     OpenedLog {
         name: proxy as u64 + 1,
         epoch: disk.epoch,

@@ -97,6 +97,7 @@ async fn commit_one_phase<S: XaServer>(part: &mut CommitBranch<'_, S>) -> Commit
         format!("XA END {branch}"),
         format!("XA COMMIT {branch} ONE PHASE"),
     ];
+
     match run_statements(part.server, &sql).await {
         Ok(()) => {
             part.is_finished = true;
@@ -107,6 +108,7 @@ async fn commit_one_phase<S: XaServer>(part: &mut CommitBranch<'_, S>) -> Commit
             // rollback only if this statement or the error itself confirms it.
             let rollback = run_statements(part.server, &[format!("XA ROLLBACK {branch}")]).await;
             part.is_finished = true;
+
             let is_rolled_back = match rollback {
                 Ok(()) => true,
                 Err(rollback) => rollback.error_number() == Some(ROLLED_BACK),
@@ -133,6 +135,7 @@ async fn commit_two_phase<S: XaServer>(
         Ok(true) => Box::pin(wait_for_resumption(parts)).await,
         outcome => outcome.map(drop),
     };
+
     // No decision exists yet, so rolling back is safe. Recovery rolls back any prepared branch that
     // cannot be reached now.
     if let Err(error) = prepared {
@@ -140,6 +143,7 @@ async fn commit_two_phase<S: XaServer>(
         tracing::info!(transaction = %id, %error, "rolled back the transaction because a database could not prepare it");
         return rolled_back_outcome(error.error_number().unwrap_or(1180), &error);
     }
+
     let participant = |part: &CommitBranch<'_, S>| Participant {
         source: part.server.name().to_string(),
         has_written: part.has_changed,
@@ -162,6 +166,7 @@ async fn commit_two_phase<S: XaServer>(
             ));
         }
     }
+
     // The decision is durable, so the transaction is committed. Recovery completes any branch that
     // fails to commit below.
     let committed = run_on_all(parts, |branch| vec![format!("XA COMMIT {branch}")]).await;
@@ -188,6 +193,7 @@ async fn commit_two_phase<S: XaServer>(
         undecided.confirm_branch(name);
         part.is_finished = true;
     }
+
     counters.two_phase.fetch_add(1, Relaxed);
     if !lost_sources.is_empty() {
         let text = format!(
@@ -259,6 +265,7 @@ async fn run_on_all<S: XaServer>(
         let sql = statements(&part.branch);
         sent.push((sql.len(), part.server.send_statements(&sql).await));
     }
+
     let mut outcomes = Vec::with_capacity(parts.len());
     for (part, (count, sent)) in parts.iter_mut().zip(sent) {
         outcomes.push(match sent {

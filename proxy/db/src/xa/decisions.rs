@@ -141,6 +141,7 @@ impl Decisions {
         for (id, data) in &opened.decisions {
             ledger.decide(*id, decode_participants(data));
         }
+
         Self {
             name: opened.name,
             epoch: opened.epoch,
@@ -264,6 +265,7 @@ impl XaTransaction {
         let (reply, response) = oneshot::channel();
         let request = WriterRequest::Decide(self.id, encode_participants(&participants), reply);
         self.decisions.writer.send(request)?;
+
         // Set the flag before waiting, so that recovery cannot roll back the branches if this
         // future is dropped while the decision is being written.
         self.is_in_doubt = true;
@@ -271,6 +273,7 @@ impl XaTransaction {
         let outcome = response
             .await
             .unwrap_or_else(|_| Err(LogError::Failed("the log writer has stopped".into())));
+
         match &outcome {
             Ok(()) => {
                 self.decisions.ledger().decide(self.id, participants);

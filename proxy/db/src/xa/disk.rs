@@ -57,6 +57,7 @@ pub(super) fn open_disk_log(path: &Path) -> Result<OpenedLog, OpenError> {
         path: display_path.clone(),
         source,
     };
+
     let mut salt = [0; 8];
     if SystemRandom::new().fill(&mut salt).is_err() {
         let source = io::Error::other("the system random number generator is unavailable");
@@ -69,6 +70,7 @@ pub(super) fn open_disk_log(path: &Path) -> Result<OpenedLog, OpenError> {
         segment_bytes: SEGMENT_BYTES,
         salt: u64::from_le_bytes(salt),
     };
+
     let (mut wal, recovery) = Wal::open(directory, options).map_err(log_error)?;
     let stored_id = recovery.groups.get(&LOG_ID_GROUP);
     let stored_id = stored_id.and_then(|group| group.hard_state.as_ref());
@@ -82,6 +84,7 @@ pub(super) fn open_disk_log(path: &Path) -> Result<OpenedLog, OpenError> {
             salt
         }
     };
+
     let reader = wal.reader();
     let mut decisions = BTreeMap::new();
     for group in recovery
@@ -93,6 +96,7 @@ pub(super) fn open_disk_log(path: &Path) -> Result<OpenedLog, OpenError> {
             decisions.insert(TransactionId::from_bits(group.0), entry.data);
         }
     }
+
     let (requests, received) = channel();
     let spawned = thread::Builder::new()
         .name("decisions".into())
@@ -117,12 +121,14 @@ fn run_writer(mut wal: Wal<OsDirectory>, requests: &Receiver<WriterRequest>) {
     let mut decided = Batch::new();
     let mut forgotten = Batch::new();
     let mut waiting = Vec::new();
+
     loop {
         let mut next = match requests.recv_timeout(MAINTENANCE_INTERVAL) {
             Ok(request) => Some(request),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => return,
         };
+
         while let Some(request) = next {
             match request {
                 WriterRequest::Decide(id, data, reply) => {
@@ -150,11 +156,13 @@ fn run_writer(mut wal: Wal<OsDirectory>, requests: &Receiver<WriterRequest>) {
                 requests.try_recv().ok()
             };
         }
+
         let bytes = if decided.is_empty() && forgotten.is_empty() {
             0
         } else {
             decided.bytes() + forgotten.bytes()
         };
+
         // One sync covers the whole batch. It must complete before any session starts to commit
         // its branches.
         let outcome = match wal.write(&mut decided) {
@@ -166,11 +174,13 @@ fn run_writer(mut wal: Wal<OsDirectory>, requests: &Receiver<WriterRequest>) {
             Error::Failed(reason) => LogError::Failed(reason),
             rejected => LogError::Refused(rejected.to_string()),
         });
+
         decided.clear();
         for reply in waiting.drain(..) {
             // If the session is gone, the next recovery sweep resolves its transaction.
             let _ = reply.send(outcome.clone());
         }
+
         // Removals need no sync: after a crash, recovery finds those transactions finished again.
         let maintained = wal
             .write(&mut forgotten)
@@ -180,6 +190,7 @@ fn run_writer(mut wal: Wal<OsDirectory>, requests: &Receiver<WriterRequest>) {
             Ok(()) | Err(Error::Full) => {}
             Err(error) => tracing::error!(%error, "maintenance of the decision log failed"),
         }
+
         if matches!(outcome, Err(LogError::Failed(_))) {
             return;
         }
@@ -212,6 +223,7 @@ mod tests {
     #[tokio::test]
     async fn decisions_survive_reopening() {
         let directory = tempfile::tempdir().unwrap();
+
         let decide = async |opened: &OpenedLog, id, data: &'static str| {
             let (reply, response) = oneshot::channel();
             send_request(
@@ -220,6 +232,7 @@ mod tests {
             );
             response.await.unwrap().unwrap();
         };
+
         let reopen = || {
             // The writer thread holds the directory lock until it notices that its sender was
             // dropped.
@@ -234,14 +247,17 @@ mod tests {
                 }
             })
         };
+
         let opened = reopen();
         let (first, second) = (TransactionId::new(1, 1), TransactionId::new(1, 2));
         assert_eq!((opened.epoch, opened.decisions.len()), (1, 0));
+
         decide(&opened, first, "wds_0").await;
         decide(&opened, second, "wds_1").await;
         send_request(&opened, WriterRequest::Forget(first));
         let name = opened.name;
         drop(opened);
+
         let opened = reopen();
         assert_eq!((opened.epoch, opened.name), (2, name));
         assert_eq!(opened.decisions.get(&second).unwrap(), "wds_1");
@@ -254,6 +270,7 @@ mod tests {
         let opened = open_disk_log(directory.path()).unwrap();
         let data = Bytes::from(vec![b'x'; 1000]);
         let mut number = 0;
+
         for _ in 0..100 {
             let mut responses = Vec::new();
             for _ in 0..1000 {
@@ -269,6 +286,7 @@ mod tests {
                 send_request(&opened, WriterRequest::Forget(id));
             }
         }
+
         let files = std::fs::read_dir(directory.path()).unwrap();
         let bytes: u64 = files
             .map(|file| file.unwrap().metadata().unwrap().len())

@@ -106,8 +106,10 @@ mod tests {
             id: TransactionId::new(3, 0xabc),
             connection: 77,
         };
+
         let text = "'diwan-000000000000feed-3-abc','77',1146572337";
         assert_eq!(branch.to_string(), text);
+
         let data = b"diwan-000000000000feed-3-abc77";
         assert_eq!(
             Branch::from_recover_row(b"1146572337", b"28", data),
@@ -116,8 +118,10 @@ mod tests {
         assert_eq!(Branch::from_recover_row(b"1", b"28", data), None);
         assert_eq!(Branch::from_recover_row(b"1146572337", b"99", data), None);
         assert_eq!(Branch::from_recover_row(b"1146572337", b"2", b"ab"), None);
+
         assert_eq!(TransactionId::parse("3-abc"), Some(branch.id));
         assert_eq!(TransactionId::parse("3-fffffffffffff"), None);
+
         let largest = Branch {
             log: u64::MAX,
             id: TransactionId::new((1 << 24) - 1, (1 << 40) - 1),

@@ -170,6 +170,7 @@ impl DecisionLogs {
         if lock_ignoring_poison(&shared.foreign_logs).contains(&branch.log) {
             return false;
         }
+
         let worker = worker_of(branch.log);
         let is_owned = match lock_ignoring_poison(&shared.peer_logs).get(&worker) {
             Some(peer_log) => peer_log.owner.is_some(),
@@ -223,6 +224,7 @@ impl DecisionLogs {
             if self.is_shutting_down.load(Relaxed) {
                 return;
             }
+
             tracing::warn!(
                 reason,
                 "this proxy lost its decision log and is acquiring another one"
@@ -238,6 +240,7 @@ impl DecisionLogs {
         let Some(shared) = &self.shared else {
             return Ok(());
         };
+
         shared.release_finished().await;
         let mut opening = JoinSet::new();
         for worker in 0..=WORKER_MASK {
@@ -262,6 +265,7 @@ impl DecisionLogs {
                 (worker, opened.ok().flatten())
             });
         }
+
         while let Some(opened) = opening.join_next().await {
             if let Ok((worker, Some(opened))) = opened {
                 tracing::info!(
@@ -310,6 +314,7 @@ impl SharedStoreState {
         let Reply::Head(head) = self.logs.call(name, Request::Look).await? else {
             return Ok(None);
         };
+
         let owner = head.owner.as_deref().map(str::parse::<Owner>);
         let owner = owner.and_then(Result::ok).map(|owner| owner.name);
         let mut peer_logs = lock_ignoring_poison(&self.peer_logs);
@@ -318,6 +323,7 @@ impl SharedStoreState {
             since: Instant::now(),
             owner: None,
         });
+
         // Measure the time since the last observed change on the local clock, so that clock skew
         // between proxies does not matter.
         if peer_log.seen != head.seen {
@@ -327,6 +333,7 @@ impl SharedStoreState {
         peer_log.owner.clone_from(&owner);
         let is_unresponsive = peer_log.since.elapsed() >= SUSPECT_TIMEOUT;
         drop(peer_logs);
+
         let mut wanted = lock_ignoring_poison(&self.wanted);
         let should_adopt = match &owner {
             // The current owner resolves the log's open branches.
@@ -353,6 +360,7 @@ impl SharedStoreState {
                 lock_ignoring_poison(&self.foreign_logs).insert(name);
             }
         }
+
         lock_ignoring_poison(&self.peer_logs).remove(&worker);
         // An undecided transaction has no record in the log, so every database must be swept for
         // its branches.
@@ -399,6 +407,7 @@ async fn acquire_log(logs: &SharedLogs) -> Arc<Decisions> {
                 }
             }
         }
+
         sleep(RETRY_DELAY).await;
     }
 }

@@ -123,6 +123,7 @@ impl CommitPause {
             started: Instant::now(),
             token: format!("{PAUSE_LOCK}.{:x}", random()),
         };
+
         for mut connection in connections {
             // If the token is taken, an earlier data source is on the same server.
             if try_lock(&mut connection, &pause.token).await? {

@@ -79,6 +79,7 @@ impl Ledger {
             .entry(id)
             .or_default()
             .extend(confirmed.map(|participant| participant.source));
+
         // Start the retention time only once, even if a branch is confirmed repeatedly.
         if participants.is_empty() && before > 0 {
             self.completed.push_back((now, id));
@@ -181,6 +182,7 @@ mod tests {
             TransactionId::new(3, 7),
         );
         let now = Instant::now();
+
         assert_eq!(ledger.resolution_for(old, 2), Resolution::Rollback);
         assert_eq!(ledger.resolution_for(next, 2), Resolution::Unknown);
         ledger.decide(old, participants(&["a", "b"]));

@@ -78,6 +78,7 @@ pub(crate) async fn resolve_branch(
 ) -> Result<BranchOutcome, BackendError> {
     let verb = if commits { "COMMIT" } else { "ROLLBACK" };
     let sql = [format!("XA {verb} {branch}")];
+
     for _ in 0..ATTEMPTS_MAX {
         match run_statements(server, &sql).await {
             Ok(()) => return Ok(BranchOutcome::AsWanted),
@@ -97,6 +98,7 @@ pub(crate) async fn resolve_branch(
             Err(error) => return Err(error),
         }
     }
+
     Err(BackendError::Lost {
         name: server.name().clone(),
         why: format!(
@@ -148,6 +150,7 @@ pub(crate) async fn sweep_shard(
             sweep.foreign += u64::from(!logs.belongs_to_peer(branch));
             continue;
         };
+
         let id = branch.id;
         match log.resolution_for(id) {
             Resolution::Unknown => sweep.foreign += 1,
@@ -189,6 +192,7 @@ pub(crate) async fn sweep_shard(
                     .for_each(|member| log.confirm_branch(id, member));
             }
         }
+
         // Keep an adopted log while one of its branches awaits an operator, who can resolve it only
         // on the proxy that holds the log.
         let awaits_operator = |branch: &Branch| {
@@ -256,6 +260,7 @@ mod tests {
             source: source.into(),
             has_written,
         });
+
         let mut transaction = logs.begin();
         transaction
             .log_commit_decision(participants.into())

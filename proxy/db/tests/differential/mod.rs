@@ -61,6 +61,7 @@ impl ComparedDatabases {
             SERVER.get_or_init(|| Server::start_with("--innodb-flush-log-at-trx-commit=0"));
         let (mut root, address) = (server.client(""), server.address());
         root.recreate_database(name);
+
         let mut text = format!("databaseName: {name}\ndataSources:\n");
         for source in sources {
             root.recreate_database(&format!("{name}_{source}"));
@@ -69,6 +70,7 @@ impl ComparedDatabases {
             );
         }
         text += &format!("{rules}\nauthority: {{users: [{{user: root}}]}}\n");
+
         let running = RunningProxy::start_with(&[address], name, |_| text.clone(), None);
         let proxied = TestClient::connect(running.address, "root", "", name).unwrap();
         Self {
@@ -162,9 +164,11 @@ impl ComparisonStats {
             "{name}: {} results are equal, {rejected} are rejected, {} fail everywhere",
             self.equal, self.failed
         );
+
         for (reason, count) in &self.rejected {
             println!("  {count} {reason}");
         }
+
         assert!(
             self.mismatches.is_empty(),
             "{} are wrong:\n{}",
@@ -193,6 +197,7 @@ fn run_scenario(name: &str, rules: &str, tables: &str) {
     };
     let names: Vec<&str> = storage.iter().map(|entry| &*entry.key).collect();
     let mut pair = ComparedDatabases::new(name, &names, &rules[rules.find("rules:").unwrap()..]);
+
     // Rows that need a hint to be routed are omitted on both sides.
     let mut setup = ComparisonStats::default();
     tables
@@ -203,6 +208,7 @@ fn run_scenario(name: &str, rules: &str, tables: &str) {
         "{:?}",
         setup.rejected
     );
+
     let mut count = ComparisonStats::default();
     for line in include_str!("../../../sharding/tests/data/query.jsonl").lines() {
         let case = parse(line, false).unwrap();
@@ -215,6 +221,7 @@ fn run_scenario(name: &str, rules: &str, tables: &str) {
         {
             continue;
         }
+
         let is_ordered = case.get("ordered").unwrap().value == Json::Bool(true);
         for run in case.get("runs").unwrap().items() {
             let parameter = |node: &Node| match &node.value {
@@ -236,6 +243,7 @@ fn run_scenario(name: &str, rules: &str, tables: &str) {
             }
         }
     }
+
     count.print_and_assert(name);
 }
 
@@ -319,11 +327,13 @@ fn with_parameters(sql: &str) -> (String, Vec<Parameter>) {
     for word in sql.split_inclusive([' ', '(', ')', ',']) {
         let (text, end) =
             word.split_at(word.len() - usize::from(word.ends_with([' ', '(', ')', ','])));
+
         is_in_condition = match text {
             "WHERE" | "LIMIT" | "ON" => true,
             "ORDER" | "GROUP" | "SELECT" | "HAVING" => false,
             _ => is_in_condition,
         };
+
         match text.parse::<i32>() {
             Ok(value) if is_in_condition => {
                 parameters.push(match parameters.len() % 3 {
@@ -355,6 +365,7 @@ fn run_seed(seed: u64, name: &str) -> ComparisonStats {
         _ => (BANK_RULES, &["ds_0", "ds_1", "ds_2"][..]),
     };
     let mut pair = ComparedDatabases::new(name, names, rules);
+
     // ONLY_FULL_GROUP_BY is the default in MySQL 8, but not in MariaDB.
     let grouping = if seed.is_multiple_of(2) {
         "ONLY_FULL_GROUP_BY"
@@ -365,6 +376,7 @@ fn run_seed(seed: u64, name: &str) -> ComparisonStats {
     apply_to_both(&format!("SET sql_mode = 'STRICT_TRANS_TABLES,{grouping}'"));
     TABLES.iter().for_each(|table| apply_to_both(table));
     apply_to_both("INSERT INTO currency VALUES ('EUR', 1), ('USD', 2)");
+
     let rows: Vec<String> = (0..60).map(|id| random.account_row(id)).collect();
     apply_to_both(&format!("INSERT INTO account VALUES {}", rows.join(", ")));
     let rows: Vec<String> = (0..90)
@@ -381,9 +393,11 @@ fn run_seed(seed: u64, name: &str) -> ComparisonStats {
         "INSERT INTO entry (id, account_id, amount, currency) VALUES {}",
         rows.join(", ")
     ));
+
     for _ in 0..40 {
         apply_to_both(&random.random_write());
     }
+
     for _ in 0..STATEMENTS_PER_SEED {
         let (sql, is_ordered) = random.random_query();
         let (sql, parameters, format) = match random.below(3) {
@@ -394,6 +408,7 @@ fn run_seed(seed: u64, name: &str) -> ComparisonStats {
                 (sql, parameters, Format::Binary)
             }
         };
+
         let earlier_count = count.mismatches.len();
         count.compare(&mut pair, &sql, &parameters, is_ordered, format);
         for mismatch in &mut count.mismatches[earlier_count..] {
@@ -412,6 +427,7 @@ fn rewritten_statements_keep_their_parameters() {
     for table in TABLES {
         count.apply_change(&mut pair, table);
     }
+
     for id in 0..30 {
         count.apply_change(
             &mut pair,
@@ -471,6 +487,7 @@ fn random_statements_match_an_unsharded_database() {
     let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "1..7".to_owned());
     let (from, to) = seeds.split_once("..").unwrap();
     let (next, to) = (AtomicU64::new(from.parse().unwrap()), to.parse().unwrap());
+
     // Use more threads than cores, because each run mostly waits for the server.
     let threads = 2 * thread::available_parallelism().map_or(1, usize::from);
     let run = |number: usize| {
@@ -483,6 +500,7 @@ fn random_statements_match_an_unsharded_database() {
             count = count.add(run_seed(seed, &format!("bank{number}")));
         }
     };
+
     let count = thread::scope(|scope| {
         let threads: Vec<_> = (0..threads)
             .map(|number| {

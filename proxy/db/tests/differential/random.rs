@@ -21,6 +21,7 @@ impl StatementGenerator {
             "'a'", "'A'", "'á'", "'e'", "'É'", "'z'", "'Z'", "''", "'_'", "'0'", "'b c'", "'ß'",
             "'ss'", "NULL", "'a '", "'Ω'",
         ];
+
         let balance = format!(
             "{}.{:08}",
             self.below(2000) as i64 - 1000,
@@ -33,6 +34,7 @@ impl StatementGenerator {
             self.below(3)
         );
         let clock = format!("'{}{:02}:00:00'", self.pick(&["", "-"]), self.below(200));
+
         format!(
             "({id}, {}, {}, {}, {}, {}, {}, {}, {opened}, {clock})",
             self.pick(&names),
@@ -55,6 +57,7 @@ impl StatementGenerator {
         let plain = [
             "id", "owner", "title", "code", "kind", "balance", "small", "rate", "opened", "clock",
         ];
+
         // Use only exactly compared values, because a server may return any one of several equal
         // strings.
         let exact = [
@@ -71,6 +74,7 @@ impl StatementGenerator {
             "CONCAT(code, id % 2)",
             "IF(small > 1, kind, code)",
         ];
+
         let aggregates = [
             "COUNT(*)",
             "COUNT(owner)",
@@ -112,6 +116,7 @@ impl StatementGenerator {
             "-MAX(id)",
             "SUM(id) IS NULL",
         ];
+
         let conditions = [
             "1 = 1",
             "id = 7",
@@ -130,6 +135,7 @@ impl StatementGenerator {
             "opened >= '2026-06-01'",
             "id < 0",
         ];
+
         let condition = self.pick(&conditions);
         let direction = self.pick(&["", " DESC", " ASC"]);
         let limit = match self.below(4) {
@@ -139,6 +145,7 @@ impl StatementGenerator {
             _ => String::new(),
         };
         let (first_expr, second_expr) = (self.pick(&aggregates), self.pick(&aggregates));
+
         match self.below(41) {
             36.. => (self.nested_query(), true),
             34.. => {
@@ -280,6 +287,7 @@ impl StatementGenerator {
             "MAX(id) - MIN(id)",
             "COUNT(DISTINCT small)",
         ];
+
         let (first_expr, second_expr, third_expr) =
             (self.pick(&values), self.pick(&values), self.pick(&values));
         let (x, y) = (self.pick(&names), self.pick(&names));
@@ -290,6 +298,7 @@ impl StatementGenerator {
             "a.id IN (1, 2, 3, 4)",
             "a.id = 11",
         ]);
+
         let mut distinct = self.pick(&["", "DISTINCT "]);
         // MariaDB ignores the offset of a LIMIT when the only row is constant.
         if [first_expr, second_expr, third_expr] == ["1"; 3] {
@@ -302,6 +311,7 @@ impl StatementGenerator {
             _ => format!("{y} DESC, {x}, 1, 2, 3"),
         };
         let limit = self.pick(&["", " LIMIT 7", " LIMIT 3, 9", " LIMIT 0"]);
+
         match self.below(4) {
             0 | 1 => format!(
                 "SELECT {distinct}{first_expr} AS {x}, {second_expr} {y}, {third_expr} FROM account a WHERE {condition} ORDER BY {order}{limit}"
@@ -360,6 +370,7 @@ impl StatementGenerator {
             "COUNT(DISTINCT e.amount), SUM(a.small)",
             "COUNT(*)",
         ]);
+
         match self.below(8) {
             0 => format!(
                 "WITH s AS (SELECT id, small FROM account) SELECT COUNT(*), SUM(x.id) FROM s x JOIN s y ON {pair}"
@@ -401,6 +412,7 @@ impl StatementGenerator {
             "SELECT account_id, amount FROM entry".to_owned(),
             format!("SELECT MAX(id), small FROM account WHERE id = {id} GROUP BY small"),
         ];
+
         let mut pick = || selects[self.below(selects.len() as u64) as usize].clone();
         let (first_expr, second_expr, third_expr) = (pick(), pick(), pick());
         let sets = [
@@ -411,6 +423,7 @@ impl StatementGenerator {
             0 => String::new(),
             _ => format!(" {} ({third_expr})", sets[1]),
         };
+
         let order = self.pick(&["1, 2", "id DESC, 2", "2, id", "2 DESC, 1 LIMIT 5, 9"]);
         format!(
             "{first_expr} {} {second_expr}{more} ORDER BY {order}",
@@ -435,12 +448,14 @@ impl StatementGenerator {
             "e.id % 7",
             "NULLIF(e.amount, 3)",
         ]);
+
         let aggregate = self.pick(&["MAX", "AVG", "SUM", "COUNT", "0.5 * AVG", "MIN"]);
         let (column, not) = (
             self.pick(&["a.id", "a.small", "a.balance"]),
             self.pick(&["", "NOT "]),
         );
         let other = self.pick(&["opened", "code", "kind", "clock", "rate", "owner"]);
+
         let condition = match self.below(8) {
             0 => format!("{column} {not}IN (SELECT {value} FROM entry e WHERE {inner})"),
             1 => format!("{column} > (SELECT {aggregate}({value}) FROM entry e WHERE {inner})"),
@@ -471,6 +486,7 @@ impl StatementGenerator {
                 );
             }
         };
+
         format!("SELECT a.id FROM account a WHERE {condition} ORDER BY 1")
     }
 
@@ -484,6 +500,7 @@ impl StatementGenerator {
             "a.id = e.account_id AND a.id IN (5, 6)",
             "a.small = e.amount",
         ];
+
         let third_tables = [
             ("account b", "b.id = a.id"),
             ("account b", "b.id = e.account_id"),
@@ -507,6 +524,7 @@ impl StatementGenerator {
                 "b.id = e.account_id AND b.small > 0",
             ),
         ];
+
         let filters = [
             "1 = 1",
             "a.id = 5",
@@ -525,6 +543,7 @@ impl StatementGenerator {
             "(a.id, e.currency) IN ((5, 'EUR'), (7, 'USD'))",
             "a.id = e.account_id AND e.account_id = 7",
         ];
+
         let kinds = ["JOIN", "LEFT JOIN", "RIGHT JOIN", "JOIN"];
         let (first, second) = (self.pick(&kinds), self.pick(&kinds));
         let on = self.pick(&join_conditions);
@@ -547,6 +566,7 @@ impl StatementGenerator {
                 );
             }
         };
+
         let condition = self.pick(&filters);
         format!(
             "SELECT COUNT(*), SUM(a.id), SUM(e.id), SUM(a.balance) FROM account a {first} entry e ON {on}{third} WHERE {condition}"

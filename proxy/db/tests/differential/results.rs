@@ -33,6 +33,7 @@ fn binary_row_to_text(columns: &[Column], payload: &[u8]) -> Vec<String> {
     let kind = |column: &Column| (column.kind, column.flags & UNSIGNED != 0);
     let types: Vec<_> = columns.iter().map(kind).collect();
     let values = read_binary_row(payload, &types).unwrap().into_iter();
+
     let texts = values.map(|value| match value.value {
         None => "NULL".to_owned(),
         Some(bytes) if is_integer(value.kind) => {
@@ -58,6 +59,7 @@ fn decoded_rows(result: &QueryResult, format: Format) -> Vec<Vec<String>> {
         Format::Binary => binary_row_to_text(&result.columns, payload),
     };
     let mut rows: Vec<Vec<String>> = result.payloads.iter().map(decoded).collect();
+
     // MySQL pads the result of CASE to its declared scale only in a temporary table.
     for (index, column) in result.columns.iter().enumerate() {
         if is_mysql() && column.kind == DECIMAL && column.name.starts_with(b"CASE") {
@@ -83,6 +85,7 @@ pub fn describe_difference(
         let column = plain.columns.get(index);
         column.is_none_or(|column| column.schema.is_empty() || column.original_table.is_empty())
     };
+
     let [wanted, found] = [plain, proxied].map(|result| {
         let columns = result.columns.iter().enumerate();
         let described = columns.map(|(index, column)| column_signature(column, is_computed(index)));
@@ -91,11 +94,13 @@ pub fn describe_difference(
     if wanted != found {
         return Some(format!("columns {found:?}, not {wanted:?}"));
     }
+
     let [mut wanted, mut found] = [plain, proxied].map(|result| decoded_rows(result, format));
     if !is_ordered {
         wanted.sort();
         found.sort();
     }
+
     let index =
         (0..wanted.len().max(found.len())).find(|&index| wanted.get(index) != found.get(index))?;
     Some(format!(

@@ -65,6 +65,7 @@ impl TestClient {
             id: 0,
             sequence: 0,
         };
+
         let handshake = ServerHandshake::read(&client.read()?).map_err(io::Error::other)?;
         client.id = handshake.connection;
         let proof = match client_plugin {
@@ -73,6 +74,7 @@ impl TestClient {
                 .unwrap(),
         };
         let plugin = client_plugin.map_or(handshake.plugin, |name| name.as_bytes().to_vec());
+
         let login = Login {
             capabilities: Capabilities::PROTOCOL_41
                 | Capabilities::TRANSACTIONS
@@ -91,6 +93,7 @@ impl TestClient {
             plugin,
             ..Login::default()
         };
+
         client.write(&login.write(), 1)?;
         client.authenticate(password)?;
         Ok(client)
@@ -175,6 +178,7 @@ impl TestClient {
         if let Ok(error) = ServerError::read(&first) {
             return Ok(Err(error));
         }
+
         if first[0] == 0 {
             let done = OkPacket::read(&first).map_err(io::Error::other)?;
             return Ok(Ok(QueryResult {
@@ -182,6 +186,7 @@ impl TestClient {
                 ..QueryResult::default()
             }));
         }
+
         let mut columns = Vec::new();
         for _ in 0..read_column_count(&first).map_err(io::Error::other)? {
             columns.push(Column::read(&self.read()?).unwrap());
@@ -202,6 +207,7 @@ impl TestClient {
                 result.done = OkPacket::read(&payload).map_err(io::Error::other)?;
                 return Ok(Ok(result));
             }
+
             let text = |value: Option<&[u8]>| match value {
                 Some(value) => String::from_utf8_lossy(value).into_owned(),
                 None => "NULL".to_owned(),
@@ -215,6 +221,7 @@ impl TestClient {
                     .map(text)
                     .collect(),
             };
+
             result.rows.push(row);
             result.payloads.push(payload);
         }

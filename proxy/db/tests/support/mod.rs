@@ -26,6 +26,7 @@ pub fn bank_configuration(addresses: &[SocketAddr], database: &str) -> String {
             "  ds_{index}:\n    url: jdbc:mysql://{address}/{database}?useSSL=false\n    username: root\n    password:\n    maxPoolSize: 20\n"
         );
     }
+
     let last = addresses.len() - 1;
     text += "rules:\n- !SHARDING\n  tables:\n";
     for table in ["account", "transfer", "item"] {
@@ -38,6 +39,7 @@ pub fn bank_configuration(addresses: &[SocketAddr], database: &str) -> String {
         "  shardingAlgorithms:\n    by_id:\n      type: MOD\n      props:\n        sharding-count: {}\n",
         addresses.len()
     );
+
     text += "- !BROADCAST\n  tables: [rate]\n- !SINGLE\n  tables: [\"*.*\"]\n";
     text += "authority:\n  users:\n  - user: root@%\n    password: diwan\n    admin: true\n  - user: ann@%\n    password: ann\n";
     text
@@ -92,6 +94,7 @@ impl RunningProxy {
             &change(bank_configuration(addresses, name)),
         );
         let (settings, _) = load_settings(&path).unwrap();
+
         let runtime = Runtime::new().unwrap();
         let options = StartOptions {
             data: Some(directory.path().join("data")),
@@ -99,10 +102,12 @@ impl RunningProxy {
             ..StartOptions::default()
         };
         let proxy = runtime.block_on(Proxy::start(settings, &options)).unwrap();
+
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let address = listener.local_addr().unwrap();
         let served = proxy.clone();
         runtime.spawn(async move { served.serve(&listener).await });
+
         Self {
             address,
             proxy,

@@ -34,6 +34,7 @@ impl Relay {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let state = Arc::new(Mutex::new(RelayState::default()));
+
         let shared = state.clone();
         thread::spawn(move || {
             for client in listener.incoming() {
@@ -45,16 +46,19 @@ impl Relay {
                 let Ok(server) = TcpStream::connect(state.target.unwrap_or(server)) else {
                     continue;
                 };
+
                 client.set_nodelay(true).unwrap();
                 server.set_nodelay(true).unwrap();
                 state.connections.push(client.try_clone().unwrap());
                 let (from_client, to_server) =
                     (client.try_clone().unwrap(), server.try_clone().unwrap());
+
                 let thread_state = shared.clone();
                 thread::spawn(move || forward(from_client, to_server, Some(&thread_state)));
                 thread::spawn(move || forward(server, client, None));
             }
         });
+
         Self { address, state }
     }
 
@@ -108,10 +112,12 @@ fn forward(mut from: TcpStream, mut to: TcpStream, state: Option<&Mutex<RelaySta
                 }
             }
         }
+
         if to.write_all(bytes).is_err() {
             break;
         }
     }
+
     let _ = from.shutdown(Shutdown::Both);
     let _ = to.shutdown(Shutdown::Both);
 }

@@ -41,6 +41,7 @@ fn init_data_directory(directory: &Path) {
     } else {
         "--auth-root-authentication-method=normal --skip-test-db".to_owned()
     };
+
     let status = Command::new(mysqld_path().unwrap_or_else(|| "mariadb-install-db".to_owned()))
         .arg("--no-defaults")
         .arg(format!("--datadir={}", directory.join("data").display()))
@@ -50,6 +51,7 @@ fn init_data_directory(directory: &Path) {
         .stderr(log.try_clone().unwrap())
         .stdout(log)
         .status();
+
     assert!(status.unwrap().success(), "cannot create a data directory");
     // Each copy of a MySQL directory must get its own server UUID.
     let _ = std::fs::remove_file(directory.join("data/auto.cnf"));
@@ -65,6 +67,7 @@ impl Server {
             .arg(directory.path().join("data"))
             .status();
         assert!(copied.unwrap().success());
+
         let port = free_port();
         let mut server = Self {
             directory,
@@ -93,6 +96,7 @@ impl Server {
             self.port,
             self.options
         );
+
         let guard = Command::new("sh")
             .args(["-c", &script])
             .stdin(Stdio::piped())

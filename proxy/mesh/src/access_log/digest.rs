@@ -52,6 +52,7 @@ impl DigestLogs {
             let path = format!("{}/{name}", directory.trim_end_matches('/'));
             AccessLog::start(path, LogFormat::Digest(side))
         };
+
         let logs = start("rpc-client-digest.log", CallSide::Caller)
             .and_then(|caller| Ok((caller, start("rpc-server-digest.log", CallSide::Server)?)));
         match logs {
@@ -89,12 +90,14 @@ pub(super) fn write_digest(
         "-" => String::new(),
         value => value.to_owned(),
     };
+
     let time = |time| format_timestamp(time).replace('/', "-");
     let ended = time(entry.started + duration);
     let method = match header(METHOD) {
         method if method.is_empty() => header("method"),
         method => method,
     };
+
     let mut fields = Map::new();
     let mut put = |key: &str, value: String| drop(fields.insert(key.to_owned(), value.into()));
     put("timestamp", ended.clone());
@@ -112,6 +115,7 @@ pub(super) fn write_digest(
             id => id,
         },
     );
+
     put("service", header("service"));
     put("method", method);
     put("protocol", entry.protocol.to_owned());
@@ -123,6 +127,7 @@ pub(super) fn write_digest(
         format!("[{},{ended}]", time(entry.started)),
     );
     put("result.code", result_code(code).to_owned());
+
     let millis = duration.as_millis().to_string();
     let (host, peer) = (entry.host.clone().unwrap_or_default(), entry.peer);
     match side {
@@ -142,6 +147,7 @@ pub(super) fn write_digest(
             put("client.elapse.time", millis);
         }
     }
+
     *line += &Value::Object(fields).to_string();
 }
 

@@ -14,6 +14,7 @@ pub(super) fn dump_config(snapshot: &Snapshot, query: &[(&str, &str)]) -> Option
         });
         Json::Object(named.collect::<Map<_, _>>())
     };
+
     let listeners = by_name(server.and_then(|server| server.get("listeners")), "name");
     let routers = by_name(
         server.and_then(|server| server.get("routers")),
@@ -21,6 +22,7 @@ pub(super) fn dump_config(snapshot: &Snapshot, query: &[(&str, &str)]) -> Option
     );
     let manager = tree.get("cluster_manager");
     let clusters = by_name(manager.and_then(|manager| manager.get("clusters")), "name");
+
     let rest = || {
         let mut rest = to_json(tree);
         if let Some(rest) = rest.as_object_mut() {
@@ -34,6 +36,7 @@ pub(super) fn dump_config(snapshot: &Snapshot, query: &[(&str, &str)]) -> Option
         }
         rest
     };
+
     let selected = match query {
         [] => {
             json!({ "mosn_config": rest(), "listener": listeners, "cluster": clusters, "routers": routers })

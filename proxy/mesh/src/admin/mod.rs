@@ -89,6 +89,7 @@ async fn handle_admin_request(mesh: &Arc<MeshInner>, request: Request) -> (u16, 
         .filter(|pair| !pair.is_empty())
         .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
         .collect();
+
     let endpoint = uri.path().strip_prefix("/api/v1/").unwrap_or(uri.path());
     let is_post = request.method == Method::POST;
     match endpoint {

@@ -98,12 +98,14 @@ fn collect_groups(mesh: &MeshInner) -> Vec<MetricGroup> {
     let mut groups = Vec::new();
     let mut global = MetricGroup::new("downstream", vec![("proxy", "global".into())]);
     let snapshot = mesh.snapshot();
+
     for listener in snapshot.listeners.values() {
         let mut group = MetricGroup::new("downstream", vec![("listener", listener.name.clone())]);
         for &(counter, name) in Downstream::ALL {
             group.add(name, listener.metrics.sum(counter));
         }
         group.durations = Some(("request_time", listener.metrics.durations()));
+
         if let Some(stats) = mesh.listener_stats(&listener.name) {
             let names = [
                 "connection_total",
@@ -119,10 +121,12 @@ fn collect_groups(mesh: &MeshInner) -> Vec<MetricGroup> {
                 }
             }
         }
+
         global.merge(&group);
         groups.push(group);
     }
     groups.push(global);
+
     for cluster in snapshot.all_clusters() {
         let mut sum = MetricGroup::new("upstream", vec![("cluster", cluster.name.clone())]);
         add_upstream(&mut sum, &cluster.metrics);
@@ -139,6 +143,7 @@ fn collect_groups(mesh: &MeshInner) -> Vec<MetricGroup> {
             // MOSN misspells this name.
             health.add("healty", u64::from(host.is_healthy()));
         }
+
         groups.push(sum);
         groups.append(&mut hosts);
         if cluster.health_check.is_some() {
@@ -161,6 +166,7 @@ fn host_group(cluster: &str, host: &Host) -> MetricGroup {
     ];
     let mut group = MetricGroup::new("upstream", labels);
     add_upstream(&mut group, &host.metrics);
+
     let stats = host.dialer.stats();
     let names = [
         "connection_total",
@@ -180,6 +186,7 @@ pub(super) fn render_json(mesh: &MeshInner, query: &[(&str, &str)]) -> String {
         .iter()
         .find(|(key, _)| *key == "key")
         .map(|(_, kind)| *kind);
+
     let mut kinds = Map::new();
     for group in collect_groups(mesh) {
         if wanted.is_some_and(|wanted| wanted != group.kind) {
@@ -196,6 +203,7 @@ pub(super) fn render_json(mesh: &MeshInner, query: &[(&str, &str)]) -> String {
             groups_by_key.insert(group.json_key.clone(), Json::Object(values.collect()));
         }
     }
+
     serde_json::to_string_pretty(&kinds).unwrap_or_default()
 }
 
@@ -220,6 +228,7 @@ pub(super) fn render_prometheus(mesh: &MeshInner) -> String {
         .prometheus
         .as_ref()
         .map(|prometheus| &prometheus.percentiles[..]);
+
     let mut families: BTreeMap<String, Text> = BTreeMap::new();
     for group in collect_groups(mesh) {
         let labels = group.labels.iter();
@@ -228,6 +237,7 @@ pub(super) fn render_prometheus(mesh: &MeshInner) -> String {
             let name = format!("{}_{name}", group.kind);
             family_buffer(&mut families, &name).integer_sample(&name, &labels, value);
         }
+
         if let Some((name, durations)) = &group.durations {
             let name = format!("{}_{name}", group.kind);
             let text = family_buffer(&mut families, &name);
@@ -238,6 +248,7 @@ pub(super) fn render_prometheus(mesh: &MeshInner) -> String {
             }
         }
     }
+
     let page: String = families.into_values().map(|text| text.0).collect();
     let mut extensions = Text::default();
     extensions.one(

@@ -23,12 +23,14 @@ pub(super) fn handle_plugin_request(mesh: &MeshInner, query: &[(&str, &str)]) ->
             .or_default()
             .push(process);
     }
+
     let line = |name: &str, plugins: &[Arc<Process>]| {
         let (enabled, on): (Vec<_>, Vec<_>) =
             plugins.iter().map(|instance| instance.status()).unzip();
         let (enable, on) = (enabled.contains(&true), on.contains(&true));
         format!("name:{name},enable:{enable},on:{on}\n")
     };
+
     let value = |wanted| query.iter().find(|(key, _)| *key == wanted);
     let requested = ["enable", "disable", "status"].map(value);
     let Some((action, name)) = requested.into_iter().flatten().next() else {
@@ -36,10 +38,12 @@ pub(super) fn handle_plugin_request(mesh: &MeshInner, query: &[(&str, &str)]) ->
             /plugin?enable=pluginname\n/plugin?disable=pluginname\n";
         return (400, usage.to_owned());
     };
+
     if (*action, *name) == ("status", "all") {
         let lines = plugins.iter().map(|(name, plugins)| line(name, plugins));
         return (200, lines.collect());
     }
+
     let Some(plugins) = plugins.get(*name) else {
         return (400, format!("plugin {name} no register\n"));
     };
@@ -72,6 +76,7 @@ pub(super) fn handle_log_request(mesh: &MeshInner, endpoint: &str, body: &[u8]) 
         }
         (endpoint.trim_end_matches("_log"), is_known)
     };
+
     if is_done {
         (200, format!("{action} logger success\n"))
     } else {

@@ -40,6 +40,7 @@ impl HostGroup {
             .copied()
             .fold(0, greatest_common_divisor)
             .max(1);
+
         let mut order = Vec::new();
         // Smooth weighted round robin, as in nginx. In each turn, every host gains its weight, and
         // the host with the most credit is picked and loses the total weight.
@@ -58,6 +59,7 @@ impl HostGroup {
                 order.push(hosts[index]);
             }
         }
+
         Self {
             hosts,
             order,
@@ -81,6 +83,7 @@ impl HostGroup {
         // As a last resort, use a host that is temporarily avoided.
         let healthy = |index: &usize| all_hosts[*index].is_healthy() && untried(index);
         let usable = |index: &usize| ready(index) && is_warm(cluster, &all_hosts[*index], choice);
+
         self.pick(cluster.policy, all_hosts, choice, usable)
             .or_else(|| self.pick(cluster.policy, all_hosts, choice, ready))
             .or_else(|| self.pick(cluster.policy, all_hosts, choice, healthy))

@@ -63,6 +63,7 @@ impl DnsHosts {
                 hosts.push(configured.clone());
                 continue;
             }
+
             let old = before
                 .hosts
                 .iter()
@@ -74,6 +75,7 @@ impl DnsHosts {
                 }
                 _ => old.clone(),
             };
+
             if !self.uses_all_addresses {
                 // DNS servers rotate their results, so keep the current address while it is still
                 // listed.
@@ -82,6 +84,7 @@ impl DnsHosts {
                 }
                 new.truncate(1);
             }
+
             let with_address = |addr| DiscoveredHost {
                 addr,
                 ..configured.clone()
@@ -131,9 +134,12 @@ impl Cluster {
         else {
             return Some(Cow::Borrowed(self));
         };
+
         if let Some(existing) = clusters.load().get(name) {
             return Some(Cow::Owned(existing.clone()));
         }
+
+        // Check again under the lock, because another worker may have added the service.
         let current = adding.lock().unwrap_or_else(PoisonError::into_inner);
         let mut by_name = HashMap::clone(&clusters.load());
         if let Some(existing) = by_name.get(name) {
@@ -142,6 +148,7 @@ impl Cluster {
         if by_name.len() >= SERVICES_MAX {
             return None;
         }
+
         let new = self.service_cluster(name)?;
         tokio::task::spawn_local(new.clone().run_discovery(Weak::clone(&current)));
         by_name.insert(name.to_owned(), new.clone());
@@ -204,6 +211,7 @@ impl Cluster {
                 .usable_hosts(service, &list)
                 .into_iter()
                 .flat_map(|found| self.host_options.build_host(found, &existing.hosts));
+
             let selections = self
                 .selections
                 .lock()
@@ -219,6 +227,7 @@ impl Cluster {
         let HostSource::Services { clusters, .. } = &self.source else {
             return;
         };
+
         let mut by_name = HashMap::new();
         for old in before.service_clusters() {
             let HostSource::Service(service) = &old.source else {

@@ -38,6 +38,7 @@ impl HealthCheck {
         let http = config
             .as_ref()
             .and_then(|config| config.section("http_check_config"));
+
         let probe = match (&*protocol.to_ascii_lowercase(), &http) {
             ("http1", Some(http)) => Probe::Http(HttpProbe::read(http)),
             (other, _) => rpc::codec_by_name(other).map_or(Probe::Connect, Probe::Heartbeat),
@@ -93,16 +94,19 @@ pub(crate) async fn check_health(current: Weak<()>, cluster: Arc<Cluster>, host:
     let Some(check) = &cluster.health_check else {
         return;
     };
+
     sleep(check.initial_delay).await;
     let mut consecutive_changes = 0;
     while current.strong_count() > 0 && !host.is_removed() {
         let is_passing = check.probe_host(&host).await;
         host.record_health_check(is_passing);
+
         if is_passing == host.is_healthy() {
             consecutive_changes = 0;
         } else {
             consecutive_changes += 1;
         }
+
         let threshold = if is_passing {
             check.healthy_threshold
         } else {

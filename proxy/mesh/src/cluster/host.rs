@@ -75,6 +75,7 @@ impl Host {
             idle_timeout: Duration::from_secs(600),
             ..ConnectionLimits::default()
         };
+
         Self {
             id: NEXT_HOST.fetch_add(1, Relaxed),
             address,
@@ -135,6 +136,7 @@ impl Host {
             let error = std::io::Error::other("the host name does not resolve to any address");
             return Err(CloseReason::Io(error));
         };
+
         let connect_timeout = cluster.connect_timeout;
         let tls = self.client_tls();
         let connected = match tls.filter(|_| !alpn.is_empty()) {
@@ -144,6 +146,7 @@ impl Host {
             }
             None => self.dialer.connect(addr, tls, connect_timeout).await,
         };
+
         self.unreachable.store(connected.is_err(), Relaxed);
         connected
     }

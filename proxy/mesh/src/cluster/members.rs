@@ -55,6 +55,7 @@ impl HostOptions {
             hostname,
             is_plain,
         } = discovered;
+
         let mut new = Host::new(address, addr, weight, self.workers);
         new.metadata = metadata;
         new.hostname = hostname;
@@ -64,6 +65,7 @@ impl HostOptions {
             let name = new.hostname.as_deref().unwrap_or(address_name);
             new.tls = Some(tls.for_host(name)?);
         }
+
         let old = before
             .iter()
             .find(|old| old.has_same_settings(&new) && !old.is_removed());
@@ -96,6 +98,7 @@ impl SubsetConfig {
             keys.into_iter().collect::<Vec<_>>()
         });
         let selectors: Vec<_> = selectors.collect();
+
         let default = section.section("default_subset");
         let default = default.map(|default| default.pairs()).unwrap_or_default();
         let default = default.into_iter();
@@ -108,6 +111,7 @@ impl SubsetConfig {
                     .collect(),
             ),
         };
+
         (!selectors.is_empty()).then_some(Self {
             selectors,
             fallback,

@@ -111,6 +111,7 @@ impl Cluster {
         for service in self.service_clusters() {
             service.group_index(wanted);
         }
+
         selections.push(wanted.clone());
         let hosts = self.members.load().hosts.clone();
         let members = Members::new(hosts, self.subsets.as_ref(), &selections);
@@ -167,6 +168,7 @@ impl Cluster {
             .selections
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
+
         let before = self.members.load_full();
         let mut hosts = Vec::with_capacity(discovered.len());
         for candidate in discovered {
@@ -178,6 +180,7 @@ impl Cluster {
                 }
             }
         }
+
         let members = Members::new(hosts, self.subsets.as_ref(), &selections);
         for old in &before.hosts {
             if !members.hosts.iter().any(|host| host.id == old.id) {

@@ -40,6 +40,7 @@ impl OutlierRule {
                 .filter(|value| *value > 0)
                 .unwrap_or(default)
         };
+
         let codes = section.numbers("exceptionTypes");
         let rule = Self {
             codes: if codes.is_empty() {
@@ -56,6 +57,7 @@ impl OutlierRule {
             ejected_max: number("maxIpCount", 1) as usize,
             ejection_ms: number("recoverTime", 15 * 60_000),
         };
+
         if rule.rate_multiple <= 1.0 {
             section.error("exceptionRateMultiple", "must be greater than 1");
         }
@@ -68,11 +70,15 @@ impl OutlierRule {
         host.errors
             .errors
             .fetch_add(self.codes.contains(&code.into()).into(), Relaxed);
+
         let (now, window_end) = (
             to_tick(Instant::now()),
             cluster.outlier_window_end.load(Relaxed),
         );
         let next_end = now.saturating_add(self.window_ms);
+
+        // Only the request that advances the window evaluates it. An end of 0 means that no window
+        // has started.
         if now < window_end
             || cluster
                 .outlier_window_end
@@ -82,6 +88,7 @@ impl OutlierRule {
         {
             return;
         }
+
         let members = cluster.members();
         let (ejected, active): (Vec<_>, Vec<_>) =
             members.hosts.iter().partition(|host| host.is_ejected(now));
@@ -91,6 +98,7 @@ impl OutlierRule {
                 host.errors.errors.swap(0, Relaxed),
             )
         });
+
         let outliers = self.find_outliers(&counts.collect::<Vec<_>>());
         for index in outliers
             .into_iter()

@@ -40,6 +40,7 @@ pub(crate) fn read_clusters(
         registry,
         workers,
     };
+
     let mut clusters = Clusters::new();
     let mut add_cluster = |section: &Section<'_>| {
         if let Some(cluster) = reader.read_cluster(section)
@@ -54,6 +55,7 @@ pub(crate) fn read_clusters(
             );
         }
     };
+
     section
         .sections("clusters")
         .iter()
@@ -72,6 +74,7 @@ pub(crate) fn read_clusters(
             Err(error) => section.error("clusters_configs", format!("{directory}: {error}")),
         }
     }
+
     clusters
 }
 
@@ -89,12 +92,14 @@ impl ClusterReader<'_> {
             "conn_buffer_limit_bytes",
             "cluster_pool_enable",
         ]);
+
         let previous = self.previous.and_then(|previous| previous.get(&name));
         let tls = section.section("tls_context");
         let host_options = HostOptions {
             tls: tls.and_then(|tls| read_client_tls(&tls)).map(Arc::new),
             workers: self.workers,
         };
+
         let (source, discovered) = self.read_host_source(section);
         let existing = previous.map(|previous| previous.members());
         let existing = existing
@@ -106,6 +111,7 @@ impl ClusterReader<'_> {
                 .ok()
         });
         let hosts = hosts.collect();
+
         let subsets = section.section("lb_subset_config");
         let subsets = subsets.and_then(|subsets| SubsetConfig::read(&subsets));
         let slow_start = section.section("slow_start").and_then(|config| {
@@ -118,12 +124,14 @@ impl ClusterReader<'_> {
                 share_min: share_min.unwrap_or(0.1),
             })
         });
+
         if let Some(keepalive) = section.section("keepalive") {
             keepalive.accept_unused(&["interval", "timeout"]);
         }
         if let Some(config) = section.section("lbconfig") {
             config.accept_unused(&["choice_count"]);
         }
+
         let selections = vec![Metadata::new()];
         let members = Members::new(hosts, subsets.as_ref(), &selections);
         let cluster = Cluster {
@@ -149,6 +157,7 @@ impl ClusterReader<'_> {
             ),
             name,
         };
+
         if let Some(previous) = previous {
             cluster.inherit_hosts(previous);
         }
@@ -173,10 +182,12 @@ impl ClusterReader<'_> {
             };
             return (source, Vec::new());
         }
+
         if !matches!(kind, "SIMPLE" | "STATIC" | "DYNAMIC" | "STRICT_DNS" | "EDS") {
             let text = format!("{kind} has no effect: requests are sent to the configured hosts");
             section.warn("type", text);
         }
+
         let mut dns_hosts = DnsHosts {
             hosts: Vec::new(),
             uses_all_addresses: kind == "STRICT_DNS",
@@ -185,6 +196,7 @@ impl ClusterReader<'_> {
                 .unwrap_or(DNS_REFRESH_DEFAULT)
                 .max(Duration::from_millis(100)),
         };
+
         let mut resolved = BTreeMap::new();
         for host in section.sections("hosts") {
             let Some(address) = host.required_text("address") else {
@@ -198,12 +210,14 @@ impl ClusterReader<'_> {
                 address.to_owned()
             };
             let address = with_port.as_str();
+
             let path = address.strip_prefix("unix:").unwrap_or(address);
             let addr = if path.starts_with('/') || path != address {
                 Some(Address::Unix(path.into()))
             } else {
                 address.parse().ok().map(Address::Tcp)
             };
+
             if addr.is_none() {
                 match resolve_address(address) {
                     Ok(discovered) => drop(resolved.insert(address.to_owned(), discovered)),
@@ -217,6 +231,7 @@ impl ClusterReader<'_> {
                     }
                 }
             }
+
             dns_hosts.hosts.push(DiscoveredHost {
                 address: address.to_owned(),
                 addr,
@@ -226,6 +241,7 @@ impl ClusterReader<'_> {
                 is_plain: host.flag("tls_disable"),
             });
         }
+
         let discovered = dns_hosts.resolved_hosts(&resolved, &Members::default());
         if dns_hosts.hosts.iter().all(|host| host.addr.is_some()) {
             (HostSource::File, discovered)

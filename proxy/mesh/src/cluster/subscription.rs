@@ -227,9 +227,11 @@ async fn host_from_instance(
     let metadata_weight = metadata
         .get("weight")
         .filter(|_| layout == RegistryLayout::SofaInNacos && instance.weight == 1.0);
+
     let weight = metadata_weight
         .and_then(|text| text.parse().ok())
         .unwrap_or((instance.weight * 100.0).ceil() as u32);
+
     Some(ListedHost {
         name: instance.ip.clone(),
         address,

@@ -160,6 +160,7 @@ pub(super) fn read_listener(
 ) -> Option<Listener> {
     section.accept_unused(&["default_read_buffer_size", "reuseport", "log_path"]);
     section.warn_unsupported("use_original_dst", "transparent interception");
+
     for filter in section.sections("listener_filters") {
         let kind = filter.text("type").unwrap_or_default();
         let feature = if kind == "original_dst" {
@@ -169,6 +170,7 @@ pub(super) fn read_listener(
         };
         filter.discard(kind, format!("unknown filter {kind:?} is ignored{feature}"));
     }
+
     let kind = section.text("type").unwrap_or_default();
     let address = section.required_text("address")?;
     let name = section.text("name").unwrap_or(address).to_owned();
@@ -184,11 +186,13 @@ pub(super) fn read_listener(
             return None;
         }
     };
+
     if !section.flag("bind_port") {
         section.warn("bind_port", "is not true: this listener is disabled");
         section.ignore_rest();
         return None;
     }
+
     let chains = section.sections("filter_chains");
     for chain in chains.iter().skip(1) {
         chain.discard("", "only the first entry has an effect");
@@ -200,10 +204,12 @@ pub(super) fn read_listener(
         );
         return None;
     };
+
     let filters = section.sections("stream_filters");
     let has_transcoder = filters
         .iter()
         .any(|filter| filter.text("type") == Some("transcoder"));
+
     let (mut mode, mut falls_back) = (None, false);
     for filter in chain.sections("filters") {
         let kind = filter.text("type").unwrap_or_default();
@@ -231,6 +237,7 @@ pub(super) fn read_listener(
             _ => config.discard(kind, format!("unknown filter {kind:?} is ignored")),
         }
     }
+
     let Some(mode) = mode else {
         section.warn(
             "filter_chains",
@@ -238,6 +245,7 @@ pub(super) fn read_listener(
         );
         return None;
     };
+
     let alpn: &[&str] = match &mode {
         Mode::Requests { accepts, .. } => match accepts.http {
             Some(HttpVersions::Two) => &["h2"],
@@ -246,6 +254,7 @@ pub(super) fn read_listener(
         },
         Mode::Tcp(_) => &[],
     };
+
     let is_tcp = matches!(mode, Mode::Tcp(_));
     let has_open_fallback =
         matches!(&mode, Mode::Requests { fallback: Some(tcp), .. } if !tcp.checks_sources());
@@ -266,6 +275,7 @@ pub(super) fn read_listener(
             filter::read_filter(kind, &config, shared.environment)?,
         ))
     });
+
     let previous = shared.previous.and_then(|previous| previous.get(&name));
     let access_logs = section.sections("access_logs");
     let access_logs = access_logs.iter().filter_map(AccessLog::read);
@@ -276,6 +286,7 @@ pub(super) fn read_listener(
             .and_then(|digests| digests.for_listener_type(kind)),
     );
     let access_logs = access_logs.collect();
+
     Some(Listener {
         access_logs,
         address,
@@ -303,6 +314,7 @@ fn read_proxy(section: &Section<'_>, has_transcoder: bool) -> Option<Mode> {
     if let Some(extend) = &extend {
         extend.accept_unused(&["http2_use_stream", "enable_bolt_goaway"]);
     }
+
     let read_protocol_key = |key| {
         let name = section.text(key)?;
         // Up to MOSN 0.25, the protocol is `X` and `sub_protocol` holds the actual name.
@@ -322,6 +334,7 @@ fn read_proxy(section: &Section<'_>, has_transcoder: bool) -> Option<Mode> {
         }
         accepts
     };
+
     let accepts = read_protocol_key("downstream_protocol")?;
     let can_convert = |upstream: &AcceptedProtocols| {
         accepts.http.is_some() && (upstream.http.is_some() || has_transcoder)
@@ -334,6 +347,7 @@ fn read_proxy(section: &Section<'_>, has_transcoder: bool) -> Option<Mode> {
             "has no effect: only a transcoder converts between HTTP and an RPC protocol",
         );
     }
+
     let upstream = section
         .text("upstream_protocol")
         .and_then(HttpVersion::parse);
@@ -360,6 +374,7 @@ fn read_protocols(name: &str) -> Option<AcceptedProtocols> {
         (false, true) => Some(HttpVersions::Two),
         (false, false) => None,
     };
+
     let mut rpc_codecs = Vec::new();
     for part in name.split(',') {
         match part.trim() {
@@ -369,6 +384,7 @@ fn read_protocols(name: &str) -> Option<AcceptedProtocols> {
             _ => {}
         }
     }
+
     (http.is_some() || !rpc_codecs.is_empty()).then_some(AcceptedProtocols { rpc_codecs, http })
 }
 

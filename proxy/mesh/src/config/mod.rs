@@ -239,11 +239,13 @@ fn read_snapshot(
     for (key, feature) in UNSUPPORTED_KEYS {
         root.warn_unsupported(key, feature);
     }
+
     let is_upgrade_disabled = root.flag("disable_upgrade") || root.flag("close_graceful");
     let upgrade_directory = root
         .text("uds_dir")
         .filter(|_| !is_upgrade_disabled)
         .map(str::to_owned);
+
     let servers = root.sections("servers");
     if servers.len() > 1 {
         root.warn("servers", "only the first entry has an effect");
@@ -256,6 +258,7 @@ fn read_snapshot(
         );
         return None;
     };
+
     server.accept_unused(&[
         "mosn_server_name",
         "default_log_path",
@@ -263,6 +266,7 @@ fn read_snapshot(
         "global_log_roller",
         "use_netpoll_mode",
     ]);
+
     let cores = || thread::available_parallelism().map_or(1, usize::from);
     let processor = match server.node("processor").map(|node| &node.value) {
         None | Some(Value::Text(_)) => None,
@@ -290,6 +294,7 @@ fn read_snapshot(
         )
     });
     let clusters = clusters.unwrap_or_default();
+
     let plugins = Plugins::read(&root);
     let log_base = root
         .section("plugin")
@@ -299,6 +304,7 @@ fn read_snapshot(
         plugins: &plugins,
         log_base: log_base.unwrap_or("."),
     };
+
     let mut routers = BTreeMap::new();
     let mut add_router = |section: &Section<'_>| {
         if let Some(router) = read_router(report, section, &environment) {
@@ -306,6 +312,7 @@ fn read_snapshot(
         }
     };
     server.sections("routers").iter().for_each(&mut add_router);
+
     let (digests, zipkin) = root
         .section("tracing")
         .map(|tracing| read_tracing(&tracing))
@@ -317,6 +324,7 @@ fn read_snapshot(
         zipkin,
         workers,
     };
+
     let mut listeners = BTreeMap::new();
     for section in server.sections("listeners") {
         if let Some(listener) = read_listener(&section, &listener_environment, &mut add_router)
@@ -328,6 +336,7 @@ fn read_snapshot(
             );
         }
     }
+
     for listener in listeners.values() {
         if let Mode::Requests { router, .. } = &listener.mode
             && !routers.contains_key(router)
@@ -342,6 +351,7 @@ fn read_snapshot(
     for listener in listeners.values() {
         check_route_filters(server, listener, &routers);
     }
+
     if listeners.is_empty() {
         server.error("listeners", "at least one enabled listener is required");
     }
@@ -353,12 +363,14 @@ fn read_snapshot(
         let port: u16 = socket.number("port_value")?;
         read_address(&socket, "address", &format!("{host}:{port}"))
     });
+
     let metrics = root.section("metrics");
     let prometheus = metrics.as_ref().and_then(read_prometheus);
     // The default is `GracefulTimeout` in `mosn/mosn:pkg/server/server.go`.
     let graceful_timeout = server
         .duration("graceful_timeout")
         .unwrap_or(Duration::from_secs(30));
+
     let plugins = plugins.into_used();
     drop((metrics, servers, root));
     Some(Snapshot {
@@ -420,6 +432,7 @@ fn read_tracing(section: &Section<'_>) -> (Option<DigestLogs>, Option<Arc<Report
     let Some(config) = section.section_or_empty("config") else {
         return (None, None);
     };
+
     match driver {
         _ if !is_enabled => {}
         "SOFATracer" => return (DigestLogs::read(&config), None),
@@ -430,6 +443,7 @@ fn read_tracing(section: &Section<'_>) -> (Option<DigestLogs>, Option<Arc<Report
             format!("{driver:?} has no effect: only SOFATracer and Zipkin are supported"),
         ),
     }
+
     config.ignore_rest();
     (None, None)
 }
@@ -443,6 +457,7 @@ fn read_prometheus(metrics: &Section<'_>) -> Option<Prometheus> {
         "sample",
         "flush_interval",
     ]);
+
     for sink in metrics.sections("sinks") {
         let kind = sink.text("type").unwrap_or_default();
         if kind != "prometheus" {
@@ -452,6 +467,7 @@ fn read_prometheus(metrics: &Section<'_>) -> Option<Prometheus> {
             );
             continue;
         }
+
         let config = sink.section("config")?;
         return Some(Prometheus {
             port: config.number("port").unwrap_or(0),

@@ -92,12 +92,14 @@ mod tests {
             ("::/0", "192.0.2.1", true),
             ("10.1.0.0/16", "::ffff:10.1.0.1", true),
         ];
+
         for (network, address, expected) in cases {
             let is_contained = Network::read(network)
                 .unwrap()
                 .contains(address.parse().unwrap());
             assert_eq!(is_contained, expected, "{address} in {network}");
         }
+
         for invalid in ["10.0.0.0/33", "10.0.0", "", "10.0.0.0/-1"] {
             assert_eq!(Network::read(invalid), None, "{invalid:?}");
         }

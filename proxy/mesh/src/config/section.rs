@@ -104,6 +104,7 @@ impl<'a> Section<'a> {
                 return None;
             }
         };
+
         Some(Self {
             report,
             file,
@@ -295,6 +296,7 @@ impl<'a> Section<'a> {
         let Value::Number(text) = &node.value else {
             return self.report_type_error(key, node, "a number");
         };
+
         let percentage = text
             .parse()
             .ok()
@@ -315,6 +317,7 @@ impl<'a> Section<'a> {
             Value::Number(text) => text.parse().ok().map(Duration::from_nanos),
             _ => return self.report_type_error(key, node, "a duration such as \"1.5s\""),
         };
+
         if duration.is_none() {
             self.error(
                 key,
@@ -381,6 +384,7 @@ impl<'a> Section<'a> {
                     .collect::<Option<Vec<_>>>(),
                 _ => None,
             };
+
             match strings {
                 Some(strings) => lists.push(strings),
                 None => self.report_diagnostic(
@@ -391,6 +395,7 @@ impl<'a> Section<'a> {
                 ),
             }
         }
+
         lists
     }
 
@@ -522,6 +527,7 @@ pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
     }
+
     let mut rest = text.strip_prefix('+').unwrap_or(text);
     let mut nanos = 0.0;
     while !rest.is_empty() {
@@ -530,6 +536,7 @@ pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
         rest = &rest[digits..];
         let letters = rest.find(|c: char| c.is_ascii_digit() || c == '.');
         let (unit, remainder) = rest.split_at(letters.unwrap_or(rest.len()));
+
         nanos += value
             * match unit {
                 "ns" => 1.0,
@@ -542,5 +549,6 @@ pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
             };
         rest = remainder;
     }
+
     (!text.is_empty() && nanos < i64::MAX as f64).then(|| Duration::from_nanos(nanos as u64))
 }

@@ -24,17 +24,20 @@ impl Fault {
                 delay.percent("percentage").unwrap_or(0.0),
             ))
         });
+
         let abort = section.section("abort").and_then(|abort| {
             Some((
                 abort.number("status")?,
                 abort.percent("percentage").unwrap_or(0.0),
             ))
         });
+
         let headers = section.sections("headers");
         let headers = headers.iter().filter_map(|header| {
             let value = header.text("value").unwrap_or_default();
             Some((header.required_text("name")?.to_owned(), value.to_owned()))
         });
+
         Self {
             delay,
             abort,
@@ -60,6 +63,7 @@ impl Filter for Fault {
         {
             return Verdict::Continue;
         }
+
         let abort = self
             .abort
             .filter(|(_, percent)| random_percent() < *percent);
@@ -67,9 +71,11 @@ impl Filter for Fault {
             let text = format!("{}: aborted by the fault filter", request.target());
             Failure::new(Cause::Status(status).normalized(), text)
         });
+
         let delay = self
             .delay
             .filter(|(_, percent)| random_percent() < *percent);
+
         match (delay, abort) {
             (None, None) => Verdict::Continue,
             (None, Some(failure)) => Verdict::Refuse(failure),

@@ -73,6 +73,7 @@ impl FlowControl {
             }
             Err(error) => section.warn("rules", error.to_string()),
         }
+
         Self {
             is_enabled: section.flag("global_switch"),
             key,
@@ -98,6 +99,7 @@ impl FlowControl {
             "{target}: rate limited; retry after {:?}",
             rejection.retry_after
         );
+
         let response = LocalResponse {
             headers: [("content-type", "text/plain; charset=utf-8")]
                 .into_iter()
@@ -115,6 +117,7 @@ fn read_rule(rule: &Section<'_>) -> Option<serde_json::Value> {
     let resource = rule.required_text("resource")?;
     // Sentinel for Go ignores `grade`, which belongs to the rules of Sentinel for Java.
     rule.accept_unused(&["id", "grade"]);
+
     let warms_up = number("tokenCalculateStrategy") == 1;
     let paces = number("controlBehavior") == 1;
     let interval = number("statIntervalInMs").clamp(0, 3_600_000);
@@ -123,16 +126,19 @@ fn read_rule(rule: &Section<'_>) -> Option<serde_json::Value> {
         interval => 1_000.0 / interval as f64,
     };
     let threshold = rule.decimal("threshold").unwrap_or(0.0);
+
     let mut json = json!({
         "resource": resource,
         "count": threshold * intervals_per_second,
         "controlBehavior": i32::from(warms_up) + 2 * i32::from(paces),
     });
+
     for key in ["warmUpPeriodSec", "maxQueueingTimeMs"] {
         if let Some(value) = rule.number::<i64>(key).filter(|value| *value > 0) {
             json[key] = value.into();
         }
     }
+
     if number("relationStrategy") == 1 {
         json["strategy"] = 1.into();
         json["refResource"] = rule.text("refResource").unwrap_or_default().into();
@@ -170,6 +176,7 @@ impl Filter for FlowControl {
         if !self.is_enabled {
             return Verdict::Continue;
         }
+
         let query = request.http().and_then(|http| http.query());
         let target = match (request.path(), self.key, query) {
             (None, ..) => request.target(),

@@ -29,10 +29,12 @@ impl Gzip {
         if level > 9 {
             section.error("gzip_level", "must be between 0 and 9");
         }
+
         let mut content_types = section.strings("content_types");
         if content_types.is_empty() {
             content_types.push("text/html");
         }
+
         Self {
             level,
             bytes_min: section.number("content_length").unwrap_or(0).max(1),
@@ -61,12 +63,14 @@ impl Gzip {
         if !is_eligible {
             return;
         }
+
         if !headers.list_contains("vary", "accept-encoding") {
             headers.push("vary", "accept-encoding");
         }
         if !accepts_gzip(request) {
             return;
         }
+
         headers.set("content-encoding", "gzip");
         headers.remove("content-length");
         // A strong validator identifies the exact bytes (RFC 9110, 8.8.1).
@@ -77,6 +81,7 @@ impl Gzip {
         {
             headers.set("etag", weak);
         }
+
         let compressed = CompressedBody {
             input: std::mem::take(&mut response.body),
             encoder: Some(GzEncoder::new(Vec::new(), Compression::new(self.level))),
@@ -119,6 +124,7 @@ impl BodySource for CompressedBody {
         let Some(mut encoder) = self.encoder.take() else {
             return Poll::Ready(Ok(self.trailers.take().map(Chunk::Trailers)));
         };
+
         let mut consumed = 0;
         while consumed < BATCH_BYTES {
             match self.input.poll_next(cx)? {
@@ -139,6 +145,7 @@ impl BodySource for CompressedBody {
                 Poll::Pending => break,
             }
         }
+
         // Flush whenever the input pauses, so that a stream of events is not delayed.
         let _ = encoder.flush();
         let output = std::mem::take(encoder.get_mut());

@@ -201,11 +201,13 @@ impl ChainProgress {
                 if filter.phase() != self.phase {
                     continue;
                 }
+
                 match catch_filter_panic(kind, || filter.check(request, route)) {
                     Verdict::Continue => {}
                     other => return Some(other),
                 }
             }
+
             if self.phase == Phase::AfterRoute {
                 return None;
             }
@@ -224,6 +226,7 @@ fn catch_filter_panic(kind: &str, check: impl FnOnce() -> Verdict) -> Verdict {
         let text = format!("the {kind} filter failed");
         Verdict::Refuse(Failure::new(Cause::Internal, text))
     };
+
     match catch_unwind(AssertUnwindSafe(check)) {
         Ok(Verdict::Wait(mut verdict)) => {
             let kind = kind.to_owned();
@@ -249,6 +252,7 @@ mod tests {
         }) else {
             panic!("it wants to wait")
         };
+
         for verdict in [immediate, deferred.await] {
             let Verdict::Refuse(failure) = verdict else {
                 panic!("the request was not rejected")

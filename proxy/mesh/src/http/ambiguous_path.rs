@@ -33,6 +33,7 @@ pub(super) fn unambiguous_path(
             .collect();
         (route.map(Arc::as_ptr), rules)
     };
+
     let expected = decision(&path::normalize_path(raw));
     let is_safe = |spelling: &str| {
         !path::has_traversal(spelling)

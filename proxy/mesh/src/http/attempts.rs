@@ -125,21 +125,25 @@ impl<'a> RetryingSender<'a> {
         } else {
             (None, body)
         };
+
         let replay_body = || replay.as_ref()?.body(ReaderRole::Main);
         let (mut tried, mut unprocessed_count, mut retry_permit) =
             (SmallVec::<[usize; 2]>::new(), 0, None);
         // The failure to report if no host is left. It is `Lost` once the request may have been executed.
         let mut last_failure = Failure::new(Cause::NoHost, "no host is healthy");
+
         loop {
             let started = Instant::now();
             let Some(host) = self.next_host(&tried, started) else {
                 return Err(last_failure);
             };
             tried.push(host.id);
+
             let mut attempt = self.start_attempt(host, started, retry_permit.take());
             let with_host_context = |failure: Failure, attempt: &Attempt| {
                 failure.with_context(format_args!("host {}", attempt.host.address))
             };
+
             let link = self
                 .with_timeout(
                     started,
@@ -151,6 +155,7 @@ impl<'a> RetryingSender<'a> {
                     )),
                 )
                 .await;
+
             let result = match link {
                 Ok(Ok(link)) => self
                     .with_timeout(started, pin!(link.send(&head_for(&attempt.host), body)))
@@ -175,6 +180,7 @@ impl<'a> RetryingSender<'a> {
                 }
                 Err(timeout) => Err(timeout),
             };
+
             let outcome = match result {
                 Ok(response) => {
                     attempt.latency = self.cluster.counts_requests().then(|| started.elapsed());
@@ -210,6 +216,7 @@ impl<'a> RetryingSender<'a> {
                     Err(with_host_context(failure, &attempt))
                 }
             };
+
             let code = || {
                 outcome.as_ref().ok().map(|response| {
                     grpc::parse_status(&response.headers).map_or(response.status, grpc::http_status)
@@ -222,6 +229,7 @@ impl<'a> RetryingSender<'a> {
                     .is_err_and(|failure| failure.cause != Cause::Timeout)
                     && !head_for(&attempt.host).method.is_safe()
             };
+
             let wants_retry = retries_left > 0
                 && !may_have_changed_state()
                 && self
@@ -229,6 +237,7 @@ impl<'a> RetryingSender<'a> {
                     .as_ref()
                     .is_some_and(|policy| code().is_none_or(|code| policy.is_retryable(code)));
             attempt.retry_permit = None;
+
             let next_attempt = wants_retry
                 .then(replay_body)
                 .flatten()
@@ -236,6 +245,7 @@ impl<'a> RetryingSender<'a> {
             let Some((next_body, permit)) = next_attempt else {
                 return outcome.map(|response| (response, attempt));
             };
+
             last_failure = match code() {
                 Some(code) => {
                     attempt.record_result(Counter::ResponseFailed, code);
@@ -253,6 +263,7 @@ impl<'a> RetryingSender<'a> {
                 ),
             };
             (body, retry_permit, retries_left) = (next_body, Some(permit), retries_left - 1);
+
             // Once all hosts have been tried, allow them again.
             if self
                 .cluster
@@ -286,6 +297,7 @@ impl<'a> RetryingSender<'a> {
         if self.cluster.counts_requests() {
             host.request_started();
         }
+
         Attempt {
             worker,
             cluster: self.cluster.clone(),
@@ -306,6 +318,7 @@ impl<'a> RetryingSender<'a> {
         {
             return None;
         }
+
         let permit = self.cluster.try_acquire(Resource::Retries);
         let counter = if permit.is_some() {
             Counter::RequestRetry
@@ -340,6 +353,7 @@ impl<'a> RetryingSender<'a> {
                 .map(|timeout| (self.deadline(timeout), timeout.1))
                 .min()
         };
+
         while let Some((deadline, timeout)) = earliest_deadline() {
             match timeout_at(deadline, step.as_mut()).await {
                 Ok(output) => return Ok(output),

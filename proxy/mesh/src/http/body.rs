@@ -94,6 +94,7 @@ impl Body {
                 ))
             }
         };
+
         check_size(self.length().unwrap_or(0))?;
         while let Some(chunk) = poll_fn(|cx| self.poll_next(cx)).await? {
             match chunk {

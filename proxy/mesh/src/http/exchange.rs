@@ -66,6 +66,7 @@ impl<'a> HttpRequest<'a> {
             },
             target: &head.target,
         };
+
         Self {
             head,
             parts,
@@ -191,9 +192,11 @@ impl Exchange {
             .listeners
             .get(&caller.listener.name)
             .unwrap_or(&caller.listener);
+
         let is_grpc = grpc::is_grpc(&head.headers);
         let request = HttpRequest::new(caller, listener, &head, &body, record.started);
         record.record_request(&request, request.parts, head.version.name(), &mut body);
+
         let mut stage = RequestStage {
             caller,
             listener,
@@ -202,6 +205,7 @@ impl Exchange {
             options: FilterOptions::default(),
         };
         let router = listener.router(&snapshot).map(|router| &**router);
+
         let check_tls = |tls: &TlsCaller| {
             tls.check(
                 &snapshot,
@@ -220,10 +224,12 @@ impl Exchange {
             drop(request);
             Box::pin(stage.filter_and_apply_route(router, &mut head, body)).await
         };
+
         let failure_response = |failure: Failure, record: &mut RequestRecord| {
             local::failure_response(record.failure.insert(failure), is_grpc)
         };
         let mut response = result.unwrap_or_else(|failure| failure_response(failure, record));
+
         for stream in self.filters.wasm.iter().rev() {
             let upstream = record.cluster.as_ref().zip(record.attempt.as_ref());
             stream.set_upstream(
@@ -238,10 +244,12 @@ impl Exchange {
                 response = failure_response(failure, record);
             }
         }
+
         // Compression comes last, so that the other filters see the plain body.
         if let Some(gzip) = &self.filters.gzip {
             gzip.compress(&head.headers, &mut response);
         }
+
         record.record_response(&response);
         response
     }
@@ -316,6 +324,7 @@ impl RequestStage<'_> {
                     wasm::filter_request(&stream, scheme, head, &mut body).await?;
                 }
             }
+
             resumed_at = Instant::now();
         }
     }

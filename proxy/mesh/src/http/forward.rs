@@ -61,6 +61,7 @@ impl Forwarding<'_> {
             .transcoder
             .as_deref()
             .filter(|transcoder| transcoder.needs_conversion(head));
+
         if let Some(mirroring) = self
             .options
             .mirroring
@@ -77,6 +78,7 @@ impl Forwarding<'_> {
                 return Ok(local::text_response(200, String::new()));
             }
         }
+
         let mut response = match transcoder {
             Some(transcoder) => Box::pin(self.transcode(record, transcoder, body))
                 .await
@@ -95,6 +97,7 @@ impl Forwarding<'_> {
                 .await?
             }
         };
+
         let scope = Scope {
             request: self.request,
             cluster: record.cluster.as_ref().map(|cluster| cluster.name.as_str()),
@@ -142,6 +145,7 @@ impl Forwarding<'_> {
         } else {
             self.request.head.version
         };
+
         filter_version
             .or(self.route.version)
             .or(listener_version)
@@ -182,6 +186,7 @@ impl Forwarding<'_> {
     ) -> Cow<'_, RequestHead> {
         let (request, rewrite) = (self.request, &self.route.rewrite);
         let mut head = Cow::Borrowed(request.head);
+
         let scope = Scope {
             cluster: cluster.map(|cluster| cluster.name.as_str()),
             host: host.map(|host| host.address.as_str()),
@@ -190,11 +195,13 @@ impl Forwarding<'_> {
         if let Some(options) = self.route.request_headers.resolve(scope) {
             options.apply(&mut head.to_mut().headers);
         }
+
         let raw_path = request.parts.raw_path();
         if let Some(path) = self.rewritten_path() {
             head.to_mut().target.replace_range(..raw_path.len(), &path);
             head.to_mut().headers.set("x-mosn-original-path", raw_path);
         }
+
         let host_from_header = || {
             Some(
                 head.headers
@@ -211,6 +218,7 @@ impl Forwarding<'_> {
         {
             head.to_mut().headers.set("host", name);
         }
+
         head
     }
 
@@ -229,6 +237,7 @@ impl Forwarding<'_> {
                 .admit_request(worker.index)
                 .map_err(|failure| failure.with_context(self.request.target()))?,
         );
+
         let mut attempts = RetryingSender::new(worker, cluster, group, version);
         attempts.hash = self
             .route
@@ -244,6 +253,7 @@ impl Forwarding<'_> {
         {
             policy.to_mut().timeout = Some(timeout);
         }
+
         let result = attempts.send(head_for, body).await;
         let (response, attempt) = result.map_err(|failure| {
             failure.with_context(format_args!(
@@ -265,6 +275,7 @@ impl Forwarding<'_> {
         body: Body,
     ) -> Body {
         let replay = Replay::new(body);
+
         for host in hosts {
             let (worker, cluster, meter, version) = (
                 self.caller.worker.clone(),
@@ -278,11 +289,13 @@ impl Forwarding<'_> {
             ) else {
                 continue;
             };
+
             let (head, started, time_limit) = (
                 self.upstream_head(Some(&cluster), Some(&host)).into_owned(),
                 record.started,
                 self.route.timeout(),
             );
+
             tokio::task::spawn_local(async move {
                 let mut attempts = RetryingSender::new(&worker, &cluster, 0, version);
                 (attempts.host, attempts.timeout, attempts.meter) =
@@ -300,6 +313,7 @@ impl Forwarding<'_> {
                 drop(permit);
             });
         }
+
         replay.body(ReaderRole::Main).unwrap_or_default()
     }
 
@@ -319,6 +333,7 @@ impl Forwarding<'_> {
                 ),
             )
         };
+
         let count_failure = |_: &Failure| self.caller.increment_counter(Counter::TranscodeFailed);
         let head = self.upstream_head(None, None);
         match timeout(
@@ -351,6 +366,7 @@ impl Forwarding<'_> {
                     .await
                     .map_err(timed_out)?
             }
+
             Transcoded::Call {
                 codec,
                 service,
@@ -358,6 +374,7 @@ impl Forwarding<'_> {
                 json_arguments,
             } => {
                 let (cluster, group) = self.select_cluster(record, &service).await?;
+
                 let send = async |frame: &[u8]| {
                     let (sender, outcome) = oneshot::channel();
                     let mut call = Call::without_caller(service.as_str().into(), record.started);

@@ -39,6 +39,7 @@ pub(crate) fn http_status(status: u64) -> u16 {
 pub(super) fn write_status(headers: &mut Headers, failure: &Failure) {
     const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
     const MESSAGE_BYTES_MAX: usize = 1024;
+
     let local_response = failure.response.as_deref();
     let status = local_response
         .and_then(|local_response| local_response.grpc_status)
@@ -54,10 +55,12 @@ pub(super) fn write_status(headers: &mut Headers, failure: &Failure) {
             504 => 4,
             _ => 2,
         });
+
     let message = local_response.map_or(failure.text.as_ref().into(), |local_response| {
         String::from_utf8_lossy(&local_response.body)
     });
     let message = message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].trim();
+
     headers.set("grpc-status", status.to_string());
     headers.set(
         "grpc-message",

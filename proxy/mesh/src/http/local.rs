@@ -31,6 +31,7 @@ pub(super) fn failure_response(failure: &Failure, is_grpc: bool) -> Response {
         },
         None => text_response(status, format!("{}\n", failure.text)),
     };
+
     if is_grpc {
         (response.status, response.body) = (200, Body::default());
         response.headers.set("content-type", "application/grpc");
@@ -50,6 +51,7 @@ pub(super) fn redirect_response(
         .query()
         .filter(|_| !path.contains('?'))
         .map(|query| format!("?{query}"));
+
     let scheme = rule.scheme.as_deref().unwrap_or(http.scheme);
     let host = rule
         .host
@@ -62,6 +64,7 @@ pub(super) fn redirect_response(
         origin.unwrap_or_default(),
         query.unwrap_or_default()
     );
+
     let mut response = text_response(rule.code, String::new());
     if is_valid_field(b"location", location.as_bytes()) {
         response.headers.push("location", location);

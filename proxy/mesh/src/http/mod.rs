@@ -55,6 +55,7 @@ pub(crate) fn serve_connection(
         HttpVersions::Two => true,
         HttpVersions::Any => socket.alpn() == Some(b"h2") || socket.unread().starts_with(b"PRI"),
     };
+
     socket.set_keepalive(KEEPALIVE);
     let caller = Rc::new(exchange::Caller {
         worker,
@@ -64,12 +65,14 @@ pub(crate) fn serve_connection(
             .peer_certificates()
             .map(client_policy::TlsCaller::new),
     });
+
     let connection = caller.connection.clone();
     let serving: Serving = if is_http2 {
         Box::pin(http2::serve_connection(caller, socket))
     } else {
         Box::pin(http1::serve_connection(caller, socket))
     };
+
     Box::pin(async move {
         let (reason, stats) = (serving.await, connection.stats());
         match reason {

@@ -106,19 +106,23 @@ impl RequestRecord {
     ) {
         let listener = request.listener();
         self.log = listener.start_log_entry(protocol, request);
+
         self.zipkin = listener
             .zipkin
             .as_ref()
             .and_then(|reporter| Some((reporter.clone(), reporter.start_span(request)?)));
+
         self.span = span::start_for_request(request).map(|context| {
             // Source: open-telemetry/semantic-conventions:docs/http/http-spans.md
             context.set("url.path", http.raw_path().to_owned());
             (context, http.method.to_owned())
         });
+
         if let Some(content) = body.as_bytes() {
             self.bytes_received = content.len() as u64;
             return;
         }
+
         let meter = Rc::new(UploadMeter {
             bytes: Cell::new(0),
             last_chunk: Cell::new(self.started),
@@ -162,14 +166,17 @@ impl Drop for RequestRecord {
         let (code, duration) = (self.result_status(), self.started.elapsed());
         let (worker, metrics) = (self.caller.worker.index, &self.caller.listener.metrics);
         let failure = self.failure.as_ref().filter(|_| code >= 400);
+
         metrics.sub(worker, Counter::RequestActive);
         metrics.add(worker, Counter::from_status(code), 1);
         metrics.add(worker, Counter::RequestFailed, failure.is_some().into());
         metrics.add(worker, Counter::RequestReset, (!self.is_complete).into());
         metrics.record_duration(worker, duration);
+
         if let Some(failure) = failure {
             tracing::debug!(peer = %self.caller.connection.remote(), text = %failure.text, "request failed");
         }
+
         let has_failed = code >= 500 || self.grpc_status.is_some_and(|status| status != 0);
         let record = calls::call_record(
             self.started,
@@ -183,6 +190,7 @@ impl Drop for RequestRecord {
         {
             attempt.finish(code);
         }
+
         let (cluster, host) = (
             self.cluster.as_ref().map(|cluster| &cluster.name),
             self.attempt.as_ref().map(|attempt| &attempt.host.address),
@@ -190,6 +198,7 @@ impl Drop for RequestRecord {
         if let Some(cluster) = cluster {
             calls::record_call(cluster, &record);
         }
+
         if let Some((context, method)) = self.span.take() {
             context.set("http.response.status_code", u32::from(code));
             span::finish_span(
@@ -199,6 +208,7 @@ impl Drop for RequestRecord {
                 failure,
             );
         }
+
         let bytes_received = self
             .meter
             .as_ref()
@@ -219,6 +229,7 @@ impl Drop for RequestRecord {
                 tags.chain(has_failed.then(|| ("error", code.to_string()))),
             );
         }
+
         if let Some(mut log) = self.log.take() {
             (log.host, log.cluster) = (host.cloned(), cluster.cloned());
             (log.bytes_received, log.bytes_sent) = (bytes_received, self.bytes_sent);
@@ -251,6 +262,7 @@ impl BodySource for ResponseDelivery<'_> {
         let Some(record) = self.record else {
             return Poll::Ready(next);
         };
+
         match &next {
             Ok(Some(Chunk::Data(data))) => record.bytes_sent += data.len() as u64,
             Ok(Some(Chunk::Trailers(trailers))) => {
@@ -269,6 +281,7 @@ impl BodySource for ResponseDelivery<'_> {
                 }
             }
         }
+
         if self.body.is_finished() {
             record.is_complete = next.is_ok();
             *self.record = None;

@@ -67,6 +67,7 @@ impl Replay {
         if let Some(content) = source.as_bytes() {
             return Self::Whole(content.clone());
         }
+
         let length = source.length();
         let shared = ReplayBuffer {
             source,
@@ -133,6 +134,7 @@ impl ReplayBuffer {
             self.kept_bytes -= chunk_memory_size(&chunk);
             self.dropped += 1;
         }
+
         self.readers
             .iter_mut()
             .flatten()
@@ -173,6 +175,7 @@ impl ReplayBuffer {
             );
             self.cut_off_readers(index, |reader| reader.position == oldest);
         }
+
         if let Some(timer) = self.mirror_timer.take() {
             self.delay_left = timer.deadline().saturating_duration_since(Instant::now());
         }
@@ -186,6 +189,7 @@ impl ReplayBuffer {
                 "the host read the body too slowly",
             )));
         };
+
         if position == self.dropped + self.chunks.len() {
             if let Some(failure) = &self.failure {
                 return Poll::Ready(Err(failure.clone()));
@@ -193,11 +197,13 @@ impl ReplayBuffer {
             if self.source.is_finished() {
                 return Poll::Ready(Ok(None));
             }
+
             if role == ReaderRole::Main {
                 ready!(self.poll_capacity(index, cx));
             } else if self.kept_bytes > KEPT_BYTES_MAX {
                 return Poll::Pending;
             }
+
             let next = ready!(self.source.poll_next(cx));
             self.failure = next.as_ref().err().cloned();
             let Some(chunk) = next? else {
@@ -206,6 +212,7 @@ impl ReplayBuffer {
             self.kept_bytes += chunk_memory_size(&chunk);
             self.chunks.push_back(chunk);
         }
+
         self.readers[index] = Some(ReaderState {
             role,
             position: position + 1,

@@ -66,6 +66,7 @@ impl Manager {
                 .components()
                 .collect(),
         );
+
         let identity = format!(
             "--namespace {:?} --group {group} --state {}",
             nodes.namespace,
@@ -214,6 +215,7 @@ impl Manager {
             Some(None) => problems.push(format!("{} does not exist", self.origin.file)),
             Some(Some(_)) => {}
         }
+
         let errors = self.rejected.as_ref().map(|rejected| &rejected.errors);
         let warnings = self.accepted.as_ref().map(|accepted| &accepted.warnings);
         problems.extend(

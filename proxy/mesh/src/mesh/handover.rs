@@ -54,6 +54,7 @@ impl MeshInner {
     pub(super) fn adopt_connections(&self, mut channel: HandoverChannel) {
         let mut count = 0;
         let mut pending_callers = CallerChannels::new();
+
         loop {
             match channel.receive_item() {
                 Ok(Some(moving)) => {
@@ -71,6 +72,7 @@ impl MeshInner {
                 }
             }
         }
+
         tracing::info!(
             connections = count,
             "hot upgrade: took over from the previous process"
@@ -91,6 +93,7 @@ impl MeshInner {
                     connection.answers = Some(LateAnswers { number, to_write });
                     pending_callers.insert(number, responses);
                 }
+
                 let state = self.lock();
                 let mut ports = state.ports.values();
                 // Close the connection if its listener no longer exists. Adoption may fail if the
@@ -99,12 +102,14 @@ impl MeshInner {
                     let _ = port.server.adopt(connection);
                 }
             }
+
             HandoverItem::Answer(number, response) => {
                 if let Some(responses) = pending_callers.get(&number) {
                     let _ = responses.send(response);
                 }
             }
             HandoverItem::Answered(number) => drop(pending_callers.remove(&number)),
+
             HandoverItem::Answers(pending) => {
                 let calls = pending.calls.iter();
                 let callers = calls.filter_map(|call| {
@@ -145,6 +150,7 @@ impl MeshInner {
             state.admin_ports.clear();
             (std::mem::take(&mut state.ports), state.snapshot.clone())
         };
+
         let (moving_sender, moving) = std::sync::mpsc::channel();
         let graceful_timeout = snapshot.graceful_timeout;
         for port in ports.into_values() {
@@ -154,6 +160,7 @@ impl MeshInner {
             });
         }
         drop(moving_sender);
+
         let mut deadline = Some(Instant::now() + graceful_timeout);
         let mut failure = None;
         let mut pending_callers = CallerChannels::new();
@@ -167,6 +174,9 @@ impl MeshInner {
                     moving.recv_timeout(deadline.map_or(FINAL_RESPONSES_TIMEOUT, time_left))
                 }
             };
+
+            // When the graceful timeout expires, the calls that are still pending move to the new
+            // process too.
             let next = match next {
                 Ok(next) => next,
                 Err(RecvTimeoutError::Disconnected) => break,
@@ -176,6 +186,7 @@ impl MeshInner {
                 }
                 Err(RecvTimeoutError::Timeout) => break,
             };
+
             if failure.is_none() {
                 let sent = match &next {
                     HandoverItem::Connection(moved) => channel.send_connection(moved),
@@ -204,6 +215,7 @@ impl MeshInner {
             }
             self.adopt(next, &mut pending_callers);
         }
+
         match failure {
             Some(error) => Err(error),
             None => channel.send_done(),
@@ -233,6 +245,7 @@ async fn release_port(port: Port, graceful_timeout: Duration, moving_sender: Sen
     let (released_sender, mut released) = mpsc::unbounded_channel();
     let address = port.listener.address.clone();
     drop(port.socket);
+
     // Sending cannot fail, because the receiver reads until all senders are dropped.
     let send = |mut connection: diwan_net::Released| {
         let responses = connection.answers.take();
@@ -243,6 +256,7 @@ async fn release_port(port: Port, graceful_timeout: Duration, moving_sender: Sen
             connection,
         };
         let _ = moving_sender.send(HandoverItem::Connection(moved));
+
         if let Some(mut responses) = responses {
             let moving_sender = moving_sender.clone();
             tokio::task::spawn_local(async move {
@@ -253,6 +267,7 @@ async fn release_port(port: Port, graceful_timeout: Duration, moving_sender: Sen
             });
         }
     };
+
     let mut releasing = pin!(port.server.release(released_sender, graceful_timeout));
     loop {
         tokio::select! {
@@ -260,6 +275,7 @@ async fn release_port(port: Port, graceful_timeout: Duration, moving_sender: Sen
             Some(connection) = released.recv() => send(connection),
         }
     }
+
     while let Ok(connection) = released.try_recv() {
         send(connection);
     }

@@ -133,12 +133,14 @@ impl Mesh {
         let file = &origin.file;
         let (snapshot, diagnostics) = load_snapshot(&origin, None)?;
         let snapshot = Arc::new(snapshot);
+
         let fail = |error: io::Error| vec![Diagnostic::error(file, error.to_string())];
         let workers = Workers::start("diwan-mesh", Some(snapshot.workers)).map_err(fail)?;
         for index in 0..workers.len() {
             let snapshot = snapshot.clone();
             workers.spawn(index, move || async move { Worker::start(index, snapshot) });
         }
+
         let mut previous_process = None;
         let mut inherited = BTreeMap::new();
         if let Some(directory) = &snapshot.upgrade_directory {
@@ -151,6 +153,7 @@ impl Mesh {
                 (previous_process, inherited) = (Some(channel), sockets);
             }
         }
+
         let state = MeshState {
             inherited,
             snapshot: snapshot.clone(),
@@ -173,6 +176,7 @@ impl Mesh {
                 is_off: false,
             }),
         });
+
         inner.apply_snapshot(snapshot.clone())?;
         // Close the ports that only the previous process had.
         inner.lock().inherited.clear();
@@ -183,6 +187,7 @@ impl Mesh {
             let inner = inner.clone();
             thread::spawn(move || inner.adopt_connections(channel));
         }
+
         if let Some(directory) = &snapshot.upgrade_directory {
             let listener = upgrade::bind_handover_socket(directory).map_err(fail)?;
             let inner = Arc::downgrade(&inner);
@@ -236,6 +241,7 @@ impl Mesh {
                 state.snapshot.graceful_timeout,
             )
         };
+
         let stopping = ports.into_values().map(|port| {
             drop(port.socket);
             tokio::spawn(port.server.stop(graceful_timeout))
@@ -416,6 +422,7 @@ impl MeshInner {
                 Worker::current().set_snapshot(snapshot);
             });
         }
+
         let graceful_timeout = snapshot.graceful_timeout;
         let is_removed = |name: &String, _: &mut Port| !snapshot.listeners.contains_key(name);
         let mut retired_ports: Vec<_> = state
@@ -426,6 +433,7 @@ impl MeshInner {
         for (name, port) in opened {
             retired_ports.extend(state.ports.insert(name, port));
         }
+
         for port in state.ports.values_mut() {
             let listener = &snapshot.listeners[&port.listener.name];
             if let (Some(old), Some(new)) = (&port.tls, &listener.tls) {
@@ -433,12 +441,14 @@ impl MeshInner {
             }
             port.listener = listener.clone();
         }
+
         for port in retired_ports {
             self.workers.spawn(0, move || async move {
                 drop(port.socket);
                 port.server.stop(graceful_timeout).await;
             });
         }
+
         let wanted = configured_admin_ports(&snapshot);
         state
             .admin_ports
@@ -462,6 +472,7 @@ impl MeshInner {
             };
             state.admin_ports.insert(address, open);
         }
+
         state.snapshot = snapshot;
         Ok(())
     }
@@ -482,6 +493,7 @@ impl MeshInner {
             },
             ..ServerOptions::default()
         };
+
         let server = Server::start_on(
             &self.workers,
             socket.try_clone()?,
@@ -513,6 +525,7 @@ impl Port {
             (Mode::Tcp(_), Mode::Tcp(_)) => true,
             _ => false,
         };
+
         let optional = |listener: &Listener| listener.tls.as_ref().map(|context| context.optional);
         same_protocols
             && old.tcp_proxy().is_some() == new.tcp_proxy().is_some()

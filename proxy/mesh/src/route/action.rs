@@ -60,11 +60,13 @@ impl Forward {
         let no_route =
             |reason: &str| Failure::new(Cause::NoRoute, format!("{}: {reason}", request.target()));
         let unknown = |name: &str| no_route(&format!("unknown cluster {name}"));
+
         let target = self.targets.pick(request).map_err(|name| unknown(&name))?;
         let cluster = target
             .cluster
             .as_ref()
             .ok_or_else(|| unknown(&target.name))?;
+
         let cluster = cluster.for_service(service);
         let cluster = cluster.ok_or_else(|| {
             no_route("the limit of registry services per cluster has been reached")
@@ -217,6 +219,7 @@ impl Rewrite {
             let rewritten = regex.replace_all(normalized, replacement.as_str());
             (rewritten != normalized).then(|| path::encode_path(&rewritten))?
         };
+
         Some(if rewritten.starts_with('/') {
             rewritten
         } else {

@@ -45,6 +45,7 @@ impl Condition {
         if text.len() > BYTES_MAX {
             return Err(parser.error("at most 4,096 bytes"));
         }
+
         let condition = parser.parse_or()?;
         if parser.rest.trim().is_empty() {
             Ok(condition)
@@ -179,6 +180,7 @@ impl Parser<'_> {
             (".endsWith(", |a, b| a.ends_with(b)),
             (".contains(", |a, b| a.contains(b)),
         ];
+
         let left = self.parse_operand()?;
         if self.accept(".matches(") {
             let regex = Regex::new(&self.parse_string()?)
@@ -186,6 +188,7 @@ impl Parser<'_> {
             self.expect(")")?;
             return Ok(Condition::Matches(left, regex));
         }
+
         let operator = OPERATORS.into_iter().find(|(token, _)| self.accept(token));
         let (token, compare) = operator.ok_or_else(|| self.error("a comparison of strings"))?;
         let right = self.parse_operand()?;
@@ -206,6 +209,7 @@ impl Parser<'_> {
             self.expect("]")?;
             return Ok(Operand::Variable(variable(key)));
         }
+
         let attributes = [
             ("request.method", Variable::Method),
             ("request.host", Variable::Host),
@@ -218,6 +222,7 @@ impl Parser<'_> {
             ),
             ("request.referer", Variable::Header("referer".to_owned())),
         ];
+
         match attributes.into_iter().find(|(name, _)| self.accept(name)) {
             Some((_, variable)) => Ok(Operand::Variable(variable)),
             None => self.parse_string().map(Operand::Literal),
@@ -230,6 +235,7 @@ impl Parser<'_> {
             .next()
             .filter(|quote| matches!(quote, '"' | '\''));
         let quote = quote.ok_or_else(|| self.error("a string or a supported attribute"))?;
+
         let mut text = String::new();
         loop {
             let character = match characters.next() {

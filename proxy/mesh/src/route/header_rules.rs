@@ -84,6 +84,7 @@ impl HeaderRules {
                     option.node("append").is_none() || option.flag("append"),
                 ))
             });
+
             let removed = section.strings(&format!("{side}_headers_to_remove"));
             Self::new(
                 add.collect(),

@@ -77,20 +77,25 @@ impl Matcher {
         {
             return Some(Mismatch::Path(path_match));
         }
+
         if let Some(method) = &self.method
             && request.http().is_none_or(|http| http.method != method)
         {
             return Some(Mismatch::Method(method));
         }
+
         if let Some(header) = self.headers.iter().find(|header| !header.matches(request)) {
             return Some(Mismatch::Header(header));
         }
+
+        // `and` binds more tightly than `or`, so one group whose conditions all hold is enough.
         let mut groups = self.variables.split_inclusive(|condition| condition.is_or);
         if !self.variables.is_empty()
             && !groups.any(|group| group.iter().all(|condition| condition.matches(request)))
         {
             return Some(Mismatch::Variables);
         }
+
         let failed_expression = self
             .expressions
             .iter()
@@ -161,6 +166,7 @@ impl Matcher {
                 section.mark_as_restriction();
             }
         }
+
         Some(matcher)
     }
 
@@ -169,10 +175,12 @@ impl Matcher {
             let name = header.required_text("name")?.to_owned();
             let value = header.text("value").unwrap_or_default();
             let is_regex = header.flag("regex");
+
             if name == "method" && self.path.is_some() {
                 self.method = Some(value.to_owned());
                 continue;
             }
+
             // MOSN ignores `regex` if `service` is the only condition
             // (`mosn/mosn:pkg/router/rpc_rule.go`).
             let is_service = name == "service" && headers.len() == 1 && self.path.is_none();
@@ -188,8 +196,10 @@ impl Matcher {
                 }
                 _ => Pattern::Text(value.to_owned()),
             };
+
             self.headers.push(HeaderMatch { name, value });
         }
+
         Some(())
     }
 }
@@ -272,6 +282,7 @@ impl VariableMatch {
             Some(regex) => Some(Pattern::Regex(read_regex(section, "regex", regex)?)),
             None => text,
         };
+
         let model = section.text("model").unwrap_or("and").to_ascii_lowercase();
         if model != "and" && model != "or" {
             section.error("model", format!("{model:?} is neither \"and\" nor \"or\""));

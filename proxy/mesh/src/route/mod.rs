@@ -62,6 +62,7 @@ impl Router {
     pub(crate) fn virtual_host_for_authority(&self, authority: &str) -> Option<&VirtualHost> {
         let authority = authority.to_ascii_lowercase();
         let (name, port) = split_port(&authority);
+
         let rank = |domain: &str| {
             let (pattern, pattern_port) = split_port(domain);
             let port_rank = match pattern_port {
@@ -72,11 +73,14 @@ impl Router {
                 "" => 0,
                 _ => return None,
             };
+
             let name_rank = match pattern.strip_prefix('*') {
                 Some(suffix) if name.len() > suffix.len() && name.ends_with(suffix) => 1,
                 None if pattern == name => 2,
                 _ => return None,
             };
+
+            // A domain that ignores the port ranks below all others, even below `*`.
             let name_rank = if port_rank == 0 {
                 name_rank - 3
             } else {
@@ -84,6 +88,7 @@ impl Router {
             };
             Some((name_rank, port_rank, pattern.len()))
         };
+
         let best = self.hosts.iter().filter_map(|host| {
             let ranks = host.domains.iter().filter_map(|domain| rank(domain));
             Some((ranks.max()?, host))

@@ -27,11 +27,13 @@ pub(crate) fn read_router(
     let parser = RouteParser { environment };
     let name = section.required_text("router_config_name")?.to_owned();
     let outer_rules = HeaderRules::read(section);
+
     let mut hosts: Vec<_> = section
         .sections("virtual_hosts")
         .iter()
         .map(|host| parser.read_virtual_host(host, &outer_rules))
         .collect();
+
     if let Some(directory) = section.text("router_configs") {
         match list_config_files(directory) {
             Ok(files) => {
@@ -47,6 +49,7 @@ pub(crate) fn read_router(
             Err(error) => section.error("router_configs", format!("{directory}: {error}")),
         }
     }
+
     Some(Router { name, hosts })
 }
 
@@ -62,12 +65,14 @@ impl RouteParser<'_> {
             .iter()
             .map(|domain| domain.to_ascii_lowercase())
             .collect();
+
         if domains.is_empty() {
             section.error(
                 "domains",
                 "is missing: list the host names, or \"*\" for all",
             );
         }
+
         let [request, response] = HeaderRules::read(section);
         let outer_rules = [
             request.followed_by(&outer_rules[0]),
@@ -79,12 +84,14 @@ impl RouteParser<'_> {
             self.read_route(route, name, &outer_rules).map(Arc::new)
         });
         let routes = routes.collect();
+
         if let Some(filters) = section
             .section("per_filter_config")
             .filter(|config| !config.unread_keys().is_empty())
         {
             filters.discard("", "has no effect on a virtual host: set it on each route");
         }
+
         VirtualHost {
             name,
             domains,
@@ -104,6 +111,7 @@ impl RouteParser<'_> {
             Some(conditions) => Matcher::read(&conditions, matches!(status, Some(401 | 403)))?,
             None => Matcher::default(),
         };
+
         // Route metadata is only used by a control plane.
         section.accept_unused(&["metadata"]);
         let filters = section.section("per_filter_config");
@@ -122,6 +130,7 @@ impl RouteParser<'_> {
                 Some((kind.to_owned(), filter))
             });
         let filters = filters.collect();
+
         let action = if let Some(direct) = direct {
             Action::Direct {
                 status: status.unwrap_or(200),
@@ -150,6 +159,7 @@ impl RouteParser<'_> {
             section.error("", "has neither route, redirect nor direct_response");
             return None;
         };
+
         Some(Route {
             name,
             matcher,
@@ -161,12 +171,14 @@ impl RouteParser<'_> {
     fn read_target(&self, section: &Section<'_>, key: &str, labels: &Metadata) -> Option<Target> {
         let name = section.required_text(key)?;
         let cluster = self.environment.clusters.get(name).cloned();
+
         if cluster.is_none() {
             section.warn(
                 key,
                 format!("unknown cluster {name:?}: requests will fail with 404"),
             );
         }
+
         Some(Target {
             name: name.to_owned(),
             group: cluster
@@ -211,6 +223,7 @@ impl RouteParser<'_> {
                 let weight = part.number("weight").unwrap_or(0);
                 Some((weight, self.read_target(&part, "name", &labels)?))
             });
+
             let parts: Vec<(u32, Target)> = parts.collect();
             let total = parts.iter().map(|(weight, _)| weight).sum();
             if total == 0 {
@@ -222,6 +235,7 @@ impl RouteParser<'_> {
             }
             Targets::Weighted { total, parts }
         };
+
         let retry = section.section("retry_policy").and_then(|retry| {
             let timeout = retry.duration("retry_timeout");
             if !retry.flag("retry_on") {
@@ -239,6 +253,7 @@ impl RouteParser<'_> {
                 codes: read_status_codes(&retry),
             })
         });
+
         let prefix = match &matcher.path {
             Some(PathMatch::Prefix(prefix) | PathMatch::Exact(prefix)) => Some(prefix.clone()),
             _ => None,
@@ -252,6 +267,7 @@ impl RouteParser<'_> {
             }
             Some((prefix?, replacement.to_owned()))
         });
+
         let regex_rewrite = section.section("regex_rewrite").and_then(|rewrite| {
             let pattern = rewrite.section("pattern")?;
             let regex = read_regex(&pattern, "regex", pattern.required_text("regex")?)?;
@@ -260,6 +276,7 @@ impl RouteParser<'_> {
                 rewrite.text("substitution").unwrap_or_default().to_owned(),
             ))
         });
+
         let text = |key| section.text(key).map(str::to_owned);
         let rewrite = Rewrite {
             prefix: prefix_rewrite,
@@ -268,6 +285,7 @@ impl RouteParser<'_> {
             auto_host: section.flag("auto_host_rewrite"),
             auto_host_header: text("auto_host_rewrite_header"),
         };
+
         let hash = section.sections("hash_policy");
         let hash = hash.iter().find_map(|policy| {
             if let Some(header) = policy.section("header") {
@@ -281,6 +299,7 @@ impl RouteParser<'_> {
             }
             policy.section("source_ip").map(|_| HashKey::SourceIp)
         });
+
         let [request, response] = HeaderRules::read(section);
         Some(Forward {
             targets,

@@ -60,6 +60,7 @@ impl Variable {
         let http = name.strip_prefix("Http1_").or(name.strip_prefix("Http2_"));
         let name = http.unwrap_or(name);
         let suffix = |prefix| name.strip_prefix(prefix).map(str::to_owned);
+
         Some(match name {
             "x-mosn-method" | "request_method" => Self::Method,
             "x-mosn-path" | "request_path" => Self::Path,

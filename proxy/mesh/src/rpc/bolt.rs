@@ -39,6 +39,7 @@ fn convert_head(head: diwan_bolt::Head) -> Head {
         Kind::Request { timeout_ms } => (FrameKind::Request, timeout_ms, 0),
         Kind::Oneway { timeout_ms } => (FrameKind::Oneway, timeout_ms, 0),
     };
+
     Head {
         kind,
         reply_to: ReplyTo {
@@ -111,6 +112,7 @@ impl Codec for Bolt {
                 self.name()
             ));
         }
+
         match diwan_bolt::decode(input, FRAME_BYTES_MAX_DEFAULT) {
             Ok(diwan_bolt::Decoded::Frame { frame, bytes }) => Ok(Decoded::Frame {
                 head: convert_head(frame.head),
@@ -150,6 +152,7 @@ impl Codec for Bolt {
         else {
             return None;
         };
+
         let mut out = Vec::new();
         let mut writer = FrameWriter::begin(&mut out, frame.head, frame.class);
         writer.header(|out| {
@@ -185,6 +188,7 @@ impl Codec for Bolt {
             Cause::Status(200) => Status::Success,
             Cause::Internal | Cause::Cancelled | Cause::Status(_) => Status::Unknown,
         };
+
         let mut frame = FrameWriter::begin(out, bolt_head_for(reply_to).response(status), b"");
         // Truncate the message, because a header block is limited to 32 KiB.
         let text = &failure.text[..failure.text.floor_char_boundary(1024)];
@@ -249,11 +253,13 @@ mod tests {
         });
         frame.content().extend_from_slice(b"content");
         frame.finish().unwrap();
+
         let add = |key: &str, append| (key.to_owned(), "b".to_owned(), append);
         let options = HeaderOptions {
             add: vec![add("zone", false), add("New", false)],
             remove: vec!["Old".to_owned()],
         };
+
         let codec = Bolt { is_v2: false };
         let changed_frame = codec.with_headers(&request, &options).unwrap();
         let pairs = codec.headers(&changed_frame);
@@ -262,6 +268,7 @@ mod tests {
             .map(|(key, value)| (&**key, &**value))
             .collect();
         assert_eq!(pairs, [("service", "s"), ("zone", "b"), ("New", "b")]);
+
         let Ok(diwan_bolt::Decoded::Frame { frame, .. }) =
             diwan_bolt::decode(&changed_frame, usize::MAX)
         else {

@@ -140,9 +140,11 @@ impl Caller {
             let _ = handover.responses.send(response);
             return;
         }
+
         if self.is_closed.get() {
             return;
         }
+
         self.connection.write(|outbox| append(outbox.buffer()));
         if self.connection.outbox_bytes() > UNREAD_BYTES_MAX {
             self.connection
@@ -210,6 +212,7 @@ impl Call {
         connection.request_begins();
         caller.metrics.add(worker, Counter::RequestTotal, 1);
         caller.metrics.add(worker, Counter::RequestActive, 1);
+
         Self {
             caller: Some(caller.clone()),
             service,
@@ -362,6 +365,7 @@ impl Call {
         if let Err(failure) = self.admit(worker, cluster) {
             return self.fail(failure);
         }
+
         if let Some(extras) = &self.extras {
             self.group = cluster.narrow_group(self.group, &extras.labels);
         }
@@ -373,6 +377,7 @@ impl Call {
                 permit: None,
             }));
         }
+
         self.send_to_next_host(worker, codec, cluster, frame, "no host is healthy");
     }
 
@@ -392,6 +397,7 @@ impl Call {
             hash: self.hash,
             tried: &self.tried,
         };
+
         let members = cluster.members();
         let Some(host) = members.choose(cluster, self.group, &choice) else {
             let text = format!("{}: cluster {}: {last_error}", self.service, cluster.name);
@@ -402,11 +408,13 @@ impl Call {
             };
             return self.fail(Failure::new(cause, text));
         };
+
         self.tried.push(host.id);
         if let Some(log) = &mut self.log {
             log.host = Some(host.address.clone());
             log.cluster = Some(cluster.name.clone());
         }
+
         worker
             .upstream_for_host(cluster, host, codec)
             .send(self, frame);
@@ -429,11 +437,14 @@ impl Call {
         let Some(mut retry_state) = self.retry_state.take() else {
             return Some(self);
         };
+
         let in_time = Instant::now() < self.started_at + self.timeout;
         let is_retried = cause == Cause::Timeout || retry_state.policy.is_retryable(cause.code());
         if retry_state.attempts_left == 0 || !is_retried || !in_time {
             return Some(self);
         }
+
+        // The previous retry's permit is released first, so that the call does not count twice.
         retry_state.permit = None;
         let Some(permit) = cluster.try_acquire(Resource::Retries) else {
             cluster
@@ -441,11 +452,13 @@ impl Call {
                 .add(worker.index, UpstreamCounter::RequestRetryOverflow, 1);
             return Some(self);
         };
+
         cluster
             .metrics
             .add(worker.index, UpstreamCounter::RequestRetry, 1);
         retry_state.attempts_left -= 1;
         retry_state.permit = Some(permit);
+
         // Once all hosts have been tried, allow them again.
         let choice = BalanceInput {
             tick: to_tick(self.started_at.into_std()),
@@ -459,6 +472,7 @@ impl Call {
         {
             self.tried.clear();
         }
+
         self.may_have_executed = true;
         let frame = retry_state.frame.clone();
         self.retry_state = Some(retry_state);
@@ -482,9 +496,11 @@ impl Call {
                 return;
             }
         }
+
         if let Some(log) = &mut self.log {
             log.bytes_sent = frame.len() as u64;
         }
+
         if let Some(caller) = &self.caller {
             let options = self.response_headers.as_ref();
             let changed_frame =
@@ -495,6 +511,7 @@ impl Call {
                 caller.codec.set_id(&mut out[start..], self.reply_to.id);
             });
         }
+
         self.finish(code, None, now);
     }
 
@@ -505,6 +522,7 @@ impl Call {
 
     fn fail_in_place(&mut self, failure: &Failure) {
         let code = failure.cause.code();
+
         if let Some(outcome) = self
             .extras
             .as_mut()
@@ -512,6 +530,7 @@ impl Call {
         {
             let _ = outcome.send(Err(failure.clone()));
         }
+
         if let Some(caller) = &self.caller {
             let (peer, text) = (caller.peer(), &failure.text);
             tracing::debug!(%peer, code, %text, "call failed");
@@ -522,21 +541,25 @@ impl Call {
             );
             caller.write(|out| caller.codec.write_failure(out, self.reply_to, failure));
         }
+
         self.finish(code, Some(failure), Instant::now());
     }
 
     fn finish(&mut self, code: u16, failure: Option<&Failure>, now: Instant) {
         let failed = failure.is_some() && code != 200;
         self.is_finished = true;
+
         if let Some(log) = self.log.take() {
             log.write(code, failed, now.saturating_duration_since(self.started_at));
         }
+
         let elapsed = now.saturating_duration_since(self.started_at);
         let outcome = calls::classify_outcome(failure, failed || code >= 500);
         let record = calls::call_record(self.started_at, elapsed, outcome);
         if let Some(context) = self.span.take() {
             span::finish_span(context, [&self.service, &self.service], record, failure);
         }
+
         let Some(caller) = &self.caller else { return };
         calls::record_call(&self.service, &record);
         let worker = caller.worker.index;

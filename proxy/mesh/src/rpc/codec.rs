@@ -133,6 +133,7 @@ pub(super) fn for_each_frame(
     mut on_frame: impl FnMut(&Head, Result<&[u8], u64>),
 ) -> Result<Received, CloseReason> {
     let (mut consumed, mut frames) = (0, 0);
+
     let outcome = loop {
         match codec.decode(&input[consumed..]) {
             Ok(Decoded::Frame { head, bytes }) => {
@@ -150,6 +151,7 @@ pub(super) fn for_each_frame(
             Ok(Decoded::TooLarge { head, bytes }) => {
                 Stats::add(&stats.frames_too_large, 1);
                 on_frame(&head, Err(bytes));
+
                 let available = (input.len() - consumed) as u64;
                 if bytes > available {
                     break Ok(Received {
@@ -163,6 +165,7 @@ pub(super) fn for_each_frame(
             Err(error) => break Err(CloseReason::Framing(error)),
         }
     };
+
     Stats::add(&stats.frames_in, frames);
     outcome
 }

@@ -122,6 +122,7 @@ impl Downstream {
                 .as_deref()
                 .unwrap_or("a call with an undecodable service name"),
         );
+
         let mut call = if head.kind == FrameKind::Request {
             let mut call = Call::new(caller, head, service);
             call.log = self.listener.start_log_entry(caller.codec.name(), &request);
@@ -133,6 +134,7 @@ impl Downstream {
             Call::without_caller(service, caller.connection.now())
         };
         call.span = span::start_for_request(&request);
+
         if !caller.connection.has_room() {
             let text = format!(
                 "{}: too many concurrent requests from one caller",
@@ -140,6 +142,7 @@ impl Downstream {
             );
             return call.fail(Failure::new(Cause::Overflow, text));
         }
+
         let router = self.listener.router(snapshot);
         if self.listener.filters.is_empty() {
             let route = router.and_then(|router| router.find_route(&request));
@@ -152,6 +155,7 @@ impl Downstream {
                 None,
             );
         }
+
         FilteredRequest::new(caller, call, head, &self.listener, router).run(frame);
     }
 }
@@ -184,6 +188,7 @@ pub(super) fn apply_route(
             return reject(call, Cause::NoRoute, text);
         }
     };
+
     let (worker, codec, frame) = (&caller.worker, caller.codec, request.frame);
     if let Some(mirroring) = mirroring
         && let Some((cluster, group)) = forward.mirror_target()
@@ -199,6 +204,7 @@ pub(super) fn apply_route(
                 mirrored_call.finish_oneway();
             }
         }
+
         if mirroring.broadcast {
             return reject(
                 call,
@@ -207,10 +213,12 @@ pub(super) fn apply_route(
             );
         }
     }
+
     let (cluster, group) = match forward.select_cluster(request, &call.service) {
         Ok(selected) => selected,
         Err(failure) => return call.fail(failure),
     };
+
     let scope = Scope {
         cluster: Some(&cluster.name),
         ..Scope::for_request(request)
@@ -224,14 +232,17 @@ pub(super) fn apply_route(
             .map_or(forward.timeout(), |timeout| timeout + CALLER_TIMEOUT_GRACE)
             .max(Duration::from_millis(1));
     }
+
     let changed_frame = forward
         .request_headers
         .resolve(scope)
         .and_then(|options| codec.with_headers(frame, &options));
     let frame = changed_frame.as_deref().unwrap_or(frame);
+
     if cluster.has_host_list() {
         return call.send(worker, codec, &cluster, frame, forward.retry.as_ref());
     }
+
     // The first calls of a service wait for its provider list from the registry.
     let (worker, cluster) = (worker.clone(), Arc::clone(&cluster));
     let (frame, retry) = (frame.to_vec(), forward.retry.clone());
@@ -250,6 +261,7 @@ impl Session for Downstream {
     fn receive(&mut self, input: &[u8]) -> Result<Received, CloseReason> {
         let snapshot = self.refresh_snapshot();
         let (codec, connection) = (self.caller.codec, self.caller.connection.clone());
+
         let outcome = for_each_frame(
             codec,
             connection.stats(),
@@ -268,6 +280,7 @@ impl Session for Downstream {
                 Err(_) => {}
             },
         );
+
         if self.caller.connection.is_draining() && self.caller.codec.has_go_away() {
             self.finish();
         }

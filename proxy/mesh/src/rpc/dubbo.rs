@@ -28,6 +28,7 @@ fn convert_head(head: diwan_dubbo::Head, frame: Option<&Frame<'_>>) -> Head {
         Kind::Event { two_way: false } => (FrameKind::Other, 0),
         Kind::EventResponse { status } => (FrameKind::HeartbeatAnswer, status),
     };
+
     Head {
         kind,
         reply_to: ReplyTo {
@@ -135,6 +136,7 @@ impl Codec for Dubbo {
         } else {
             Vec::new()
         };
+
         if let Some(attachments) = decode_attachments(frame) {
             headers.retain(|(name, _)| LEADING_FIELDS.contains(&name.as_str()));
             let other_attachments = attachments

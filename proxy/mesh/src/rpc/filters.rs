@@ -114,10 +114,12 @@ impl FilteredRequest {
                     FrameRequest::new(&self.caller, &self.listener, frame, Instant::now());
                 let stream = self.caller.worker.wasm.open(&plugin, &request)?;
                 self.call.extras_mut().streams.push(stream.clone());
+
                 let headers = codec.editable_headers(frame);
                 stream
                     .on_headers(Side::Request, headers.into_iter().collect(), true)
                     .await?;
+
                 stream
                     .changed_headers(Side::Request)
                     .map_or(Ok(()), |headers| {
@@ -165,6 +167,7 @@ pub(super) async fn filter_response(
     let Some(codec) = call.caller().map(|caller| caller.codec) else {
         return call.forward_response(&frame, code, Instant::now());
     };
+
     for stream in streams.iter().rev() {
         stream.set_upstream(code, None);
         if let Err(failure) = stream
@@ -177,11 +180,13 @@ pub(super) async fn filter_response(
         {
             return call.fail(failure);
         }
+
         // An error response of Dubbo has no attachments, and passes unchanged.
         let changed_headers = stream.changed_headers(Side::Response);
         frame = changed_headers
             .and_then(|headers| codec.replace_headers(&frame, &headers.to_strings()))
             .unwrap_or(frame);
     }
+
     call.forward_response(&frame, code, Instant::now());
 }

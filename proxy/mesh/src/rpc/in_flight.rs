@@ -32,6 +32,7 @@ impl<T> InFlight<T> {
         if self.len * 2 >= self.slots.len() {
             self.grow();
         }
+
         loop {
             let id = self.next_id;
             self.next_id = self.next_id.wrapping_add(1);
@@ -110,6 +111,7 @@ mod tests {
         };
         let mut model = HashMap::new();
         let mut random = 1u64;
+
         for number in 0..20_000u32 {
             random = random
                 .wrapping_mul(6364136223846793005)
@@ -125,6 +127,7 @@ mod tests {
             }
             assert_eq!(in_flight.len, model.len());
         }
+
         let mut remaining: Vec<_> = model.into_values().collect();
         remaining.sort_unstable();
         let drained: Vec<_> = in_flight
@@ -132,6 +135,7 @@ mod tests {
             .into_iter()
             .map(|(_, number)| number)
             .collect();
+
         assert!(in_flight.is_empty());
         assert_eq!(drained.len(), remaining.len());
         assert!(drained.is_sorted(), "the order in which they came");

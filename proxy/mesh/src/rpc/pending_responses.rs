@@ -51,12 +51,14 @@ impl PendingResponses {
             let started_at = now.checked_sub(call.waited).unwrap_or(now);
             (call.id, (started_at, call))
         });
+
         let mut session = PendingResponseSession {
             codec: self.codec,
             calls: calls.collect(),
             callers,
             connection: None,
         };
+
         let Released { stream, unread, .. } = self.connection;
         match Dialer::new(ConnectionLimits::default()).adopt(stream, unread) {
             Ok(socket) => {
@@ -85,6 +87,7 @@ impl PendingResponseSession {
         let Some((started_at, call)) = id.and_then(|id| self.calls.remove(&id)) else {
             return;
         };
+
         let changed_frame = if call.headers.is_empty() {
             None
         } else {
@@ -127,6 +130,7 @@ impl Session for PendingResponseSession {
         let (codec, Some(connection)) = (self.codec, self.connection.clone()) else {
             return Err(CloseReason::Requested);
         };
+
         for_each_frame(codec, connection.stats(), input, |head, frame| {
             match (head.kind, frame) {
                 (FrameKind::Response, Ok(frame)) => self.forward_response(head, frame),
@@ -156,6 +160,7 @@ impl Session for PendingResponseSession {
         for id in expired_ids {
             self.fail_call(id, Cause::Timeout, "no response within the timeout");
         }
+
         let deadlines = self.calls.values();
         let next = deadlines
             .map(|(started_at, call)| *started_at + call.timeout)

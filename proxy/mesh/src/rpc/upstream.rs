@@ -90,6 +90,7 @@ impl Upstream {
         let Some(_permit) = cluster.try_acquire(Resource::Connections) else {
             return self.fail_on_connection_limit(&cluster);
         };
+
         match host.connect(&cluster, &[]).await {
             Err(reason) => self.on_connect_failed(&reason),
             Ok(socket) => {
@@ -112,6 +113,7 @@ impl Upstream {
         let State::Connecting { queue, .. } = previous_state else {
             return;
         };
+
         for (id, frame, _) in queue {
             let is_oneway = self
                 .in_flight
@@ -129,6 +131,7 @@ impl Upstream {
                 call.finish_oneway();
             }
         }
+
         self.close_if_done();
     }
 
@@ -139,11 +142,13 @@ impl Upstream {
         let State::Connecting { queue, .. } = self.state.replace(State::Closed) else {
             return;
         };
+
         let cluster = self.cluster.borrow().clone();
         let message = format!("host {}: {reason}", self.host.address);
         if is_new_failure {
             tracing::warn!(cluster = %cluster.name, %message, "failed to connect to an upstream host");
         }
+
         for (id, frame, permit) in queue {
             drop(permit);
             let call = self.in_flight.borrow_mut().remove(id);
@@ -159,6 +164,7 @@ impl Upstream {
     fn fail_on_connection_limit(self: &Rc<Self>, cluster: &Cluster) {
         self.worker.remove_upstream(self);
         self.state.replace(State::Closed);
+
         let calls = self.in_flight.borrow_mut().drain();
         for (_, mut call) in calls {
             self.record_call_end(&mut call, Instant::now());
@@ -188,6 +194,7 @@ impl Upstream {
             );
             return call.fail(Failure::new(Cause::Overflow, text));
         }
+
         self.increment(Counter::RequestTotal);
         let is_oneway = call.is_oneway();
         let caller = call.caller().cloned();
@@ -208,11 +215,13 @@ impl Upstream {
             }
             id
         };
+
         let append = |out: &mut Vec<u8>| {
             let start = out.len();
             out.extend_from_slice(frame);
             self.codec.set_id(&mut out[start..], u64::from(id));
         };
+
         match state {
             State::Connected(connection) => {
                 connection.write(|outbox| append(outbox.buffer()));
@@ -257,12 +266,14 @@ impl Upstream {
         let Some(mut call) = call else {
             return Stats::add(&connection.stats().responses_unknown, 1);
         };
+
         self.record_call_end(&mut call, now);
         call.record_attempt(&self.worker, &self.cluster.borrow(), &self.host, head.code);
         self.increment(match head.code {
             200..=499 => Counter::ResponseSuccess,
             _ => Counter::ResponseFailed,
         });
+
         if call.has_retry_state() {
             let cluster = self.cluster.borrow().clone();
             let message = "the host returned an error";
@@ -277,6 +288,7 @@ impl Upstream {
                 None => return,
             }
         }
+
         call.forward_response(frame, head.code, now);
     }
 
@@ -317,12 +329,14 @@ impl Upstream {
             drop(release_sender);
         }
         let connection = released.recv().await;
+
         let now = Instant::now();
         let calls = self.in_flight.borrow_mut().drain();
         let pending = calls
             .iter()
             .filter_map(|(id, call)| call.to_pending_response(*id, now));
         let pending = pending.collect();
+
         // Send the pending calls before completing them, so that the new process has them before it
         // sees the end of their response channels.
         let is_handed_over = connection.is_some_and(|connection| {
@@ -333,6 +347,7 @@ impl Upstream {
             };
             handover.send(HandoverItem::Answers(pending)).is_ok()
         });
+
         for (_, mut call) in calls {
             if is_handed_over && call.caller().is_some_and(|caller| caller.is_handed_over()) {
                 self.record_call_end(&mut call, now);
@@ -427,6 +442,7 @@ impl Session for UpstreamSession {
                 }
             },
         );
+
         self.upstream.close_if_done();
         outcome
     }
@@ -434,6 +450,7 @@ impl Session for UpstreamSession {
     fn poll(&mut self, _: &mut Context<'_>, now: Instant) -> Result<Option<Instant>, CloseReason> {
         let interval = self.upstream.codec.heartbeat_interval();
         let last_read = self.connection.last_read();
+
         if let Some(heartbeat_sent_at) = self.heartbeat_sent_at {
             if last_read > heartbeat_sent_at {
                 (self.heartbeat_sent_at, self.missed_heartbeats) = (None, 0);
@@ -448,6 +465,7 @@ impl Session for UpstreamSession {
         } else if now < last_read + interval {
             return Ok(Some(last_read + interval));
         }
+
         let id = self.upstream.in_flight.borrow_mut().skip_id();
         self.connection
             .write(|outbox| self.upstream.codec.write_heartbeat(outbox.buffer(), id));
@@ -466,9 +484,12 @@ impl Session for UpstreamSession {
         upstream.worker.remove_upstream(upstream);
         upstream.state.replace(State::Closed);
         upstream.resume_callers();
+
+        // `hand_over_calls` completes the calls of a released connection.
         if matches!(reason, CloseReason::Released) {
             return;
         }
+
         let calls = upstream.in_flight.borrow_mut().drain();
         let closed_by_host = matches!(
             reason,
@@ -480,6 +501,7 @@ impl Session for UpstreamSession {
             (false, true) => Counter::ConnectionLocalClose,
             (false, false) => Counter::LocalCloseWithActive,
         });
+
         let message = format!("the connection was lost before the response arrived: {reason}");
         for (_, call) in calls {
             upstream.increment(Counter::RequestRemoteReset);

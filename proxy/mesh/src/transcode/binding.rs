@@ -38,9 +38,11 @@ impl Binding {
             serde_json::to_value(method.options().get_extension(&extension).as_message()).ok()
         });
         let rule = rule.unwrap_or_default();
+
         let rules = [&rule]
             .into_iter()
             .chain(rule["additionalBindings"].as_array().into_iter().flatten());
+
         let bindings = rules.filter_map(|rule| {
             let standard_verb = ["get", "put", "post", "delete", "patch"]
                 .into_iter()
@@ -50,6 +52,7 @@ impl Binding {
                     .as_str()
                     .zip(rule["custom"]["path"].as_str())
             })?;
+
             let binding = Template::parse(template).map(|path| Self {
                 method: method.clone(),
                 http_method: verb.to_ascii_uppercase(),
@@ -74,11 +77,13 @@ impl Binding {
             (Some(field), Some(body)) => set_field(&mut message, &input, field, body)?,
             _ => {}
         }
+
         for (name, value) in
             form_urlencoded::parse(query.as_bytes()).filter(|_| self.body.as_deref() != Some("*"))
         {
             set_field(&mut message, &input, &name, value.into())?;
         }
+
         for (name, value) in variables {
             set_field(&mut message, &input, name, value.as_str().into())?;
         }
@@ -123,6 +128,7 @@ fn set_field(
     const DEPTH_MAX: usize = 32;
     let (mut kind, mut is_list) = (Kind::Message(message.clone()), false);
     let mut fields = Vec::new();
+
     for part in name.splitn(DEPTH_MAX, '.') {
         let field = kind.as_message().and_then(|message| {
             message
@@ -133,6 +139,7 @@ fn set_field(
         (kind, is_list) = (field.kind(), field.is_list());
         fields.push(field);
     }
+
     for field in fields {
         if target.is_null() {
             *target = json!({});
@@ -152,6 +159,7 @@ fn set_field(
     if let Some(converted) = value.as_str().and_then(|text| convert_text(&kind, text)) {
         value = converted;
     }
+
     match target {
         Json::Array(items) if is_list && !value.is_array() => items.push(value),
         _ if is_list && !value.is_array() => *target = Json::Array(vec![value]),

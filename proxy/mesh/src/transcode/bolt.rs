@@ -30,6 +30,7 @@ pub(super) fn encode_raw_request(
         Head::request(0, names::codec::HESSIAN2, timeout_ms),
         b"",
     );
+
     writer.header(|out| {
         head.headers
             .to_strings()
@@ -38,6 +39,7 @@ pub(super) fn encode_raw_request(
     });
     writer.content().extend_from_slice(body);
     writer.finish().map_err(invalid_request)?;
+
     Ok(Transcoded::Call {
         codec: BOLT,
         service: head
@@ -53,6 +55,7 @@ pub(super) fn encode_raw_request(
 pub(super) fn decode_raw_response(bytes: &[u8]) -> Result<Response, Failure> {
     let frame = decode_frame(bytes)?;
     let headers = HeaderMap::new(frame.header).raw().map_while(Result::ok);
+
     Ok(Response {
         status: if frame.head.kind == (Kind::Response { status: 0 }) {
             200
@@ -78,12 +81,14 @@ pub(super) fn encode_request(call: &Invocation<'_>) -> Result<Transcoded, Failur
         deadline_remain_ms: None,
         entries: &call.attachments,
     };
+
     let classes = call.arguments.iter().map(|(_, class)| class.as_str());
     let arguments = |encoder: &mut Encoder<'_>| {
         call.arguments
             .iter()
             .for_each(|(value, _)| value.encode(encoder))
     };
+
     let mut frame = Vec::new();
     write_request(
         &mut frame,
@@ -94,6 +99,7 @@ pub(super) fn encode_request(call: &Invocation<'_>) -> Result<Transcoded, Failur
         None,
     )
     .map_err(invalid_request)?;
+
     Ok(Transcoded::Call {
         codec: BOLT,
         service,

@@ -20,6 +20,7 @@ pub(super) fn encode_request(call: &Invocation<'_>) -> Transcoded {
         version: version.into(),
         method: method.name.as_str().into(),
     };
+
     let descriptor = jvm_descriptor(call.arguments.iter().map(|(_, class)| class.as_str()));
     let arguments = |encoder: &mut Encoder<'_>| {
         encoder.adapt_time_classes();
@@ -27,6 +28,7 @@ pub(super) fn encode_request(call: &Invocation<'_>) -> Transcoded {
             .iter()
             .for_each(|(value, _)| value.encode(encoder))
     };
+
     let timeout = call.timeout_ms.to_string();
     let standard = [
         ("path", &*method.service),
@@ -41,6 +43,7 @@ pub(super) fn encode_request(call: &Invocation<'_>) -> Transcoded {
     let attachments = forwarded
         .chain(standard)
         .chain(method.group.as_deref().map(|group| ("group", group)));
+
     let mut frame = Vec::new();
     write_invocation(
         &mut frame,
@@ -50,6 +53,7 @@ pub(super) fn encode_request(call: &Invocation<'_>) -> Transcoded {
         arguments,
         attachments,
     );
+
     Transcoded::Call {
         codec: DUBBO,
         service: method.service.clone(),
@@ -64,6 +68,7 @@ pub(super) fn decode_response(bytes: &[u8]) -> Result<CallOutcome<'_>, Failure> 
     else {
         return Err(undecodable_response("the frame is incomplete"));
     };
+
     let decoder = |bytes| Decoder::with(bytes, Some(Dialect::Final), Limits::default());
     let returned = match frame.head.kind {
         Kind::Response { status } if status == Status::Ok as u8 => {
@@ -88,5 +93,6 @@ pub(super) fn decode_response(bytes: &[u8]) -> Result<CallOutcome<'_>, Failure> 
                 .map(|message| CallOutcome::Error(code, message.unwrap_or_default().into_owned()))
         }
     };
+
     returned.map_err(undecodable_response)
 }

@@ -42,10 +42,12 @@ impl GrpcGateway {
         let bytes = read_file(file)
             .map_err(|error| fail(error.to_string()))
             .ok()?;
+
         let hint = "`protoc --include_imports --descriptor_set_out=FILE` writes such a file";
         let pool = DescriptorPool::decode(&bytes[..])
             .map_err(|error| fail(format!("{error}; {hint}")))
             .ok()?;
+
         let names = section.strings("services");
         for name in names
             .iter()
@@ -148,6 +150,7 @@ impl GrpcGateway {
                     format!("no method is bound to {} {path}", original.method),
                 )
             })?;
+
         let method = binding.method.clone();
         let bodies = match parse_json(body, |text| serde_json::from_slice(text))? {
             Some(Json::Array(messages)) if method.is_client_streaming() => {
@@ -174,6 +177,7 @@ impl GrpcGateway {
                 ));
             }
         }
+
         let mut head = RequestHead::new(Method::POST, native_path(&method), HttpVersion::Two);
         head.headers = metadata_headers(&original.headers);
         head.headers.push("content-type", "application/grpc");
@@ -183,6 +187,7 @@ impl GrpcGateway {
             head.headers
                 .push("grpc-timeout", format!("{}m", timeout_ms.min(99_999_999)));
         }
+
         Ok(Transcoded::Grpc {
             head,
             message,
@@ -218,6 +223,7 @@ pub(crate) async fn convert_response(
             response.status
         )));
     }
+
     let mut headers = metadata_headers(&response.headers);
     headers.push("content-type", JSON);
     let mut messages = MessageReader {
@@ -227,6 +233,7 @@ pub(crate) async fn convert_response(
         trailers: response.headers,
         is_finished: false,
     };
+
     let first = poll_fn(|cx| messages.poll_message(cx)).await?;
     let body = match first {
         Some(first) if method.is_server_streaming() => {
@@ -251,6 +258,7 @@ pub(crate) async fn convert_response(
         }
         None => method.is_server_streaming().then(|| "[]".to_owned()),
     };
+
     match (messages.call_error(), body) {
         (Some((status, error)), _) => Ok(json_response(status, &error)),
         (None, Some(body)) => Ok(Response {
@@ -294,6 +302,7 @@ impl MessageReader {
                     );
                 }
             }
+
             match ready!(self.body.poll_next(cx))? {
                 Some(Chunk::Data(data)) => self.input.extend_from_slice(&data),
                 Some(Chunk::Trailers(trailers)) => self.trailers = trailers,

@@ -77,6 +77,7 @@ impl JavaGateway {
         let types = types
             .map_err(|error| section.error("types", error.to_string()))
             .ok()?;
+
         let mut methods = HashMap::new();
         if !section.has_value("methods") {
             section.error(
@@ -84,6 +85,7 @@ impl JavaGateway {
                 "is missing: list the methods that callers may invoke",
             );
         }
+
         for entry in section.sections("methods") {
             let Some(method) = JavaMethod::read(&entry, protocol, &types) else {
                 continue;
@@ -96,6 +98,7 @@ impl JavaGateway {
                 entry.error("path", format!("another method also has the path {path}"));
             }
         }
+
         let forwarded = ["traceparent", "tracestate"]
             .into_iter()
             .chain(section.strings("forward_headers"));
@@ -168,16 +171,19 @@ impl JavaGateway {
                         index + 1
                     )));
                 }
+
                 let converted = self.check_classes(json, class).and_then(|()| {
                     to_value(json, Some(class), &self.types).map_err(invalid_request)
                 });
                 converted
                     .map_err(|failure| failure.with_context(format_args!("argument {}", index + 1)))
             });
+
         let attachments = self
             .forwarded_headers
             .iter()
             .filter_map(|name| Some((name.clone(), head.headers.text(name)?.into_owned())));
+
         let invocation = Invocation {
             method,
             arguments: arguments.collect::<Result<_, _>>()?,
@@ -206,6 +212,7 @@ impl JavaGateway {
                 )))
             }
         };
+
         match json {
             Json::Array(items) => match &items[..] {
                 // Jackson's form of a typed array.
@@ -269,6 +276,7 @@ fn has_shape_of_class(json: &Json, class: &str) -> bool {
         "Boolean",
         "Character",
     ];
+
     let is_primitive = !class.contains(['.', '[']);
     let is_simple = is_primitive
         || class
@@ -300,6 +308,7 @@ impl JavaMethod {
         let (name, declared) = parsed
             .map_err(|reason| section.error("method", reason))
             .ok()?;
+
         let parameter_types = match (
             declared,
             &types.overloads(interface_name(service), name)[..],
@@ -314,6 +323,7 @@ impl JavaMethod {
                 return None;
             }
         };
+
         let parameter_names: Vec<_> = section
             .strings("parameters")
             .into_iter()
@@ -325,6 +335,7 @@ impl JavaMethod {
                 format!("must have {} names", parameter_types.len()),
             );
         }
+
         let dubbo_option = |key| {
             (protocol == Protocol::Dubbo)
                 .then(|| section.text(key))
@@ -416,6 +427,7 @@ impl JavaMethod {
             }
             Some(argument) => vec![argument],
         };
+
         if arguments.len() != count {
             return Err(invalid_request(format!(
                 "{} takes {count} arguments, but the body has {}",

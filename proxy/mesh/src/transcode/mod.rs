@@ -67,6 +67,7 @@ impl TranscoderRules {
     pub(crate) fn read(section: &Section<'_>) -> Self {
         // MOSN can also transcode before routing. Routes here always match the HTTP request.
         section.accept_unused(&["trans"]);
+
         let rules = section.sections("rules");
         let rules = rules.iter().filter_map(|rule| {
             let matcher = rule.section_or_empty("matcher_config")?;
@@ -79,12 +80,14 @@ impl TranscoderRules {
                     format!("unknown matcher {other:?}: expected simpleMatcher"),
                 );
             }
+
             let header = matcher.section("config").and_then(|header| {
                 Some((
                     header.required_text("name")?.to_owned(),
                     header.required_text("value")?.to_owned(),
                 ))
             });
+
             let info = rule.section_or_empty("rule_info")?;
             info.accept_unused(&["description"]);
             let kind_for_protocol = match info.text("upstream_protocol") {
@@ -97,11 +100,13 @@ impl TranscoderRules {
                 .text("type")
                 .or(kind_for_protocol)
                 .or_else(|| info.required_text("type"))?;
+
             Some((
                 header,
                 Transcoder::read(kind, &info.section_or_empty("config")?)?,
             ))
         });
+
         let mut rules: Vec<_> = rules.collect();
         rules.extend(
             section
@@ -186,6 +191,7 @@ impl Transcoder {
         if head.is_websocket {
             return Err(invalid_request("a WebSocket cannot be converted"));
         }
+
         let (body, _) = body.collect(MESSAGE_BYTES_MAX).await?;
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         match self {

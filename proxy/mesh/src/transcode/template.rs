@@ -82,6 +82,7 @@ impl Template {
             }
             None => parts.len() == self.segments.len(),
         };
+
         // The segments after `**` are aligned with the end of the path.
         let position = |index: usize| match wildcard {
             Some(wildcard) if index > wildcard => index + parts.len() - self.segments.len(),

@@ -46,6 +46,7 @@ pub(super) fn find_host_function(name: &str) -> Option<HostFunction> {
             )
         },
         "proxy_set_buffer_bytes" => set_buffer,
+
         "proxy_get_header_map_size" => get_map_size,
         "proxy_get_header_map_pairs" => |host, call| {
             let headers = header_map(host, call.u32_argument(0));
@@ -70,6 +71,7 @@ pub(super) fn find_host_function(name: &str) -> Option<HostFunction> {
             let name = String::from_utf8_lossy(call.bytes_argument(1)?);
             header_map_mut(host, call.u32_argument(0)).map(|(headers, _)| headers.remove(&name))
         },
+
         "proxy_get_property" => |host, call| {
             call.return_bytes(
                 2,
@@ -82,6 +84,7 @@ pub(super) fn find_host_function(name: &str) -> Option<HostFunction> {
                 .properties
                 .set(call.bytes_argument(0)?, call.bytes_argument(2)?)
         },
+
         "proxy_continue_stream" => |host, call| resume_message(host, call.u32_argument(0)),
         "proxy_continue_request" => |host, _| resume_message(host, 0),
         "proxy_continue_response" => |host, _| resume_message(host, 1),
@@ -93,6 +96,7 @@ pub(super) fn find_host_function(name: &str) -> Option<HostFunction> {
                 ))
             })
         },
+
         "proxy_send_local_response" => send_local_response,
         "proxy_http_call" => start_http_callout,
         "proxy_get_shared_data" => |host, call| {
@@ -110,6 +114,7 @@ pub(super) fn find_host_function(name: &str) -> Option<HostFunction> {
                 call.u32_argument(4),
             )
         },
+
         "proxy_define_metric" => define_metric,
         "proxy_increment_metric" => increment_metric,
         "proxy_record_metric" => record_metric,
@@ -122,6 +127,7 @@ pub(super) fn find_host_function(name: &str) -> Option<HostFunction> {
                     .to_le_bytes(),
             )
         },
+
         "proxy_call_foreign_function" => |_, _| Err(Status::NOT_FOUND),
         // Routing happens after the filter, and a context is always deleted when its request ends.
         "proxy_clear_route_cache" | "proxy_done" | "emscripten_notify_memory_growth" => {
@@ -274,12 +280,14 @@ fn change_field(
         str::from_utf8(call.bytes_argument(1)?).map_err(|_| Status::BAD_ARGUMENT)?,
         call.bytes_argument(3)?,
     );
+
     let (headers, is_http) = header_map_mut(host, call.u32_argument(0))?;
     if headers.buffer_bytes() + name.len() + value.len() > MAP_BYTES_MAX
         || is_http && !http::is_settable_header(name.as_bytes(), value)
     {
         return Err(Status::BAD_ARGUMENT);
     }
+
     change(headers, name, value);
     Ok(())
 }
@@ -302,6 +310,7 @@ fn read_map(bytes: &[u8], is_http: bool) -> Result<Headers, Status> {
             return Some(Headers::default());
         };
         let (lengths, mut rest) = rest.split_at_checked(u32::from_le_bytes(*count) as usize * 8)?;
+
         let mut part = |length: [u8; 4]| {
             Some(
                 rest.split_off(..=u32::from_le_bytes(length) as usize)?
@@ -309,6 +318,7 @@ fn read_map(bytes: &[u8], is_http: bool) -> Result<Headers, Status> {
                     .1,
             )
         };
+
         let fields = lengths
             .as_chunks()
             .0
@@ -320,6 +330,7 @@ fn read_map(bytes: &[u8], is_http: bool) -> Result<Headers, Status> {
             })
             .collect()
     };
+
     (bytes.len() <= MAP_BYTES_MAX)
         .then(read)
         .flatten()
@@ -337,13 +348,16 @@ fn send_local_response(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), S
     let status = status
         .filter(|_| body.len() <= BODY_BYTES_MAX)
         .ok_or(Status::BAD_ARGUMENT)?;
+
     headers.retain(|name, _| !name.starts_with(b":"));
     if !body.is_empty() && headers.get("content-type").is_none() {
         headers.push("content-type", "text/plain");
     }
+
     // The body is the message of an RPC error.
     let text = String::from_utf8_lossy(&body[..body.len().min(1024)]).into_owned();
     let grpc_status = u8::try_from(call.u32_argument(7)).ok();
+
     if let Ok(stream) = host.stream() {
         stream.fail(Failure::local(
             status,
@@ -370,6 +384,7 @@ fn start_http_callout(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), St
         read_map(call.bytes_argument(2)?, true)?,
         call.bytes_argument(4)?,
     );
+
     let mut callout = match host.plugin.clusters.get(&*name) {
         Some(cluster) => {
             let head = RequestHead::new(hyper::Method::GET, "/", HttpVersion::One);
@@ -385,11 +400,13 @@ fn start_http_callout(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), St
         }
         None => return Err(Status::BAD_ARGUMENT),
     };
+
     if body.len() > BODY_BYTES_MAX
         || host.callouts_in_flight + host.effects.callouts.len() >= CALLOUTS_MAX
     {
         return Err(Status::INTERNAL_FAILURE);
     }
+
     // A URL determines the host and the path, because MOSN's modules may pass the request's own headers.
     let has_url = matches!(callout.destination, Destination::Origin(_));
     let is_ignored = |name: &[u8]| {
@@ -399,6 +416,7 @@ fn start_http_callout(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), St
     headers.retain(|name, _| !is_ignored(name));
     http::apply_to_request(&headers, &mut callout.head);
     callout.body = body.to_vec().into();
+
     host.next_token = host.next_token.wrapping_add(1);
     host.effects
         .callouts

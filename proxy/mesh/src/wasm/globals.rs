@@ -13,10 +13,14 @@ const GLOBAL_EXPORT: u8 = 3;
 pub(super) fn export_all(module: &[u8]) -> Option<Vec<u8>> {
     let (header, mut rest) = module.split_at_checked(HEADER_BYTES)?;
     let (mut out, mut global_count) = (header.to_vec(), 0);
+
     while let Some(&id) = rest.split_off_first() {
         let size = read_leb128(&mut rest)?;
         let mut content = rest.split_off(..size)?;
         let mut section = Vec::new();
+
+        // The global section precedes the export section, so the number of globals is known in
+        // time.
         if id == GLOBAL_SECTION {
             global_count = read_leb128(&mut { content }).filter(|count| *count <= size)?;
         } else if id == EXPORT_SECTION {
@@ -28,11 +32,13 @@ pub(super) fn export_all(module: &[u8]) -> Option<Vec<u8>> {
                 write_leb128(&mut section, index);
             }
         }
+
         section.extend_from_slice(content);
         out.push(id);
         write_leb128(&mut out, section.len());
         out.append(&mut section);
     }
+
     Some(out)
 }
 

@@ -109,6 +109,7 @@ impl Host {
                 message[..message.len().min(BYTES_MAX)].trim_ascii_end(),
             ))
         };
+
         let plugin = &self.plugin.program.name;
         match level {
             _ if self.is_validating => self.last_log = Some(text()),

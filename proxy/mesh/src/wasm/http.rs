@@ -22,6 +22,7 @@ pub(crate) async fn filter_request(
         (":method", head.method.as_str().as_bytes()),
         (":scheme", scheme.as_bytes()),
     ];
+
     if let Some(changed_headers) = filter_message(
         stream,
         Side::Request,
@@ -44,6 +45,7 @@ pub(crate) async fn filter_response(
         response_map(response.status, &response.headers),
         response.status == 101,
     );
+
     if let Some(changed_headers) = filter_message(
         stream,
         Side::Response,
@@ -59,6 +61,7 @@ pub(crate) async fn filter_response(
         {
             (response.status, response.reason) = (status as u16, None);
         }
+
         response.headers = changed_headers
             .iter()
             .filter(|(name, _)| !name.starts_with(b":"))
@@ -90,6 +93,7 @@ fn build_header_map(pseudo_headers: &[(&str, &[u8])], headers: &Headers) -> Head
         headers.len() + SPARE_FIELDS,
         headers.buffer_bytes() + 32 * SPARE_FIELDS,
     );
+
     pseudo_headers
         .iter()
         .for_each(|(name, value)| map.push(name, value));
@@ -97,6 +101,7 @@ fn build_header_map(pseudo_headers: &[(&str, &[u8])], headers: &Headers) -> Head
         .iter()
         .filter(|(name, _)| !name.eq_ignore_ascii_case(b"host"));
     other_headers.for_each(|(name, value)| map.push_lowercase(name, value));
+
     map
 }
 
@@ -115,6 +120,7 @@ pub(super) fn apply_to_request(map: &Headers, head: &mut RequestHead) {
     if let Some(target) = map.text(":path") {
         head.target = target.into_owned();
     }
+
     let host = map
         .get("host")
         .or(map.get(":authority"))
@@ -123,6 +129,7 @@ pub(super) fn apply_to_request(map: &Headers, head: &mut RequestHead) {
     let other_headers = map
         .iter()
         .filter(|(name, _)| !name.starts_with(b":") && !name.eq_ignore_ascii_case(b"host"));
+
     let mut headers = Headers::with_capacity(map.len(), map.buffer_bytes());
     host.map(|host| (&b"host"[..], host))
         .into_iter()

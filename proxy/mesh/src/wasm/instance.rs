@@ -56,12 +56,14 @@ impl Instances {
             }
             retired.push(Rc::downgrade(&current.swap_remove(index).1));
         }
+
         let sandbox = Sandbox::start(Host::new(plugin.clone()))?;
         let instance = Rc::new(Instance {
             sandbox: RefCell::new(sandbox),
             last_context: Cell::new(0),
             timer: Cell::new(None),
         });
+
         let effects = instance.with_host(|host| std::mem::take(&mut host.effects));
         instance.apply_effects(effects);
         current.push((plugin.clone(), instance.clone()));
@@ -78,6 +80,7 @@ impl Instances {
         let instance = self
             .get_or_start(plugin)
             .map_err(|reason| report_failure(plugin, Some(&properties), &reason))?;
+
         let id = instance.with_host(|host| {
             let mut ids = std::iter::successors(Some(instance.last_context.get()), |id| {
                 Some(id.wrapping_add(1) & i32::MAX as u32)
@@ -98,6 +101,7 @@ impl Instances {
             id
         });
         instance.last_context.set(id);
+
         if instance
             .call(
                 id,
@@ -112,6 +116,7 @@ impl Instances {
                 failure.unwrap_or(Failure::new(Cause::Internal, "a WebAssembly filter failed"))
             );
         }
+
         Ok(Rc::new(Stream::new(instance, id)))
     }
 }
@@ -123,11 +128,13 @@ fn report_failure(plugin: &Plugin, request: Option<&Properties>, reason: &str) -
         reason,
         "a WebAssembly filter failed"
     );
+
     if let Some(request) = request {
         request
             .metrics
             .add(Worker::current().index, Counter::WasmFailed, 1);
     }
+
     Failure::new(
         Cause::Internal,
         format!("a WebAssembly filter failed in {reason}"),
@@ -165,6 +172,7 @@ impl Instance {
         let mut sandbox = self.sandbox.borrow_mut();
         sandbox.host().context = context;
         let result = sandbox.call(callback, arguments, body_bytes);
+
         let host = sandbox.host();
         let effects = std::mem::take(&mut host.effects);
         let result = result.map_err(|reason| {
@@ -180,6 +188,7 @@ impl Instance {
             }
             Trapped
         })?;
+
         drop(sandbox);
         self.apply_effects(effects);
         Ok(result)
@@ -201,6 +210,7 @@ impl Instance {
 async fn run_tick_timer(instance: Weak<Instance>, period: Duration) {
     let mut ticks = interval_at(Instant::now() + period, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         ticks.tick().await;
         let Some(instance) = instance.upgrade() else {
@@ -229,6 +239,7 @@ async fn run_callout(instance: Weak<Instance>, token: u32, context: u32, callout
             BufferedResponse::default()
         }
     };
+
     let Some(instance) = instance.upgrade() else {
         return;
     };
@@ -238,10 +249,12 @@ async fn run_callout(instance: Weak<Instance>, token: u32, context: u32, callout
         response.trailers.len(),
     ]
     .map(|size| size as u32);
+
     let root = instance.with_host(|host| {
         (host.callout_response, host.callouts_in_flight) = (response, host.callouts_in_flight - 1);
         host.plugin.root_context
     });
+
     let _ = instance.call(
         context,
         Callback::CalloutResponse,

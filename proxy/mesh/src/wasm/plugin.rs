@@ -87,6 +87,7 @@ impl Plugins {
             }),
             None => Program::read(section, None),
         };
+
         section.accept_unused(&["instance_num"]);
         let root_context = section
             .number("root_context_id")
@@ -95,6 +96,7 @@ impl Plugins {
         let root_id = section.text("root_id").unwrap_or_default().to_owned();
         let configuration =
             read_configuration(section).unwrap_or_else(|| read_string_pairs(section));
+
         let plugin = Arc::new(Plugin {
             program: program?,
             root_context,
@@ -102,6 +104,7 @@ impl Plugins {
             configuration,
             clusters: clusters.clone(),
         });
+
         if let Err(error) = Sandbox::start(Host::for_validation(plugin.clone())) {
             section.error(
                 "",
@@ -109,6 +112,7 @@ impl Plugins {
             );
             return None;
         }
+
         self.used.borrow_mut().push(plugin.clone());
         Some(plugin)
     }
@@ -137,6 +141,7 @@ fn read_string_pairs(section: &Section<'_>) -> Vec<u8> {
             None
         }
     });
+
     let (pairs, mut bytes): (Headers, _) = (pairs.collect(), Vec::new());
     if pairs.len() > 0 {
         abi::write_map(&mut bytes, &pairs);
@@ -150,6 +155,7 @@ impl Program {
         outer.accept_unused(&["instance_num"]);
         let section = outer.section_or_empty("vm_config")?;
         section.accept_unused(&["engine", "cpu", "mem"]);
+
         let fuel = section.number("fuel").filter(|fuel| *fuel > 0);
         let memory_mib = section
             .number::<u16>("memory_mib")
@@ -159,6 +165,7 @@ impl Program {
             read_configuration(&section).unwrap_or_default(),
             section.text("vm_id"),
         );
+
         let path = section.required_text("path")?;
         let bytes = read_file(path).map_err(|error| error.to_string());
         let fuel = Fuel::for_module(bytes.as_deref().unwrap_or_default(), fuel);
@@ -167,6 +174,7 @@ impl Program {
         let (linker, module) = linked
             .map_err(|error| section.error("path", format!("{path}: {error}")))
             .ok()?;
+
         let name = id.or(name).unwrap_or(path).to_owned();
         Some(Arc::new(Self {
             name,
@@ -183,6 +191,7 @@ fn compile_module(bytes: &[u8]) -> Result<Module, String> {
     if !bytes.starts_with(b"\0asm") {
         return Err("not a binary WebAssembly module".to_owned());
     }
+
     let mut config = Config::default();
     // Lazy compilation would charge its fuel to the first request.
     config
@@ -190,9 +199,11 @@ fn compile_module(bytes: &[u8]) -> Result<Module, String> {
         .compilation_mode(CompilationMode::Eager)
         .wasm_multi_memory(false)
         .ignore_custom_sections(true);
+
     let bytes = globals::export_all(bytes).ok_or("the module is truncated or malformed")?;
     let module = Module::new(&Engine::new(&config), bytes)
         .map_err(|error| format!("invalid module: {error}"))?;
+
     if !ABI_VERSIONS
         .iter()
         .any(|name| module.get_export(name).is_some())
@@ -210,6 +221,7 @@ fn compile_module(bytes: &[u8]) -> Result<Module, String> {
 fn link_imports(module: &Module, section: &Section<'_>) -> Result<Linker<StoreData>, String> {
     let mut linker = Linker::new(module.engine());
     linker.allow_shadowing(true);
+
     for import in module.imports() {
         let (namespace, name) = (import.module(), import.name());
         let function = match (namespace, abi::find_host_function(name)) {
@@ -221,11 +233,13 @@ fn link_imports(module: &Module, section: &Section<'_>) -> Result<Linker<StoreDa
             ("env", function) => function,
             _ => None,
         };
+
         let (Some(function), ExternType::Func(signature)) = (function, import.ty()) else {
             return Err(format!(
                 "the module imports {namespace}.{name}, which is not part of proxy-wasm"
             ));
         };
+
         let defined = linker.func_new(
             namespace,
             name,
@@ -236,5 +250,6 @@ fn link_imports(module: &Module, section: &Section<'_>) -> Result<Linker<StoreDa
         );
         defined.map_err(|error| error.to_string())?;
     }
+
     Ok(linker)
 }

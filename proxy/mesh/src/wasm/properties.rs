@@ -42,6 +42,7 @@ impl Properties {
             "Http2" => "HTTP/2",
             other => crate::rpc::codec_by_name(other).map_or("", |codec| codec.name()),
         };
+
         Self {
             is_http: !request.is_rpc_call(),
             metrics: listener.metrics.clone(),
@@ -75,6 +76,7 @@ pub(super) fn read_property(host: &Host, path: &[u8]) -> Option<Vec<u8>> {
         .trim_end_matches('\0')
         .split('\0')
         .collect();
+
     match parts[..] {
         ["plugin_name" | "plugin_vm_id"] => Some(host.plugin.program.name.clone().into()),
         ["plugin_root_id"] => Some(host.plugin.root_id.clone().into()),
@@ -97,6 +99,7 @@ fn read_stream_property(stream: &StreamState, path: &[&str]) -> Option<Vec<u8>> 
             .get(":path")
             .map(|target| target.splitn(2, |byte| *byte == b'?'))
     };
+
     match *path {
         ["request", "path"] => header(":path"),
         ["request", "url_path"] => target()?.next().map(<[u8]>::to_vec),

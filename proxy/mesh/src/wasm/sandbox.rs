@@ -201,6 +201,8 @@ pub(super) fn call_host(
         data.replaying.unwrap_or(data.journal.steps.len()),
         HOST_CALL_FUEL,
     );
+
+    // A replay skips the host function and applies only the steps that the journal has recorded.
     if data.replaying.is_none() {
         let to_u64 = |value: &Val| {
             value
@@ -210,6 +212,7 @@ pub(super) fn call_host(
         };
         let arguments =
             std::array::from_fn(|index| arguments.get(index).and_then(to_u64).unwrap_or(0));
+
         let journal_bytes_before = data.journal.bytes.len();
         let mut call = HostCall {
             arguments,
@@ -220,12 +223,14 @@ pub(super) fn call_host(
         let status = function(&mut data.host, &mut call)
             .err()
             .unwrap_or(Status(0));
+
         fuel += (call.bytes_read.get() + call.journal.bytes.len() - journal_bytes_before) as u64;
         data.journal.steps.push(JournalStep::Return(status));
         if data.journal.size() > JOURNAL_BYTES + 2 * data.host.plugin.program.memory_bytes_max {
             return Err(TrapCode::OutOfFuel.into());
         }
     }
+
     let count = data
         .journal
         .steps
@@ -235,11 +240,13 @@ pub(super) fn call_host(
     let last_step = first_step + count.ok_or_else(|| Error::new("the replay has diverged"))?;
     // The allocator may call the host itself. Its steps follow those of this call.
     data.replaying = data.replaying.map(|_| last_step + 1);
+
     let fuel_left = caller
         .get_fuel()?
         .checked_sub(fuel)
         .ok_or(TrapCode::OutOfFuel)?;
     caller.set_fuel(fuel_left)?;
+
     for index in first_step..=last_step {
         let (address, bytes) = match caller.data().journal.steps[index].clone() {
             JournalStep::Write { address, bytes } => (address, bytes),
@@ -255,6 +262,7 @@ pub(super) fn call_host(
                 if address == 0 && !bytes.is_empty() {
                     return Err(TrapCode::GrowthOperationLimited.into());
                 }
+
                 memory.write(&mut caller, out[0] as usize, &address.to_le_bytes())?;
                 memory.write(
                     &mut caller,
@@ -273,6 +281,7 @@ pub(super) fn call_host(
             }
             JournalStep::Call(..) => return Err(Error::new("the replay has diverged")),
         };
+
         let (memory, data) = memory.data_and_store_mut(&mut caller);
         let target = memory
             .get_mut(address as usize..address as usize + bytes.len())
@@ -305,9 +314,11 @@ impl Guest {
             limits: limits.trap_on_grow_failure(true).build(),
             exports: None,
         };
+
         let mut store = Store::new(program.module.engine(), data);
         store.limiter(|data| &mut data.limits);
         store.set_fuel(program.fuel.for_start())?;
+
         let instance = program
             .linker
             .instantiate_and_start(&mut store, &program.module)?;
@@ -318,6 +329,7 @@ impl Guest {
             .into_iter()
             .find_map(|name| instance.get_typed_func(&store, name).ok());
         store.data_mut().exports = Some((memory, allocator));
+
         let globals = (0..).map_while(|index| {
             instance.get_global(&store, &format!("{}{index}", globals::EXPORT_NAME_PREFIX))
         });
@@ -326,6 +338,7 @@ impl Guest {
                 global.ty(&store).mutability().is_mut() && global.ty(&store).content().is_num()
             })
             .collect();
+
         let callbacks = EXPORTS.map(|name| {
             instance.get_func(&store, name).map(|function| {
                 (
@@ -335,6 +348,7 @@ impl Guest {
                 )
             })
         });
+
         Ok(Self {
             store,
             memory,
@@ -379,6 +393,7 @@ impl Sandbox {
             plugin.root_context,
             guest.callbacks[Callback::Initialize as usize].is_some(),
         );
+
         let entry: &[_] = if is_reactor {
             &[Callback::Initialize, Callback::Main]
         } else {
@@ -389,6 +404,7 @@ impl Sandbox {
             (Callback::VmStart, root, plugin.program.configuration.len()),
             (Callback::Configure, root, plugin.configuration.len()),
         ];
+
         for (callback, context, size) in entry.iter().map(|entry| (*entry, 0, 0)).chain(steps) {
             guest.store.data_mut().host.is_configuring = callback == Callback::Configure;
             let reason = match guest.run(callback, [context, size as u32, 0, 0, 0]) {
@@ -400,6 +416,7 @@ impl Sandbox {
                 }
                 _ => continue,
             };
+
             let logged = guest
                 .store
                 .data()
@@ -413,6 +430,7 @@ impl Sandbox {
                 logged.collect::<String>()
             ));
         }
+
         let mut sandbox = Self {
             guest,
             checkpoint: Default::default(),
@@ -443,6 +461,7 @@ impl Sandbox {
         if self.is_broken {
             return Err("the instance has failed".to_owned());
         }
+
         let store = &mut self.guest.store;
         let fuel = store
             .data()
@@ -451,12 +470,14 @@ impl Sandbox {
             .program
             .fuel
             .for_callback(body_bytes);
+
         let steps = &mut store.data_mut().journal.steps;
         let steps_before_call = steps.len();
         steps.push(JournalStep::Call(callback, arguments));
         let result = store
             .set_fuel(fuel)
             .and_then(|()| self.guest.run(callback, arguments));
+
         let store = &mut self.guest.store;
         let (fuel_left, memory_bytes) = (
             store.get_fuel().unwrap_or(0),
@@ -464,6 +485,7 @@ impl Sandbox {
         );
         let journal = &mut store.data_mut().journal;
         journal.fuel_used += fuel - fuel_left;
+
         if let Err(error) = &result {
             journal.steps.truncate(steps_before_call);
             self.is_exhausted |= error.as_trap_code() == Some(TrapCode::GrowthOperationLimited);
@@ -473,6 +495,7 @@ impl Sandbox {
         {
             self.save_checkpoint();
         }
+
         result
             .map_err(|error| format!("{}: {}", EXPORTS[callback as usize], describe_error(&error)))
     }
@@ -487,6 +510,7 @@ impl Sandbox {
         } = &mut self.guest;
         memory.data(&*store).clone_into(&mut self.checkpoint.0);
         self.checkpoint.1 = globals.iter().map(|global| global.get(&*store)).collect();
+
         let journal = &mut store.data_mut().journal;
         journal.fuel_used = 0;
         journal.steps.clear();
@@ -498,6 +522,7 @@ impl Sandbox {
     /// memory cannot shrink.
     fn restore_checkpoint(&mut self) -> Result<(), Error> {
         let mut guest = Guest::new(Host::for_validation(self.host().plugin.clone()))?;
+
         let missing_bytes = self
             .checkpoint
             .0
@@ -512,9 +537,11 @@ impl Sandbox {
         for (global, value) in guest.globals.iter().zip(&self.checkpoint.1) {
             global.set(&mut guest.store, value.clone())?;
         }
+
         let journal = std::mem::take(&mut self.guest.store.data_mut().journal);
         guest.store.set_fuel(journal.fuel_used.saturating_mul(2))?;
         guest.store.data_mut().journal = journal;
+
         let mut next_step = 0;
         while let Some(step) = guest.store.data().journal.steps.get(next_step) {
             let JournalStep::Call(callback, arguments) = *step else {
@@ -529,6 +556,7 @@ impl Sandbox {
                 .take()
                 .unwrap_or(usize::MAX);
         }
+
         std::mem::swap(&mut guest.store.data_mut().host, self.host());
         self.guest = guest;
         self.save_checkpoint();

@@ -74,6 +74,7 @@ impl SharedPluginState {
         if version != 0 && old.is_some_and(|(_, current)| *current != version) {
             return Err(Status::CAS_MISMATCH);
         }
+
         let size = |value: &[u8]| {
             if value.is_empty() {
                 0
@@ -85,6 +86,7 @@ impl SharedPluginState {
         if bytes > DATA_BYTES_MAX {
             return Err(Status::INTERNAL_FAILURE);
         }
+
         (data.bytes, data.last_version) = (bytes, data.last_version.wrapping_add(1).max(1));
         if value.is_empty() {
             data.values.remove(key);
@@ -105,6 +107,7 @@ impl SharedPluginState {
             }
         });
         let name = format!("wasm_{}", name.collect::<String>());
+
         let Metrics { all, by_name } = &mut *lock_ignoring_poison(&self.metrics);
         match by_name.get(&name) {
             Some(&id) if all[id as usize].kind == kind => Ok(id),
@@ -148,6 +151,7 @@ pub(crate) fn write_metrics(out: &mut Text) {
                 &metrics.all[id as usize],
                 families.entry(name.clone()).or_default(),
             );
+
             if text.0.is_empty() {
                 text.head(
                     name,
@@ -155,6 +159,7 @@ pub(crate) fn write_metrics(out: &mut Text) {
                     "Defined by a WebAssembly filter.",
                 );
             }
+
             match metric.kind {
                 MetricKind::Counter => text.integer_sample(name, &labels, metric.value),
                 MetricKind::Gauge => text.sample(name, &labels, metric.value as i64 as f64),
@@ -165,5 +170,6 @@ pub(crate) fn write_metrics(out: &mut Text) {
             }
         }
     }
+
     out.0.extend(families.into_values().map(|text| text.0));
 }

@@ -62,6 +62,7 @@ impl Stream {
     ) {
         let is_skipped = self.with_state(|state| state.has_trapped || state.failure.is_some());
         self.with_message(side, |message| message.may_continue = false);
+
         let call = || {
             self.instance.call(
                 self.id,
@@ -109,6 +110,7 @@ impl Stream {
             is_last,
             0,
         );
+
         timeout(PAUSE_TIMEOUT, poll_fn(|cx| self.poll_continue(side, cx)))
             .await
             .map_err(|_| paused_too_long())?
@@ -136,6 +138,7 @@ impl Stream {
             has_trailers: false,
         };
         *body = Body::streaming(filtered, length);
+
         // A declared length goes out with the headers, so those wait until it is known whether the module
         // changes the body. The headers of an open-ended stream do not wait.
         let first_chunk = poll_fn(|cx| match body.poll_first(cx) {
@@ -145,6 +148,7 @@ impl Stream {
         timeout(PAUSE_TIMEOUT, first_chunk)
             .await
             .unwrap_or(Ok(()))?;
+
         if self.with_message(side, |message| {
             message.has_resized_body || message.headers.get("content-length").is_none()
         }) {
@@ -197,6 +201,7 @@ impl FilteredBody {
         if is_last {
             self.stage = Stage::Ended(None);
         }
+
         let data = match chunk {
             Some(Chunk::Trailers(trailers)) => {
                 let count = trailers.len();
@@ -214,6 +219,7 @@ impl FilteredBody {
             Some(Chunk::Data(data)) => data,
             None => bytes::Bytes::new(),
         };
+
         let size = stream.with_message(side, |message| {
             message.body.extend_from_slice(&data);
             message.body.len()
@@ -229,6 +235,7 @@ impl FilteredBody {
                 format!("a WebAssembly filter holds more than {BODY_BYTES_MAX} bytes of the body"),
             ));
         }
+
         stream.run_callback(
             side,
             [Callback::RequestBody, Callback::ResponseBody],
@@ -257,6 +264,7 @@ impl BodySource for FilteredBody {
                     .then(trailers)
                     .map(Chunk::Trailers)));
             }
+
             if self.stream.poll_continue(self.side, cx)?.is_ready() {
                 if matches!(self.stage, Stage::Ended(_)) {
                     self.stage = Stage::Released;

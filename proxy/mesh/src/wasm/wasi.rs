@@ -38,12 +38,14 @@ fn fd_write(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
         2 => 4,
         _ => return Err(BAD_DESCRIPTOR),
     };
+
     let (iovec_words, _) = call
         .read(
             call.u32_argument(1),
             8 * call.u32_argument(2).min(BUFFERS_MAX),
         )?
         .as_chunks::<4>();
+
     let mut written = 0u32;
     for buffer in iovec_words.chunks_exact(2) {
         let bytes = call.read(u32::from_le_bytes(buffer[0]), u32::from_le_bytes(buffer[1]))?;
@@ -52,6 +54,7 @@ fn fd_write(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
             host.log(level, bytes);
         }
     }
+
     call.write(3, &written.to_le_bytes())
 }
 

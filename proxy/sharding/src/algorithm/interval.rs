@@ -55,11 +55,13 @@ impl Interval {
         if time < self.from {
             return None;
         }
+
         let length = match self.unit {
             // Use the shortest possible month. The loop below corrects an overestimated index.
             Unit::Months(months) => months * 28 * 86_400,
             Unit::Seconds(seconds) => seconds,
         };
+
         let elapsed_seconds = time.duration_since(self.from).as_secs();
         let mut index = elapsed_seconds / length.checked_mul(self.amount)?;
         while index > 0 && self.interval_start(index).is_none_or(|start| start > time) {
@@ -101,6 +103,7 @@ impl Interval {
         high: Bound<&Key>,
     ) -> Result<Vec<bool>, String> {
         let mut selected = vec![false; targets.len()];
+
         let first = match low {
             Bound::Included(key) | Bound::Excluded(key) => {
                 self.interval_index(self.parse_key(key)?).unwrap_or(0)
@@ -112,6 +115,7 @@ impl Interval {
             Bound::Excluded(key) => Some((self.parse_key(key)?, false)),
             Bound::Unbounded => None,
         };
+
         for index in first.. {
             let Some(start) = self.interval_start(index) else {
                 break;
@@ -126,11 +130,13 @@ impl Interval {
             if index - first > INTERVALS_MAX {
                 return Ok(vec![true; targets.len()]);
             }
+
             let suffix = self.suffix.format(start);
             for (position, target) in targets.iter().enumerate() {
                 selected[position] |= target.ends_with(&suffix);
             }
         }
+
         Ok(selected)
     }
 }

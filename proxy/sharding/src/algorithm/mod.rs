@@ -57,12 +57,14 @@ impl NamingScheme {
         let Some(first) = names.first() else {
             return Self::default();
         };
+
         let logical_prefix = first
             .get(..logical.len())
             .filter(|logical_prefix| logical_prefix.eq_ignore_ascii_case(logical));
         let fixed_length = logical_prefix.map_or(0, str::len);
         let rest = first[fixed_length..].trim_end_matches(|letter: char| letter.is_ascii_digit());
         let prefix = first[..fixed_length + rest.len()].to_owned();
+
         let lengths = names
             .iter()
             .map(|name| name.len().saturating_sub(prefix.len()));
@@ -117,12 +119,14 @@ impl Algorithm {
                 .position(|target| target.eq_ignore_ascii_case(&name));
             return Ok(position);
         }
+
         let Some((_, key)) = keys.first() else {
             return Err("the shard key value is missing".to_owned());
         };
         if let Self::Interval(interval) = self {
             return interval.target_for_key(targets, key);
         }
+
         let mut number = self.partition(key)?.to_string();
         if let Self::Modulo { padding, .. } = self {
             let padding = *padding;
@@ -143,6 +147,7 @@ impl Algorithm {
             Bound::Included(key) | Bound::Excluded(key) => self.partition(key).map(Some),
             Bound::Unbounded => Ok(None),
         };
+
         let numbers: Vec<u64> = match self {
             Self::Interval(interval) => return interval.targets_for_range(targets, low, high),
             Self::Inline(_) | Self::HashModulo { .. } => return Ok(vec![true; targets.len()]),
@@ -168,6 +173,7 @@ impl Algorithm {
                     .collect()
             }
         };
+
         let mut selected = vec![false; targets.len()];
         for number in numbers {
             let mut number = number.to_string();
@@ -233,11 +239,13 @@ fn modulo_key(key: &Key, cut: (usize, usize)) -> Result<i128, String> {
             .long_value()
             .map_or_else(whole_text, |value| Ok(i128::from(value)));
     }
+
     let units: Vec<u16> = key.to_string().encode_utf16().collect();
     let end = units.len().saturating_sub(cut.1);
     let part = units.get(cut.0..end).filter(|part| !part.is_empty());
     let part =
         part.ok_or_else(|| format!("'{key}' is too short for start-offset and stop-offset"))?;
+
     let text = String::from_utf16_lossy(part);
     text.parse()
         .map_err(|_| format!("'{text}' is not an integer"))

@@ -22,6 +22,7 @@ impl DateTimePattern {
     pub(super) fn read(text: &str) -> Result<Self, String> {
         let mut parts: Vec<PatternPart> = Vec::new();
         let mut is_quoted = false;
+
         for letter in text.chars() {
             match letter {
                 '\'' => is_quoted = !is_quoted,
@@ -39,6 +40,7 @@ impl DateTimePattern {
                 }
             }
         }
+
         Ok(Self {
             text: text.to_owned(),
             parts,
@@ -63,6 +65,7 @@ impl DateTimePattern {
         } else {
             None
         };
+
         let pattern = truncated.as_ref().unwrap_or(self);
         if ['H', 'd', 'M']
             .iter()
@@ -70,6 +73,7 @@ impl DateTimePattern {
         {
             return None;
         }
+
         let (mut year, mut month, mut day) = (1970i16, 1i8, 1i8);
         let (mut hour, mut minute, mut second, mut nanos) = (0i8, 0i8, 0i8, 0i32);
         let mut rest = &*value;
@@ -94,6 +98,7 @@ impl DateTimePattern {
                 }
             }
         }
+
         if !rest.is_empty() {
             return None;
         }
@@ -102,6 +107,7 @@ impl DateTimePattern {
 
     pub(super) fn format(&self, time: DateTime) -> String {
         let mut text = String::new();
+
         for part in &self.parts {
             let (number, count) = match part {
                 PatternPart::Text(letter) => {
@@ -128,6 +134,7 @@ impl DateTimePattern {
             };
             text.push_str(&format!("{number:0count$}"));
         }
+
         text
     }
 }

@@ -76,6 +76,7 @@ impl Algorithm {
                 "CLASS_BASED: {class} is Java code and cannot run in Diwan; use an INLINE expression instead"
             ));
         }
+
         let allowed = PROPERTIES.iter().find(|(name, _)| *name == kind);
         let (_, allowed) = allowed.ok_or_else(|| format!("unknown algorithm type {kind}"))?;
         if let Some((name, _)) = properties
@@ -84,6 +85,7 @@ impl Algorithm {
         {
             return Err(format!("{kind} has no property {name}"));
         }
+
         let number =
             |name: &str, default: Option<i64>| match (find_property(properties, name), default) {
                 (Some(text), _) => text
@@ -105,6 +107,7 @@ impl Algorithm {
             parse_datetime_key(&Key::Text(value.to_owned()))
                 .ok_or_else(|| format!("{name}: '{value}' is not a valid datetime"))
         };
+
         match &*kind {
             "MOD" | "HASH_MOD" => {
                 let count = u32::try_from(positive("sharding-count", None)?)
@@ -112,6 +115,7 @@ impl Algorithm {
                 if kind == "HASH_MOD" {
                     return Ok(Self::HashModulo { count });
                 }
+
                 let offset = |name: &str| {
                     usize::try_from(number(name, Some(0))?)
                         .map_err(|_| format!("{name} must not be negative"))
@@ -126,6 +130,7 @@ impl Algorithm {
                     padding,
                 })
             }
+
             "VOLUME_RANGE" => {
                 let (low, high) = (number("range-lower", None)?, number("range-upper", None)?);
                 let volume = positive("sharding-volume", None)?;
@@ -135,11 +140,13 @@ impl Algorithm {
                 if count > PARTITIONS_MAX {
                     return Err(format!("the range needs too many tables ({count})"));
                 }
+
                 let mut boundaries: Vec<i64> =
                     (0..count).map(|index| low + index * volume).collect();
                 boundaries.push(high);
                 Ok(Self::Boundaries(boundaries))
             }
+
             "BOUNDARY_RANGE" => {
                 let parts = text("sharding-ranges")?.split(',').map(str::trim);
                 let boundaries: Result<Vec<i64>, _> = parts
@@ -153,6 +160,7 @@ impl Algorithm {
                 boundaries.dedup();
                 Ok(Self::Boundaries(boundaries))
             }
+
             "AUTO_INTERVAL" => {
                 let (from, to) = (time("datetime-lower")?, time("datetime-upper")?);
                 let seconds = positive("sharding-seconds", None)?;
@@ -171,6 +179,7 @@ impl Algorithm {
                     )),
                 }
             }
+
             "INTERVAL" => {
                 let pattern = DateTimePattern::read(text("datetime-pattern")?)?;
                 let time = |name: &str| match find_property(properties, name) {
@@ -182,6 +191,7 @@ impl Algorithm {
                     }
                     None => Ok(None),
                 };
+
                 let unit = find_property(properties, "datetime-interval-unit").unwrap_or("DAYS");
                 let unit = match &*unit.to_ascii_uppercase() {
                     "SECONDS" => Unit::Seconds(1),
@@ -195,6 +205,7 @@ impl Algorithm {
                     "DECADES" => Unit::Months(120),
                     unit => return Err(format!("datetime-interval-unit: unknown unit {unit}")),
                 };
+
                 Ok(Self::Interval(Box::new(Interval {
                     from: time("datetime-lower")?.ok_or("INTERVAL needs datetime-lower")?,
                     to: time("datetime-upper")?,
@@ -204,6 +215,7 @@ impl Algorithm {
                     pattern,
                 })))
             }
+
             "HINT_INLINE" => {
                 let expression =
                     find_property(properties, "algorithm-expression").unwrap_or("${value}");

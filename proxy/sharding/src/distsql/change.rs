@@ -88,6 +88,7 @@ impl RuleChange {
         if sources.get(&unit.name).is_some() {
             return self.reject_duplicate("storage unit", &unit.name);
         }
+
         let url = if let Some(url) = unit.find_child("URL") {
             unit.check_children("URL USER PASSWORD PROPERTIES")?;
             url.required_value()?.to_owned()
@@ -116,6 +117,7 @@ impl RuleChange {
         let existing = ["tables", "autoTables"]
             .into_iter()
             .find_map(|section| Some((section, rule.get(section)?.get(name)?.clone())));
+
         let (former_section, mut table) = match (existing, self.operation) {
             (Some(existing), Operation::AlterRule) => existing,
             (Some(_), _) => return self.reject_duplicate("sharding table rule", name),
@@ -130,6 +132,7 @@ impl RuleChange {
             }
             (None, _) => ("", new_node(Value::Null)),
         };
+
         let former_epoch = key_epoch(&table, rule);
         TABLE_KEYS
             .iter()
@@ -299,6 +302,7 @@ fn add_algorithm(
     let base = format!("{prefix}_{kind}").to_lowercase();
     let numbered =
         (2..map_entries(Some(algorithms)).len() + 2).map(|number| format!("{base}_{number}"));
+
     let is_usable = |name: &String| {
         algorithms
             .get(name)

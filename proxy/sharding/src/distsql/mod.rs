@@ -54,6 +54,7 @@ fn first_word(mut sql: &[u8]) -> &[u8] {
                     .unwrap_or_default();
             }
         };
+
         let end = sql
             .windows(terminator.len())
             .position(|text| text == terminator);
@@ -75,6 +76,7 @@ impl DistSql {
         {
             return Ok(None);
         }
+
         let Ok(lexed) = Lexed::read(sql, context) else {
             return Ok(None);
         };

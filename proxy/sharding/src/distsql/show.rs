@@ -105,6 +105,7 @@ fn describe_strategy(rule: &Node, strategy: Option<&Node>) -> [String; 4] {
         rule.get("shardingAlgorithms"),
         node.get("shardingAlgorithmName"),
     );
+
     [
         kind.to_ascii_uppercase(),
         scalar_text(columns),

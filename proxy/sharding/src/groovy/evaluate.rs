@@ -54,11 +54,13 @@ impl Expression {
             Self::Binary("||", left, right) => Ok(Value::Bool(
                 is_true(&left.evaluate(variables)?) || is_true(&right.evaluate(variables)?),
             )),
+
             Self::Binary(operator, left, right) => apply_binary_operator(
                 operator,
                 left.evaluate(variables)?,
                 right.evaluate(variables)?,
             ),
+
             Self::Choice(condition, left, right) => {
                 if is_true(&condition.evaluate(variables)?) {
                     left.evaluate(variables)
@@ -66,6 +68,7 @@ impl Expression {
                     right.evaluate(variables)
                 }
             }
+
             Self::Collect(list, name, body) => {
                 let Value::List(items) = list.evaluate(variables)? else {
                     return Err("collect needs a list or a range".to_owned());
@@ -75,10 +78,13 @@ impl Expression {
                     let Value::Key(key) = item else {
                         return Err(format!("collect cannot be applied to {item}"));
                     };
+
                     // A closure that contained another one could run for a very long time.
                     if variables.iter().any(|(outer, _)| outer.is_empty()) {
                         return Err("collect cannot be nested".to_owned());
                     }
+
+                    // The variable with the empty name marks that evaluation is inside a closure.
                     let inner = [&[(&**name, key), ("", key)], variables].concat();
                     match body.evaluate(&inner)? {
                         Value::List(_) => {
@@ -91,6 +97,7 @@ impl Expression {
                 }
                 Ok(Value::List(results))
             }
+
             Self::As(value, kind) => convert_to_type(value.evaluate(variables)?, kind),
             Self::Call(value, name, arguments) => {
                 let arguments: Result<Vec<Value>, _> = arguments
@@ -177,6 +184,7 @@ fn apply_binary_operator(operator: &str, left: Value, right: Value) -> Result<Va
             };
         }
     };
+
     let make_error = || format!("cannot evaluate {left} {operator} {right}");
     match operator {
         "==" | "!=" | "<" | "<=" | ">" | ">=" => {
@@ -201,6 +209,7 @@ fn apply_binary_operator(operator: &str, left: Value, right: Value) -> Result<Va
         }
         _ => {}
     }
+
     let result_rank = numeric_rank(&left)
         .zip(numeric_rank(&right))
         .map(|(left, right)| left.max(right))
@@ -239,6 +248,7 @@ fn apply_binary_operator(operator: &str, left: Value, right: Value) -> Result<Va
             })
         }
     };
+
     value.map(Value::Key).ok_or_else(make_error)
 }
 
@@ -252,6 +262,7 @@ fn apply_bitwise_operator(operator: &str, left: &Key, right: &Key) -> Option<Key
     let (value, operand) = (left.long_value()?, right.long_value()?);
     let is_long = left_rank == 1 || right_rank == 1 && !operator.starts_with(['<', '>']);
     let distance = operand & if is_long { 63 } else { 31 };
+
     let result = match operator {
         "&" => value & operand,
         "|" => value | operand,
@@ -281,6 +292,7 @@ fn apply_decimal_operator(operator: &str, left: &Key, right: &Key) -> Option<Key
         let product = digits(left).checked_mul(digits(right))?;
         return Some(Key::Decimal(product, scale(left) + scale(right)));
     }
+
     let (left, right, scale) = align_scales(left, right)?;
     let digits = match operator {
         "+" => left.checked_add(right)?,
@@ -300,6 +312,7 @@ fn divide_as_decimal(left: &Key, right: &Key) -> Option<Key> {
             return Some(Key::Decimal(digits / right, scale));
         }
     }
+
     let digits = left.checked_mul(10i128.pow(QUOTIENT_SCALE))?;
     let (quotient, rest) = (digits / right, digits % right);
     let rounds_up = rest.unsigned_abs() * 2 >= right.unsigned_abs();
@@ -318,6 +331,7 @@ fn compare_keys(left: &Key, right: &Key) -> Result<Ordering, String> {
         }
         _ => None,
     };
+
     let make_error = || format!("{left} and {right} cannot be compared");
     match (left, right) {
         (Key::Text(left), Key::Text(right)) => return Ok(left.cmp(right)),
@@ -326,6 +340,7 @@ fn compare_keys(left: &Key, right: &Key) -> Result<Ordering, String> {
         (_, Key::Text(_)) => return compare_keys(left, &letter(right).ok_or_else(make_error)?),
         _ => {}
     }
+
     if numeric_rank(left) == Some(4) || numeric_rank(right) == Some(4) {
         return to_double(left)
             .partial_cmp(&to_double(right))
@@ -343,6 +358,7 @@ fn expand_range(left: &Key, right: &Key, is_exclusive: bool) -> Result<Value, St
     if to.saturating_sub(from).unsigned_abs() > NAMES_MAX as u128 {
         return Err(format!("the range {left}..{right} is too long"));
     }
+
     let item = |value| Value::Key(Key::from_integer(value));
     let mut items: Vec<Value> = if from <= to {
         (from..=to).map(item).collect()
@@ -368,6 +384,7 @@ fn convert_to_type(value: Value, kind: &str) -> Result<Value, String> {
         Key::Time(_) if kind != "String" => return Err(format!("cannot convert {key} to {kind}")),
         key => key.clone(),
     };
+
     Ok(Value::Key(match kind {
         "int" | "Integer" => Key::Int(to_integer(&number) as i32),
         "long" | "Long" => Key::Long(to_integer(&number) as i64),
@@ -383,10 +400,12 @@ fn call_static_method(class: &str, name: &str, mut arguments: Vec<Value>) -> Res
     if (class, name) == ("String", "format") {
         return format_text(&arguments);
     }
+
     let second = (arguments.len() == 2).then(|| arguments.pop()).flatten();
     let (Some(first), true) = (arguments.pop(), arguments.is_empty()) else {
         return Err(unsupported_error());
     };
+
     match (class, name, second) {
         ("Math", "abs", None) => match first {
             Value::Key(Key::Int(value)) => Ok(Value::Key(Key::Int(value.wrapping_abs()))),
@@ -420,11 +439,13 @@ fn format_text(arguments: &[Value]) -> Result<Value, String> {
     let Some((Value::Key(Key::Text(pattern)), values)) = arguments.split_first() else {
         return Err("String.format needs a format string".to_owned());
     };
+
     let unsupported_error = || format!("unsupported format string '{pattern}'");
     let mut text = String::new();
     let mut values = values.iter();
     let mut parts = pattern.split('%');
     text.push_str(parts.next().unwrap_or_default());
+
     for part in parts {
         let end = part.find(['d', 's']).ok_or_else(unsupported_error)?;
         let value = values.next().ok_or_else(unsupported_error)?.to_string();
@@ -439,6 +460,7 @@ fn format_text(arguments: &[Value]) -> Result<Value, String> {
         };
         text.push_str(&format!("{value:0>digits$}{}", &part[end + 1..]));
     }
+
     Ok(Value::Key(Key::Text(text)))
 }
 
@@ -446,6 +468,7 @@ fn call_method(value: Value, name: &str, arguments: &[Value]) -> Result<Value, S
     let Value::Key(key) = &value else {
         return Err(format!("{value} has no method {name}()"));
     };
+
     let unsupported_error = || {
         format!(
             "{key} has no method {name}() with {} arguments",
@@ -457,6 +480,7 @@ fn call_method(value: Value, name: &str, arguments: &[Value]) -> Result<Value, S
         Some(Value::Key(key)) => key.long_value().and_then(|item| usize::try_from(item).ok()),
         _ => None,
     };
+
     match (name, arguments) {
         ("toString", []) => return text(key.to_string()),
         ("hashCode", []) => return Ok(Value::Key(Key::Int(key.java_hash_code()))),
@@ -486,10 +510,12 @@ fn call_method(value: Value, name: &str, arguments: &[Value]) -> Result<Value, S
         }
         _ => {}
     }
+
     let Key::Text(receiver) = key else {
         return Err(unsupported_error());
     };
     let units: Vec<u16> = receiver.encode_utf16().collect();
+
     match (name, arguments.len()) {
         ("length" | "size", 0) => Ok(Value::Key(Key::Int(units.len() as i32))),
         ("toUpperCase", 0) => text(receiver.to_uppercase()),

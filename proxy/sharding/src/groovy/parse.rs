@@ -65,6 +65,7 @@ impl Expression {
                 .map(|expression| expression.with_renamed_variable(from, to))
                 .collect()
         };
+
         match self {
             Self::Constant(_) => self.clone(),
             Self::Variable(name) if name == from => Self::Variable(to.to_owned()),
@@ -152,6 +153,7 @@ impl<'a> ExpressionParser<'a> {
         } else {
             condition
         };
+
         self.depth -= 1;
         Ok(expression)
     }
@@ -160,6 +162,7 @@ impl<'a> ExpressionParser<'a> {
         let Some(operators) = OPERATORS.get(level) else {
             return self.parse_unary();
         };
+
         let mut left = self.parse_binary(level + 1)?;
         let mut count = 0;
         loop {
@@ -169,6 +172,7 @@ impl<'a> ExpressionParser<'a> {
                     && self.skip_whitespace().starts_with(&sign.repeat(2));
                 !is_doubled && self.accept(sign)
             });
+
             let Some(operator) = operator else {
                 return Ok(left);
             };
@@ -176,6 +180,7 @@ impl<'a> ExpressionParser<'a> {
             if count > DEPTH_MAX {
                 return Err(self.syntax_error("the expression is too long"));
             }
+
             let right = self.parse_binary(level + 1)?;
             left = Expression::Binary(operator, Box::new(left), Box::new(right));
         }
@@ -196,6 +201,7 @@ impl<'a> ExpressionParser<'a> {
 
     fn parse_postfix(&mut self) -> Result<Expression, String> {
         let mut value = self.parse_primary()?;
+
         for _ in 0..DEPTH_MAX {
             let rest = self.skip_whitespace();
             if rest.starts_with('.') && !rest.starts_with("..") {
@@ -207,6 +213,7 @@ impl<'a> ExpressionParser<'a> {
                     value = self.parse_closure(value)?;
                     continue;
                 }
+
                 if !self.accept("(") {
                     return Err(self.syntax_error("expected '('"));
                 }
@@ -222,6 +229,7 @@ impl<'a> ExpressionParser<'a> {
                 return Ok(value);
             }
         }
+
         Err(self.syntax_error("the expression is too long"))
     }
 
@@ -232,6 +240,7 @@ impl<'a> ExpressionParser<'a> {
         if parameter.is_none() {
             self.position = start;
         }
+
         let body = self.parse_conditional()?;
         if !self.accept("}") {
             return Err(self.syntax_error("expected '}'"));
@@ -251,6 +260,7 @@ impl<'a> ExpressionParser<'a> {
             let rest = &self.text[self.position..];
             let end = rest.find([quote, '\\', '$']);
             let end = end.ok_or_else(|| self.syntax_error("unterminated string"))?;
+
             let append = |value: Option<Expression>, next| match value {
                 Some(value) => Expression::Binary("+", Box::new(value), Box::new(next)),
                 None => next,
@@ -260,17 +270,20 @@ impl<'a> ExpressionParser<'a> {
                 constant_expression(Key::Text(rest[..end].to_owned())),
             );
             self.position += end;
+
             if self.accept(&quote.to_string()) {
                 return Ok(text);
             }
             if quote != '"' || !self.accept("${") && !self.accept("$->{") {
                 return Err(self.syntax_error("escapes and `$name` in strings are not supported"));
             }
+
             value = Some(append(Some(text), self.parse_conditional()?));
             if !self.accept("}") {
                 return Err(self.syntax_error("expected '}'"));
             }
         }
+
         Err(self.syntax_error("the expression is too long"))
     }
 
@@ -299,6 +312,7 @@ impl<'a> ExpressionParser<'a> {
                 _ => Ok(value),
             };
         }
+
         if self.accept("[") {
             return Ok(Expression::List(self.parse_list("]")?));
         }
@@ -307,12 +321,14 @@ impl<'a> ExpressionParser<'a> {
                 return self.parse_string(quote);
             }
         }
+
         if self
             .skip_whitespace()
             .starts_with(|letter: char| letter.is_ascii_digit())
         {
             return self.parse_number();
         }
+
         match self.parse_name() {
             Some(name) => Ok(match &*name {
                 "true" => Expression::Constant(Value::Bool(true)),
@@ -330,6 +346,7 @@ impl<'a> ExpressionParser<'a> {
             text.find(|letter: char| !letter.is_ascii_digit())
                 .unwrap_or(text.len())
         };
+
         let mut end = digits(rest);
         // `0..3` is a range, `0.5` is a number.
         let fraction = match rest[end..].strip_prefix('.') {
@@ -339,11 +356,13 @@ impl<'a> ExpressionParser<'a> {
         if fraction > 0 {
             end += 1 + fraction;
         }
+
         let text = rest[..end].replace('.', "");
         let value: i128 = text
             .parse()
             .map_err(|_| self.syntax_error("the number is too long"))?;
         self.position += end;
+
         let is_long = ["L", "l"].iter().any(|suffix| self.accept(suffix));
         Ok(constant_expression(match fraction {
             0 if is_long => Key::Long(value as i64),

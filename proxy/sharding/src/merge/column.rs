@@ -50,11 +50,13 @@ impl Column {
             original_name: read_length_encoded(&mut rest)?.to_vec(),
             ..Self::default()
         };
+
         if rest.len() > TAIL_BYTES {
             let with_extended = rest;
             read_length_encoded(&mut rest)?;
             column.extended = with_extended[..with_extended.len() - rest.len()].to_vec();
         }
+
         let fixed = rest.get(..TAIL_BYTES)?;
         column.collation = u16::from_le_bytes([fixed[1], fixed[2]]);
         column.length = u32::from_le_bytes([fixed[3], fixed[4], fixed[5], fixed[6]]);
@@ -90,6 +92,7 @@ impl Column {
         if self.kind == other.kind && self.collation == other.collation {
             return true;
         }
+
         let other_width = |column: &Self| match column.kind {
             DECIMAL if column.decimals == 0 => Some(INTEGER_TYPES.len()),
             kind => INTEGER_TYPES.iter().position(|integer| *integer == kind),
@@ -97,6 +100,7 @@ impl Column {
         let (Some(own_width), Some(other_width)) = (other_width(self), other_width(other)) else {
             return false;
         };
+
         let length = self.length.max(other.length);
         if other_width > own_width {
             self.kind = other.kind;
@@ -123,6 +127,7 @@ impl Column {
         for text in texts {
             write_length_encoded(&mut out, text);
         }
+
         out.extend(&self.extended);
         out.push(FIXED_BYTES);
         out.extend(self.collation.to_le_bytes());
@@ -148,6 +153,7 @@ pub(crate) fn read_length_encoded<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
         }
         _ => return None,
     };
+
     let text = tail.get(..bytes)?;
     *rest = &tail[bytes..];
     Some(text)
@@ -170,5 +176,6 @@ pub(crate) fn write_length_encoded(out: &mut Vec<u8>, text: &[u8]) {
             out.extend(bytes.to_le_bytes());
         }
     }
+
     out.extend(text);
 }

@@ -29,6 +29,7 @@ impl Decimal {
             (b'+', rest) => (false, rest),
             _ => (false, text),
         };
+
         let point = text.iter().position(|&byte| byte == b'.');
         let scale = point.map_or(0, |point| text.len() - point - 1);
         let count = text.len() - usize::from(point.is_some());
@@ -36,6 +37,7 @@ impl Decimal {
         if count == 0 || count > DIGITS_MAX || !text.iter().enumerate().all(is_digit) {
             return None;
         }
+
         let digits = text
             .iter()
             .filter(|&&byte| byte != b'.')
@@ -84,10 +86,12 @@ impl Decimal {
             left.insert(0, carry);
             return Self::new(self.is_negative, left, scale);
         }
+
         let is_swapped = left < right;
         if is_swapped {
             std::mem::swap(&mut left, &mut right);
         }
+
         let mut borrow = 0;
         for (left, right) in left.iter_mut().zip(&right).rev() {
             let subtrahend = right + borrow;
@@ -111,6 +115,7 @@ impl Decimal {
                 product[position - 1] += sum / 10;
             }
         }
+
         let digits = product.into_iter().map(|digit| digit as u8).collect();
         let is_negative = self.is_negative != other_digit.is_negative;
         Self::new(is_negative, digits, self.scale + other_digit.scale)
@@ -136,11 +141,13 @@ impl Decimal {
         if denominator.is_zero() || denominator.digits.len() > DIVISOR_DIGITS_MAX {
             return None;
         }
+
         let word_aligned_scale = |number: &Self| number.scale.next_multiple_of(DIGITS_PER_WORD);
         let operand_scale = word_aligned_scale(self) + word_aligned_scale(denominator);
         let extra_scale =
             DIV_PRECISION_INCREMENT.saturating_sub(operand_scale - self.scale - denominator.scale);
         let quotient_scale = (operand_scale + extra_scale).next_multiple_of(DIGITS_PER_WORD);
+
         let add = |number, digit: &u8| number * 10 + u128::from(*digit);
         let (mut remainder, divisor) = (0u128, denominator.digits.iter().fold(0u128, add));
         let mut quotient = self.digits_at_scale(quotient_scale + denominator.scale, 0);
@@ -149,6 +156,7 @@ impl Decimal {
             *digit = (remainder / divisor) as u8;
             remainder %= divisor;
         }
+
         let is_negative = self.is_negative != denominator.is_negative;
         Some(Self::new(is_negative, quotient, quotient_scale))
     }
@@ -159,11 +167,13 @@ impl Decimal {
             let digits = self.digits_at_scale(scale, 0);
             return Self::new(self.is_negative, digits, scale);
         }
+
         let missing = (dropped_digits + 1).saturating_sub(self.digits.len());
         self.digits.splice(0..0, vec![0; missing]);
         let end = self.digits.len() - dropped_digits;
         let rounds_up = self.digits[end] >= 5;
         self.digits.truncate(end);
+
         let rounded = Self::new(self.is_negative, self.digits, scale);
         if rounds_up {
             rounded.add(&Self::new(self.is_negative, vec![1], scale))
@@ -184,6 +194,7 @@ impl fmt::Display for Decimal {
         if self.is_negative {
             f.write_str("-")?;
         }
+
         for (index, digit) in digits.iter().enumerate() {
             if index == point {
                 f.write_str(".")?;
@@ -254,6 +265,7 @@ mod tests {
                 "{right} + {left}"
             );
         }
+
         // The expected values are AVG results of MariaDB 10.11.
         let quotients = [
             ("2", "3", 4, "0.6667"),
@@ -277,6 +289,7 @@ mod tests {
                 .with_scale(scale);
             assert_eq!(actual.to_string(), quotient, "{number} / {divisor}");
         }
+
         assert!(parse_decimal("1").divide(&parse_decimal("0.00")).is_none());
         assert!(
             parse_decimal("1")
@@ -305,6 +318,7 @@ mod tests {
                 product
             );
         }
+
         assert_eq!(parse_decimal("0").with_scale(2).to_string(), "0.00");
         assert_eq!(parse_decimal("-1.005").with_scale(2).to_string(), "-1.01");
     }

@@ -138,10 +138,12 @@ impl Operation {
             .map(|item| item.kind)
             .fold(NumberKind::Whole { is_unsigned: false }, NumberKind::max);
         let decimals_max = items.iter().map(|item| item.decimals).max().unwrap_or(0);
+
         match (self, &items[..]) {
             (Self::Add | Self::Subtract | Self::Multiply | Self::Divide, [left, right]) => {
                 self.calculate(left, right, kind)
             }
+
             (Self::Compare(comparison), [left, right]) => {
                 let has_null = [left, right].map(|operand| operand.value == SortableValue::Null);
                 Ok(Number::from_truth(match (comparison, has_null) {
@@ -153,6 +155,7 @@ impl Operation {
                     _ => None,
                 }))
             }
+
             (Self::And | Self::Or, _) => {
                 // Three-valued logic: a decisive operand wins; otherwise any NULL makes the result
                 // NULL.
@@ -166,6 +169,7 @@ impl Operation {
                     () => Some(!decisive_value),
                 }))
             }
+
             (Self::Not, [item]) => Ok(Number::from_truth(item.truth().map(|truth| !truth))),
             (Self::IsNull, [item]) => {
                 Ok(Number::from_truth(Some(item.value == SortableValue::Null)))
@@ -176,6 +180,7 @@ impl Operation {
                     .find(|item| item.value != SortableValue::Null);
                 Ok(Number::with_common_type(selected, kind, decimals_max))
             }
+
             (Self::Choose, _) => {
                 // Only the result values determine the type, not the conditions.
                 let values = || {
@@ -194,6 +199,7 @@ impl Operation {
                     decimals_max,
                 ))
             }
+
             (Self::Round(digits), [item]) => {
                 let value = match &item.value {
                     SortableValue::Decimal(value) if value.scale() > digits => {
@@ -214,6 +220,7 @@ impl Operation {
                     ..item.clone()
                 })
             }
+
             _ => Err(malformed_value_error()),
         }
     }
@@ -232,6 +239,7 @@ impl Operation {
             (_, kind) => (kind, left.decimals.max(right.decimals)),
         };
         let decimals = decimals.min(DECIMALS_MAX);
+
         let null = Number {
             value: SortableValue::Null,
             kind,
@@ -240,6 +248,7 @@ impl Operation {
         if left.value == SortableValue::Null || right.value == SortableValue::Null {
             return Ok(null);
         }
+
         let value = match kind {
             NumberKind::Double => {
                 let (left, right) = (left.value.to_double(), right.value.to_double());
@@ -251,6 +260,7 @@ impl Operation {
                     _ => left / right,
                 })))
             }
+
             NumberKind::Decimal => {
                 let numbers = (left.value.to_decimal(), right.value.to_decimal());
                 let (Some(left), Some(right)) = numbers else {
@@ -264,6 +274,7 @@ impl Operation {
                     _ => left.divide(&right).ok_or_else(out_of_range_error)?,
                 }))
             }
+
             NumberKind::Whole { is_unsigned } => {
                 let (SortableValue::Integer(left), SortableValue::Integer(right)) =
                     (&left.value, &right.value)
@@ -285,6 +296,7 @@ impl Operation {
                     .map(SortableValue::Integer)
             }
         };
+
         let value = value.ok_or_else(out_of_range_error)?;
         Ok(Number { value, ..null })
     }
@@ -300,6 +312,7 @@ impl Number {
             },
             () => NumberKind::Decimal,
         };
+
         Self {
             value,
             kind,
@@ -315,6 +328,7 @@ impl Number {
                 _ => SortableValue::Double(Double(text.parse().unwrap_or_default())),
             }
         });
+
         let (kind, decimals) = match &value {
             SortableValue::Decimal(value) => (NumberKind::Decimal, value.scale()),
             SortableValue::Double(_) => (NumberKind::Double, 0),

@@ -95,12 +95,14 @@ impl Groups {
             Grouping::Sorted(keys) => (GroupingKind::Sorted, &keys[..]),
             Grouping::Unsorted(keys) => (GroupingKind::Unsorted, &keys[..]),
         };
+
         let missing = || {
             Rejection::unsupported(
                 "a column needed for an aggregate is missing from the shard's result",
                 "",
             )
         };
+
         let mut results = columns.to_vec();
         let mut functions = Vec::new();
         for (position, function) in &merge.functions {
@@ -108,6 +110,7 @@ impl Groups {
             let column = &columns[index];
             let find = |position: &ColumnPosition| position.resolve(columns).ok_or_else(missing);
             let (mut input_index, mut count) = (index, index);
+
             match function {
                 Function::Min(weight) | Function::Max(weight) | Function::CountDistinct(weight) => {
                     input_index = comparison_column(index, weight.as_ref(), columns)?;
@@ -117,6 +120,7 @@ impl Groups {
                 }
                 _ => {}
             }
+
             let decimals = |extra_digits: u8| {
                 if column.is_double() {
                     31
@@ -129,6 +133,7 @@ impl Groups {
             } else {
                 kind::NEWDECIMAL
             };
+
             match function {
                 // For DISTINCT aggregates, the shards return the argument values, so the column
                 // type must be changed to that of the aggregate's result.
@@ -144,11 +149,13 @@ impl Groups {
                 }
                 _ => {}
             }
+
             if let Some(visible_column) = visible.get_mut(index) {
                 let name = std::mem::take(&mut visible_column.name);
                 *visible_column = results[index].clone();
                 visible_column.name = name;
             }
+
             functions.push(Aggregate {
                 index,
                 function: function.clone(),
@@ -156,6 +163,7 @@ impl Groups {
                 count,
             });
         }
+
         let order = match grouping {
             GroupingKind::Unsorted => find(&merge.order)?,
             GroupingKind::All | GroupingKind::Sorted => Vec::new(),
@@ -167,6 +175,7 @@ impl Groups {
                 formula.clone(),
             ));
         }
+
         Ok(Some(Self {
             grouping,
             keys: find(keys)?,
@@ -191,6 +200,7 @@ impl Groups {
             row.value(index)
         });
         let key = key.ok_or_else(malformed_value_error)?;
+
         if self.grouping == GroupingKind::Sorted {
             // The input is sorted by the group key, so a new key means that no shard has more rows
             // of the current group.
@@ -203,12 +213,14 @@ impl Groups {
                 Some((_, group)) => self.output_row(group)?,
                 None => None,
             };
+
             let mut group = self.new_group();
             let bytes = self.accumulate(&mut group, &row)?;
             group.row = Some(row);
             self.current = Some((key, group));
             return Ok((finished, bytes));
         }
+
         let (mut group, mut bytes) = match self.groups_by_key.remove(&key) {
             Some(group) => (group, 0),
             None => (
@@ -221,6 +233,7 @@ impl Groups {
             bytes += row.payload.len();
             group.row = Some(row);
         }
+
         self.groups_by_key.insert(key, group);
         Ok((None, bytes))
     }
@@ -233,6 +246,7 @@ impl Groups {
                 None => Ok(None),
             };
         }
+
         if self.finished.is_none() {
             let mut groups: Vec<Group> = std::mem::take(&mut self.groups_by_key)
                 .into_values()
@@ -241,6 +255,7 @@ impl Groups {
             if groups.is_empty() && self.grouping == GroupingKind::All {
                 groups.push(self.new_group());
             }
+
             let mut rows = Vec::with_capacity(groups.len());
             for group in groups {
                 let values = self.final_values(group)?;
@@ -255,9 +270,11 @@ impl Groups {
                     self.encode_visible_row(&values),
                 ));
             }
+
             rows.sort_by(|left, right| left.0.cmp(&right.0));
             self.finished = Some(rows.into_iter().map(|(_, row)| row).collect());
         }
+
         Ok(self.finished.as_mut().and_then(VecDeque::pop_front))
     }
 
@@ -276,6 +293,7 @@ impl Groups {
             }
             Function::And => Accumulator::Value(SortableValue::Integer(i128::from(u64::MAX))),
         };
+
         Group {
             row: None,
             totals: self.functions.iter().map(total).collect(),
@@ -295,6 +313,7 @@ impl Groups {
             if value == SortableValue::Null {
                 continue;
             }
+
             match total {
                 Accumulator::Value(sum) => {
                     *sum = match &aggregate.function {
@@ -302,6 +321,7 @@ impl Groups {
                         function => combine_bits(function, sum, &value),
                     }
                 }
+
                 // Compare by the sort key, but keep the original value for the client.
                 Accumulator::Best(best, raw_value) => {
                     let is_better = match aggregate.function {
@@ -313,6 +333,7 @@ impl Groups {
                         *raw_value = row.value(aggregate.index).map(<[u8]>::to_vec);
                     }
                 }
+
                 // An average of averages would weight the shards equally, so add up their sums and
                 // counts and divide once at the end.
                 Accumulator::Average(sum, count) => {
@@ -321,12 +342,14 @@ impl Groups {
                         *count += text_part;
                     }
                 }
+
                 // The same value can occur in several shards, so per-shard counts cannot be added.
                 Accumulator::Distinct(values) => {
                     let bytes =
                         row.value(aggregate.input_index).map_or(0, <[u8]>::len) + VALUE_BYTES;
                     added_bytes += if values.insert(value) { bytes } else { 0 };
                 }
+
                 Accumulator::Text(text) => {
                     let text_part = row.value(aggregate.index).unwrap_or_default();
                     added_bytes += text_part.len();
@@ -340,6 +363,7 @@ impl Groups {
                 }
             }
         }
+
         Ok(added_bytes)
     }
 
@@ -347,6 +371,7 @@ impl Groups {
     fn final_values(&self, group: Group) -> Result<Vec<Option<Vec<u8>>>, Rejection> {
         let null_row = || vec![None; self.columns.len()];
         let mut values = group.row.map_or_else(null_row, |row| row.values());
+
         for (aggregate, total) in self.functions.iter().zip(group.totals) {
             let column = &self.results[aggregate.index];
             let average = |sum: SortableValue, count: i128| match sum {
@@ -359,6 +384,7 @@ impl Groups {
                     SortableValue::Decimal(quotient.with_scale(usize::from(column.decimals)))
                 }
             };
+
             let value = match total {
                 // A single server might have truncated this result, and the exact limit is unknown
                 // here. Reject it instead of returning a different value.
@@ -388,8 +414,10 @@ impl Groups {
                     }
                 }
             };
+
             values[aggregate.index] = column.encode_value(&value, self.format);
         }
+
         // An expression such as `SUM(a) / COUNT(*)` cannot be merged from per-shard results, so
         // recompute it from the merged aggregates.
         for (index, formula) in &self.formulas {
@@ -402,6 +430,7 @@ impl Groups {
                 ),
                 value => value,
             };
+
             let column = &self.results[*index];
             if !column.is_in_range(&value) {
                 let name = String::from_utf8_lossy(&column.name);
@@ -410,6 +439,7 @@ impl Groups {
             }
             values[*index] = column.encode_value(&value, self.format);
         }
+
         Ok(values)
     }
 

@@ -280,6 +280,7 @@ impl Merger {
                 ));
             }
         }
+
         let part_columns = |columns: &Vec<Column>| {
             let mut pairs = columns.iter().zip(&common);
             let has_other_type =
@@ -287,6 +288,7 @@ impl Merger {
             (format == Format::Binary && has_other_type).then(|| columns.clone())
         };
         let columns_to_convert = columns.iter().map(part_columns).collect();
+
         let visible_count = common.len().saturating_sub(merge.hidden);
         // Duplicates are detected by comparing row bytes. Reject columns whose collation could make
         // different bytes equal.
@@ -295,6 +297,7 @@ impl Merger {
                 comparison_column(index, None, &common)?;
             }
         }
+
         let mut visible = common[..visible_count].to_vec();
         for column in &mut visible {
             for (physical, logical) in &merge.tables {
@@ -313,6 +316,7 @@ impl Merger {
                 column.name.clone_from(name);
             }
         }
+
         let keys = |keys: &[SortKey]| -> Result<Vec<ResolvedKey>, Rejection> {
             keys.iter()
                 .map(|key| key.resolve(&common, visible_count))
@@ -324,6 +328,7 @@ impl Merger {
             Grouping::None | Grouping::Sorted(_) => keys(&merge.order)?,
             Grouping::All | Grouping::Unsorted(_) => Vec::new(),
         };
+
         let names = merge.tables.iter().map(|(physical, logical)| {
             (physical.clone().into_bytes(), logical.clone().into_bytes())
         });
@@ -387,13 +392,16 @@ impl Merger {
             Some(Some(columns)) => row::convert_binary_row(row, columns, &self.common_columns),
             _ => Row::read(row, &self.common_columns, self.format),
         };
+
         let row = row.ok_or_else(|| malformed_row_error(part))?;
+
         // Without an order, the part stays in `parts_to_read`, so the parts are read one after another
         // and no row is buffered.
         if self.order.is_empty() {
             self.ready = Some((part, row));
             return Ok(());
         }
+
         let key = row_sort_key(&self.order, &self.common_columns, self.format, |index| {
             row.value(index)
         });
@@ -421,6 +429,7 @@ impl Merger {
             if self.rows_left == Some(0) {
                 return Ok(Step::Done);
             }
+
             // K-way merge: the smallest row is known only when every unfinished part has a row in
             // the heap. After a pop, that row's part must be read again.
             let next = match self.ready.take() {
@@ -434,6 +443,7 @@ impl Merger {
                     }),
                 },
             };
+
             if let Some(report) = &mut self.report {
                 if let Some((_, row)) = next {
                     report.add_row(row.values());
@@ -444,6 +454,7 @@ impl Merger {
                     Step::Row(row::encode_row(&values, &self.columns, self.format))
                 }));
             }
+
             // Renaming changes the order and creates duplicates, so all rows are collected before
             // the first one is returned.
             if self.renames_values {
@@ -464,6 +475,7 @@ impl Merger {
                 }
                 continue;
             }
+
             let Some(groups) = &mut self.groups else {
                 match next {
                     None => return Ok(Step::Done),
@@ -479,6 +491,7 @@ impl Merger {
                     }
                 }
             };
+
             let (finished, added_bytes) = match next {
                 Some((_, row)) => groups.add_row(row)?,
                 None => match groups.next_row()? {
@@ -537,6 +550,7 @@ impl Merger {
                 _ => value.to_vec(),
             })
         };
+
         let values: Vec<_> = self.columns.iter().enumerate().map(logical).collect();
         let values: Vec<_> = values.iter().map(Option::as_deref).collect();
         row::encode_row(&values, &self.columns, self.format)
@@ -553,6 +567,7 @@ impl Merger {
         {
             table.clone_from(logical);
         }
+
         let first = values
             .first()
             .and_then(Option::as_deref)
@@ -577,6 +592,7 @@ fn matches_like_pattern(value: &[u8], pattern: &[u8]) -> bool {
     // Backtracking point: the pattern position after the last `%`, and the end of the text that it
     // has matched.
     let mut backtrack: Option<(usize, usize)> = None;
+
     while text_index < value.len() {
         let escaped =
             pattern.get(pattern_index) == Some(&b'\\') && pattern_index + 1 < pattern.len();
@@ -595,6 +611,7 @@ fn matches_like_pattern(value: &[u8], pattern: &[u8]) -> bool {
             return false;
         }
     }
+
     pattern[pattern_index..].iter().all(|&sign| sign == b'%')
 }
 
@@ -644,6 +661,7 @@ impl SortKey {
             let text = format!("Unknown column '{}' in 'order clause'", index + 1);
             return Err(Rejection::new(1054, b"42S22", text, ""));
         }
+
         let index = self.position.resolve(columns).ok_or_else(|| {
             Rejection::unsupported(
                 "an ORDER BY column is missing from the shard's result",
@@ -672,6 +690,7 @@ pub(crate) fn comparison_column(
     {
         return Ok(index);
     }
+
     // Servers order JSON values by their type and content, for which there is no sort key.
     let weight = weight.filter(|_| column.kind != kind::JSON);
     weight

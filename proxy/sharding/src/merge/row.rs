@@ -24,6 +24,7 @@ impl Row {
             let end = payload.len() - rest.len();
             end - value.len()..end
         };
+
         match format {
             Format::Text => {
                 for _ in columns {
@@ -36,7 +37,10 @@ impl Row {
                     values.push(Some(range_of_value(value, rest)));
                 }
             }
+
             Format::Binary => {
+                // The first two bits of the NULL bitmap are reserved, so each column's bit is
+                // offset by two.
                 let nulls = payload.get(1..1 + (columns.len() + 9) / 8)?;
                 rest = &payload[1 + nulls.len()..];
                 for (index, column) in columns.iter().enumerate() {
@@ -56,6 +60,7 @@ impl Row {
                 }
             }
         }
+
         rest.is_empty().then_some(Self { payload, values })
     }
 
@@ -136,6 +141,7 @@ pub(crate) fn encode_row(values: &[Option<&[u8]>], columns: &[Column], format: F
             }
         }
     }
+
     out
 }
 

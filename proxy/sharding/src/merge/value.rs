@@ -110,6 +110,7 @@ impl Column {
         let Some(value) = value else {
             return Some(SortableValue::Null);
         };
+
         Some(match format {
             _ if self.is_decimal() => SortableValue::Decimal(Decimal::read(value)?),
             Format::Text if self.is_integer() => {
@@ -176,6 +177,7 @@ impl Column {
         else {
             return true;
         };
+
         let half = 1i128 << (8 * bytes - 1);
         let range = match self.flags & UNSIGNED {
             0 => -half..half,
@@ -194,6 +196,7 @@ impl Column {
             (_, kind::FLOAT) => (value as f32).to_le_bytes().to_vec(),
             _ => value.to_le_bytes().to_vec(),
         };
+
         let bytes = match value {
             SortableValue::Null => return None,
             SortableValue::Integer(value) if self.is_double() => double(*value as f64),
@@ -214,6 +217,7 @@ impl Column {
             SortableValue::Double(value) => double(value.0),
             SortableValue::Bytes(bytes) => bytes.clone(),
         };
+
         Some(bytes)
     }
 }
@@ -244,6 +248,7 @@ fn parse_time_micros(text: &[u8]) -> Option<i128> {
 fn decode_binary_time_micros(value: &[u8]) -> Option<i128> {
     let mut bytes = [0; 12];
     bytes.get_mut(..value.len())?.copy_from_slice(value);
+
     let read_u32 = |offset: usize| {
         i128::from(u32::from_le_bytes([
             bytes[offset],
@@ -252,6 +257,7 @@ fn decode_binary_time_micros(value: &[u8]) -> Option<i128> {
             bytes[offset + 3],
         ]))
     };
+
     let seconds = i128::from(bytes[5]) * 3600 + i128::from(bytes[6]) * 60 + i128::from(bytes[7]);
     let micros = (read_u32(1) * 86_400 + seconds) * 1_000_000 + read_u32(8);
     Some(if bytes[0] == 1 { -micros } else { micros })

@@ -27,6 +27,7 @@ impl<'s> NameResolver<'s, '_> {
                     self.record_constraints(item, block, scope);
                 }
             }
+
             ExpressionKind::Or(items) => {
                 // An OR constrains a column only if every branch constrains that same column.
                 let column = items
@@ -39,9 +40,11 @@ impl<'s> NameResolver<'s, '_> {
                     self.add_constraint(first.clone(), Constraint::Any(items), scope);
                 }
             }
+
             ExpressionKind::Compare(comparison, sides) => {
                 self.record_comparison(*comparison, sides, block, scope);
             }
+
             ExpressionKind::In(items) => match &items[0].kind {
                 ExpressionKind::Column(column) => {
                     if let Some(column) = self.resolve_in_block(block, column) {
@@ -64,6 +67,7 @@ impl<'s> NameResolver<'s, '_> {
                 }
                 _ => {}
             },
+
             ExpressionKind::InQuery(value, query) => self.record_in_subquery(value, query, block),
             ExpressionKind::Between(sides) => {
                 let [value, low, high] = &**sides;
@@ -144,6 +148,7 @@ impl<'s> NameResolver<'s, '_> {
                     }
                 }
             }
+
             (ExpressionKind::Row(first), ExpressionKind::Row(_))
                 if comparison == Comparison::Equal =>
             {
@@ -159,6 +164,7 @@ impl<'s> NameResolver<'s, '_> {
                     }
                 }
             }
+
             (ExpressionKind::Column(column), _) => {
                 self.record_value_comparison(column, comparison, right, block, scope);
             }
@@ -185,6 +191,7 @@ impl<'s> NameResolver<'s, '_> {
             Comparison::GreaterOrEqual => Constraint::Low(value, true),
             Comparison::Different | Comparison::Same => return,
         };
+
         if let Some(column) = self.resolve_in_block(block, column) {
             self.add_constraint(column, constraint, scope);
         }
@@ -201,6 +208,7 @@ impl<'s> NameResolver<'s, '_> {
         let Some(select) = self.blocks[inner].select else {
             return;
         };
+
         let is_plain = query.further_operands.is_empty()
             && query.limit.is_none()
             && select.group.is_empty()
@@ -212,6 +220,7 @@ impl<'s> NameResolver<'s, '_> {
                 .and_then(|column| self.resolve_in_block(inner, column)),
             _ => None,
         };
+
         if let (Some(outer), Some(item)) = (self.resolve_column(block, column), item) {
             self.link_outer_to_inner(outer, item);
         }
@@ -243,6 +252,7 @@ impl<'s> NameResolver<'s, '_> {
             ConditionScope::All => false,
             ConditionScope::Matched(from, to) => (from..to).contains(&member),
         };
+
         let sides = [is_nullable(first.0), is_nullable(second.0)];
         let (first, second) = (
             self.intern_variable(first.0, first.1),
@@ -288,6 +298,7 @@ impl<'s> NameResolver<'s, '_> {
         let Some(select) = self.blocks[block].select else {
             return;
         };
+
         let resolved = match &select.items[..] {
             // `SELECT *` from a single table returns its columns in definition order.
             [
@@ -312,6 +323,7 @@ impl<'s> NameResolver<'s, '_> {
                 }
             },
         };
+
         if let Some((member, column)) = resolved {
             self.link_columns((target.0, target.1), (member, &column), ConditionScope::All);
         }
@@ -323,6 +335,7 @@ impl<'s> NameResolver<'s, '_> {
         let (member, None) = (members.next()?, members.next()) else {
             return None;
         };
+
         let MemberKind::Table {
             columns: Some(table),
             ..
@@ -330,6 +343,7 @@ impl<'s> NameResolver<'s, '_> {
         else {
             return None;
         };
+
         let column = table
             .columns
             .iter()

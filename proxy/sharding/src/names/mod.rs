@@ -243,11 +243,13 @@ impl<'s, 'l> NameResolver<'s, 'l> {
         let qualifier = resolve_column
             .table
             .map(|index| self.lexed.unquoted_name(index).to_lowercase());
+
         loop {
             let members = || {
                 let members = self.members.iter().enumerate();
                 members.filter(move |(_, member)| member.block == block)
             };
+
             let matching_member = match &qualifier {
                 Some(qualifier) => members().find(|(_, member)| member.name == *qualifier),
                 None => match members().count() {
@@ -259,11 +261,13 @@ impl<'s, 'l> NameResolver<'s, 'l> {
                     _ => members().find(|(index, _)| self.has_column(*index, &name) == Some(true)),
                 },
             };
+
             // A member with unknown columns may hide the column of an outer block.
             let may_hide = || members().any(|(index, _)| self.has_column(index, &name).is_none());
             if matching_member.is_none() && qualifier.is_none() && may_hide() {
                 return None;
             }
+
             match (matching_member, self.blocks.get(block)?.parent) {
                 (Some((member, _)), _) => return Some((member, name)),
                 (None, Some(parent)) => block = parent,
@@ -366,6 +370,7 @@ impl<'s, 'l> NameResolver<'s, 'l> {
     fn equal_variables(&self, start: usize, is_strong: bool) -> Vec<[bool; 2]> {
         let mut seen = vec![[false; 2]; self.variables.len()];
         let mut pending = vec![(start, is_strong)];
+
         while let Some((variable, is_strong)) = pending.pop() {
             if std::mem::replace(&mut seen[variable][usize::from(is_strong)], true) {
                 continue;
@@ -376,6 +381,7 @@ impl<'s, 'l> NameResolver<'s, 'l> {
                 }
             }
         }
+
         seen
     }
 
@@ -450,6 +456,7 @@ pub(crate) fn locate_table<'s>(
 ) -> (TableLocation, Option<&'s schema::Table>) {
     let table_in_source =
         |source: usize, table: &str| schema.table(rules.sources.get(source)?, table);
+
     if let Some(table) = rules.table_index(name) {
         // The schema of a data source is missing if it has been down since the start.
         let mut nodes = rules.tables[table].nodes.iter();
@@ -458,6 +465,7 @@ pub(crate) fn locate_table<'s>(
             nodes.find_map(|node| table_in_source(node.source, &node.table)),
         );
     }
+
     let lower = name.to_lowercase();
     if rules.broadcast.contains(&lower) {
         return (
@@ -465,6 +473,7 @@ pub(crate) fn locate_table<'s>(
             (0..rules.sources.len()).find_map(|source| table_in_source(source, name)),
         );
     }
+
     let named = rules
         .single
         .iter()
@@ -472,6 +481,7 @@ pub(crate) fn locate_table<'s>(
     if let Some(source) = named.and_then(|pattern| pattern.source) {
         return (TableLocation::Single(source), table_in_source(source, name));
     }
+
     let mut candidates = (0..rules.sources.len())
         .filter_map(|source| Some((source, table_in_source(source, name)?)));
     match (candidates.next(), candidates.next()) {

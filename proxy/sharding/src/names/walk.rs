@@ -21,6 +21,7 @@ impl<'s> NameResolver<'s, '_> {
         if let Some(trace) = &mut self.trace {
             trace.queries.push((query, role));
         }
+
         let outer_common_count = self.common_tables.len();
         for common in &query.with {
             let name = self.lexed.unquoted_name(common.name).to_lowercase();
@@ -28,6 +29,8 @@ impl<'s> NameResolver<'s, '_> {
                 from: common.name,
                 to: common.query.span.to + 1,
             };
+
+            // A recursive table must be in scope while its own query is analysed.
             if common.recursive {
                 self.common_tables.push(CommonTable {
                     name: name.clone(),
@@ -38,6 +41,7 @@ impl<'s> NameResolver<'s, '_> {
                     is_read: false,
                 });
             }
+
             let blocks = self.analyze_query(&common.query, parent, BlockRole::Derived);
             let columns = if common.columns.is_empty() {
                 self.output_columns(&blocks)
@@ -57,6 +61,7 @@ impl<'s> NameResolver<'s, '_> {
                 is_read: false,
             });
         }
+
         let bodies = std::iter::once(&query.first)
             .chain(query.further_operands.iter().map(|(_, body)| body));
         let mut blocks = Vec::new();
@@ -68,6 +73,7 @@ impl<'s> NameResolver<'s, '_> {
                 QueryBody::Query(query) => blocks.extend(self.analyze_query(query, parent, role)),
             }
         }
+
         if let Some(&first) = blocks.first() {
             self.subqueries.insert(query.span.from, first);
             self.analyze_order(&query.order, first);
@@ -75,6 +81,7 @@ impl<'s> NameResolver<'s, '_> {
                 self.record_qualifier(table.database, table.name, first);
             }
         }
+
         self.common_tables.truncate(outer_common_count);
         blocks
     }
@@ -95,6 +102,7 @@ impl<'s> NameResolver<'s, '_> {
         let block = self.add_block(parent, role);
         self.blocks[block].select = Some(select);
         self.blocks[block].query = Some(query);
+
         if let Some(source) = &select.from {
             self.analyze_source(source, block, false);
         }
@@ -107,11 +115,13 @@ impl<'s> NameResolver<'s, '_> {
                 ItemValue::Expression(value) => self.analyze_expression(value, block),
             }
         }
+
         self.analyze_where(select.condition.as_ref(), block);
         self.analyze_order(&select.group, block);
         for value in select.having.iter().chain(&select.window_values) {
             self.analyze_expression(value, block);
         }
+
         block
     }
 
@@ -162,6 +172,7 @@ impl<'s> NameResolver<'s, '_> {
             TableSource::Table { name, alias } => {
                 self.add_table_member(*name, *alias, block, nullable)
             }
+
             TableSource::JsonTable { document, alias } => {
                 self.analyze_expression(document, block);
                 let name = alias.map(|index| self.lexed.unquoted_name(index).to_lowercase());
@@ -174,6 +185,7 @@ impl<'s> NameResolver<'s, '_> {
                     false,
                 );
             }
+
             TableSource::Derived {
                 query,
                 alias,
@@ -205,17 +217,20 @@ impl<'s> NameResolver<'s, '_> {
                     !is_lateral,
                 );
             }
+
             TableSource::Join(join) => {
                 let (left, right) = match join.kind {
                     JoinKind::Inner => (nullable, nullable),
                     JoinKind::Left => (nullable, true),
                     JoinKind::Right => (true, nullable),
                 };
+
                 let first = self.members.len();
                 self.analyze_source(&join.left, block, left);
                 let middle = self.members.len();
                 self.analyze_source(&join.right, block, right);
                 let last = self.members.len();
+
                 let scope = match join.kind {
                     JoinKind::Inner if nullable => ConditionScope::Matched(first, last),
                     JoinKind::Inner => ConditionScope::All,
@@ -225,6 +240,7 @@ impl<'s> NameResolver<'s, '_> {
                 if let Some(on) = &join.on {
                     self.analyze_filter(on, block, scope);
                 }
+
                 let mut shared: Vec<String> = join
                     .using
                     .iter()
@@ -233,6 +249,7 @@ impl<'s> NameResolver<'s, '_> {
                 if join.natural {
                     shared = self.natural_join_columns(first, middle, last);
                 }
+
                 for name in shared {
                     let find_in = |names: &Self, from: usize, to: usize| {
                         (from..to).find(|&member| {
@@ -279,6 +296,7 @@ impl<'s> NameResolver<'s, '_> {
                 .collect(),
             _ => Vec::new(),
         };
+
         let left: Vec<String> = (first..middle).flat_map(columns).collect();
         let mut shared: Vec<String> = (middle..last).flat_map(columns).collect();
         shared.retain(|name| left.contains(name));
@@ -294,6 +312,7 @@ impl<'s> NameResolver<'s, '_> {
     ) {
         let table_name = self.lexed.unquoted_name(name.name).to_lowercase();
         let alias_name = alias.map(|index| self.lexed.unquoted_name(index).to_lowercase());
+
         let mut common = self.common_tables.iter_mut().rev();
         if let Some(common) =
             common.find(|common| name.database.is_none() && common.name == table_name)
@@ -309,12 +328,14 @@ impl<'s> NameResolver<'s, '_> {
                     is_recursive: common.is_recursive,
                 });
             }
+
             let CommonTable {
                 blocks, columns, ..
             } = common.clone();
             let name = alias_name.unwrap_or(table_name);
             return self.add_derived_member(name, blocks, columns, block, nullable, false);
         }
+
         let (place, columns) = self.table_location(name);
         self.mentions.push(TableMention {
             name,
@@ -352,6 +373,7 @@ impl<'s> NameResolver<'s, '_> {
             },
             nullable,
         });
+
         let [inner] = blocks[..] else {
             return;
         };
@@ -359,12 +381,14 @@ impl<'s> NameResolver<'s, '_> {
         else {
             return;
         };
+
         // An outer condition can be pushed down only if the rows have no other reader, it removes
         // whole groups, and no LIMIT or window depends on row positions.
         let may_push_down = is_only_reader
             && query.limit.is_none()
             && !select.has_windows(query)
             && !select.aggregates_to_one_row(self.lexed);
+
         for (item, name) in select.items.iter().zip(&columns) {
             let resolved = item
                 .column()
@@ -379,6 +403,7 @@ impl<'s> NameResolver<'s, '_> {
                     }
                     _ => false,
                 });
+
             let (outer, inner) = (
                 self.intern_variable(member, name),
                 self.intern_variable(source, &column),
@@ -417,6 +442,7 @@ impl<'s> NameResolver<'s, '_> {
             }
             _ => {}
         }
+
         for child in expression.children() {
             self.analyze_expression(child, block);
         }
@@ -436,6 +462,7 @@ impl<'s> NameResolver<'s, '_> {
                 .members
                 .iter()
                 .position(|member| member.block == block && member.name == name);
+
             if let Some(member) = position {
                 if let MemberKind::Table {
                     has_alias: false, ..
@@ -449,6 +476,7 @@ impl<'s> NameResolver<'s, '_> {
                 }
                 return;
             }
+
             match self.blocks[block].parent {
                 Some(parent) => block = parent,
                 None => return,

@@ -42,10 +42,12 @@ impl StatementCache {
         if lexed.tokens.len() > TOKENS_MAX || self.bytes_max == 0 {
             return syntax::parse_statement(lexed).map(Arc::new);
         }
+
         let key = fingerprint(lexed);
         if let Some(statement) = self.find(&key) {
             return Ok(statement);
         }
+
         let statement = Arc::new(syntax::parse_statement(lexed)?);
         let mut generations = self
             .generations
@@ -57,6 +59,7 @@ impl StatementCache {
             lexed.tokens.len(),
             self.bytes_max,
         );
+
         Ok(statement)
     }
 
@@ -119,6 +122,7 @@ mod tests {
             let lexed = Lexed::read(sql.as_bytes(), &context).unwrap();
             cache.parse(&lexed).unwrap()
         };
+
         let first = parse("SELECT a FROM t WHERE b = 1");
         assert!(Arc::ptr_eq(&first, &parse("SELECT  a FROM t WHERE b = 22")));
         assert!(!Arc::ptr_eq(
@@ -126,6 +130,7 @@ mod tests {
             &parse("SELECT a FROM t WHERE b = '1'")
         ));
         assert!(!Arc::ptr_eq(&first, &parse("SELECT a FROM t WHERE c = 1")));
+
         for number in 0..10_000 {
             parse(&format!("SELECT a{number} FROM t"));
         }

@@ -45,6 +45,7 @@ impl<'s> PlanRequest<'s> {
         names.analyze_source(&update.source, block, false);
         names.analyze_assignments(&update.set, block);
         names.analyze_selection(&update.filter, block);
+
         let mut targets = Vec::new();
         for (column, _) in &update.set {
             match names.resolve_column(block, column) {
@@ -57,11 +58,14 @@ impl<'s> PlanRequest<'s> {
                 }
             }
         }
+
         if let Some(plan) = self.plan_broadcast_change(&names, &targets, &update.filter)? {
             return Ok(plan);
         }
+
         let placement = self.select_shards(&names)?;
         self.check_multi_shard_change(&names, &placement, &targets, &update.filter)?;
+
         let mut unproven = Vec::new();
         for assignment @ (column, value) in &update.set {
             if let Err(rejection) =
@@ -75,6 +79,7 @@ impl<'s> PlanRequest<'s> {
                 unproven.push((assignment, rejection));
             }
         }
+
         match (
             &update.filter.condition,
             unproven.first().map(|(_, rejection)| rejection.clone()),
@@ -122,6 +127,7 @@ impl<'s> PlanRequest<'s> {
     ) -> Result<Plan, Rejection> {
         let lexed = self.lexed;
         let range = lexed.byte_range(condition.span.from, condition.span.to);
+
         let comparisons = |prefix: &str| {
             let mut bits = vec![EditPart::Text(prefix.to_owned())];
             for (column, value) in keys {
@@ -135,6 +141,7 @@ impl<'s> PlanRequest<'s> {
             }
             bits.pop();
             bits.push(EditPart::Text("))".to_owned()));
+
             // Session values are part of the table edits, so that the copies also have them.
             let edits = vec![
                 Edit::replace(range.start..range.start, "("),
@@ -149,12 +156,14 @@ impl<'s> PlanRequest<'s> {
                 edits,
             ))
         };
+
         // Under READ COMMITTED, a row with another key may appear after the read. The UPDATE skips it.
         let (unchanged, changed) = (comparisons(") AND (")?, comparisons(") AND NOT (")?);
         let (mut parts, mut reads) = (Vec::new(), Vec::new());
         for shard in &placement.parts {
             let name = |member: usize| shard.physical_table(self, names, member);
             parts.push(self.new_part(shard.source, unchanged.write(0..lexed.end, &name)));
+
             let mut read = Written::default();
             read.push("SELECT 1 FROM ");
             changed.write_range(
@@ -167,6 +176,7 @@ impl<'s> PlanRequest<'s> {
             read.push(" LIMIT 1 FOR UPDATE");
             reads.push(self.new_part(shard.source, read));
         }
+
         let guard = Some(Box::new(Guard {
             parts: reads,
             rejection,
@@ -181,6 +191,7 @@ impl<'s> PlanRequest<'s> {
         let mut names = self.name_resolver();
         let block = names.add_block(None, BlockRole::Top);
         names.analyze_source(&delete.source, block, false);
+
         let mut targets = Vec::new();
         for name in &delete.targets {
             names.record_qualifier(name.database, name.name, block);
@@ -197,10 +208,12 @@ impl<'s> PlanRequest<'s> {
         if targets.is_empty() {
             targets.push(0);
         }
+
         names.analyze_selection(&delete.filter, block);
         for value in delete.returning.iter().flatten() {
             names.analyze_expression(value, block);
         }
+
         if let Some(plan) = self.plan_broadcast_change(&names, &targets, &delete.filter)? {
             return Ok(plan);
         }
@@ -244,6 +257,7 @@ impl<'s> PlanRequest<'s> {
         if filter.limit.is_none() || self.rules.sources.len() == 1 {
             return Ok(None);
         }
+
         let key = match names.members[0].kind {
             MemberKind::Table {
                 columns: Some(table),
@@ -333,6 +347,7 @@ impl<'s> PlanRequest<'s> {
         if placement.parts.len() < 2 {
             return Ok(());
         }
+
         select::check_derived_tables(names)?;
         if self.effects.sets_variables {
             return reject(
@@ -347,6 +362,7 @@ impl<'s> PlanRequest<'s> {
                 "Select the rows by their key, or add a condition on the shard key",
             );
         }
+
         let is_sharded = |member: usize| match &names.members[member].kind {
             MemberKind::Table {
                 location: place, ..
@@ -376,6 +392,7 @@ impl<'s> PlanRequest<'s> {
         let Some((member, name)) = names.resolve_column(block, column) else {
             return Ok(());
         };
+
         let MemberKind::Table {
             location: TableLocation::Sharded(table),
             ..
@@ -383,12 +400,14 @@ impl<'s> PlanRequest<'s> {
         else {
             return Ok(());
         };
+
         let table = &self.rules.tables[table];
         let is_key = table.key_columns().contains(&&*name);
         let is_same = matches!(&value.kind, ExpressionKind::Column(other) if names.resolve_column(block, other) == Some((member, name.clone())));
         if !is_key || is_same || table.nodes.len() == 1 {
             return Ok(());
         }
+
         let column = |name: &str| names.member_column_definition(member, name);
         let route = TableRouter {
             table,
@@ -403,6 +422,7 @@ impl<'s> PlanRequest<'s> {
                 names.constraints_on(member, key)
             }
         });
+
         let nodes: Vec<usize> = (0..selected.len())
             .filter(|&index| selected[index])
             .collect();
@@ -413,6 +433,7 @@ impl<'s> PlanRequest<'s> {
             }
             _ => false,
         };
+
         if stays_in_shard {
             Ok(())
         } else {
@@ -435,6 +456,7 @@ impl<'s> PlanRequest<'s> {
         is_returning: bool,
     ) -> Result<Plan, Rejection> {
         edits.extend(self.session_edits()?);
+
         let rewriter = Rewriter::new(self.lexed, table_edits(names), edits);
         let parts = placement.parts.iter().map(|shard| {
             let name =
@@ -442,6 +464,7 @@ impl<'s> PlanRequest<'s> {
             self.new_part(shard.source, rewriter.write(0..self.lexed.end, &name))
         });
         let parts: Vec<Part> = parts.collect();
+
         let merge = if is_returning {
             Merge::Returning
         } else {

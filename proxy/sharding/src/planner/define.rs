@@ -81,6 +81,7 @@ impl PlanRequest<'_> {
         } else {
             Merge::Definitions { tables, is_sharded }
         };
+
         Ok(Plan {
             changes_schema: true,
             guard: self.check_definition(definition)?,
@@ -115,6 +116,7 @@ impl PlanRequest<'_> {
             first_token(&definition.tables[0]),
             definition.tables[definition.tables.len() - 1].name + 1,
         );
+
         let (mut parts, mut tables) = (Vec::new(), Vec::new());
         for name in &definition.tables {
             let other_tables = [
@@ -129,6 +131,7 @@ impl PlanRequest<'_> {
                 tables: vec![*name],
                 ..definition.clone()
             };
+
             let (mut table_parts, table_names) =
                 self.definition_parts(&single_table, removals.collect())?;
             // Checksums are added up, so only one copy of a broadcast table may contribute.
@@ -140,6 +143,7 @@ impl PlanRequest<'_> {
             parts.extend(table_parts);
             tables.extend(table_names);
         }
+
         Ok((parts, tables))
     }
 
@@ -174,6 +178,7 @@ impl PlanRequest<'_> {
                 );
             }
         }
+
         // The first table with several data nodes determines the shards for all others.
         let leading_table = all_tables
             .map(|&name| self.location(name))
@@ -183,6 +188,7 @@ impl PlanRequest<'_> {
                 }
                 _ => None,
             });
+
         let shards: Vec<DdlTarget> = match (leading_table, main_location) {
             (Some(table), _) => {
                 let nodes = self.rules.tables[table].nodes.iter().enumerate();
@@ -200,6 +206,7 @@ impl PlanRequest<'_> {
                         TableLocation::Sharded(_) | TableLocation::Single(_)
                     )
                 });
+
                 // A new view or copy belongs to the data source of the tables that it reads. Temporary
                 // tables are always in the default data source, because the schema does not list them.
                 let read_location = definition
@@ -217,6 +224,7 @@ impl PlanRequest<'_> {
                     .collect()
             }
         };
+
         let runs_on_several_shards = shards.len() > 1
             && matches!(
                 definition.verb,
@@ -241,12 +249,14 @@ impl PlanRequest<'_> {
                 );
             }
         }
+
         let (mut parts, mut tables) = (Vec::new(), Vec::new());
         for shard in &shards {
             let mut edits = common_edits.clone();
             for &name in definition.tables.iter().chain(&definition.references) {
                 edits.extend(self.name_edit(name, self.physical_name_in_shard(shard, name)?));
             }
+
             let physical_name = self.physical_name_in_shard(shard, definition.tables[0])?;
             let physical_name = physical_name
                 .unwrap_or_else(|| self.lexed.unquoted_name(definition.tables[0].name).into());
@@ -267,9 +277,11 @@ impl PlanRequest<'_> {
                     ));
                 }
             }
+
             parts.push(self.new_part(shard.source, self.edited_statement(edits)));
             tables.push(quote_identifier(&physical_name));
         }
+
         Ok((parts, tables))
     }
 
@@ -292,6 +304,7 @@ impl PlanRequest<'_> {
         let exists = |name: &String| {
             stored_table.is_some_and(|table| table.names.contains(&name.to_lowercase()))
         };
+
         if usage != NameUse::NewConstraint
             && let Some(stored) = stored_names(name, &logical, physical_name, node)
                 .into_iter()
@@ -299,9 +312,11 @@ impl PlanRequest<'_> {
         {
             return stored;
         }
+
         if usage == NameUse::Index || physical_name.eq_ignore_ascii_case(&logical) {
             return name.to_owned();
         }
+
         let neighbours = self
             .physical_tables(table)
             .into_iter()
@@ -336,6 +351,7 @@ impl PlanRequest<'_> {
                 "A foreign key or DDL statement cannot span data sources",
             )
         };
+
         match location {
             TableLocation::Sharded(table) => {
                 let nodes = &self.rules.tables[table].nodes;
@@ -360,9 +376,11 @@ impl PlanRequest<'_> {
         if self.name_resolver().is_in_other_database(name) {
             return None;
         }
+
         let start = name.database.map_or(name_range.start, |index| {
             self.lexed.byte_range(index, index + 1).start
         });
+
         let text = String::from_utf8_lossy(self.lexed.text(name.name)).into_owned();
         let text = match (table, self.lexed.kind(name.name)) {
             (Some(table), Some(TokenKind::Name)) => {

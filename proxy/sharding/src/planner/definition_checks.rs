@@ -59,6 +59,7 @@ fn moved_rows_condition(table: &ShardedTable, old: &Column, new_type: &str) -> O
         }
         _ => false,
     };
+
     (!keeps_values).then(|| ALL_ROWS.to_owned())
 }
 
@@ -72,6 +73,7 @@ impl PlanRequest<'_> {
         if self.physical_tables(name).len() < 2 {
             return Ok(None);
         }
+
         let (location, stored) = self.name_resolver().table_location(name);
         let sharded = self.sharded_table(name);
 
@@ -147,6 +149,7 @@ impl PlanRequest<'_> {
         else {
             return Ok(());
         };
+
         let is_named =
             |index: TokenIndex, name: &str| self.lexed.unquoted_name(index).to_lowercase() == name;
         let is_paired = |(child_key, parent_key): (&str, &str)| {
@@ -165,6 +168,7 @@ impl PlanRequest<'_> {
         if is_colocated || key.is_inline && !self.planner.is_mariadb {
             return Ok(());
         }
+
         Err(Rejection::unsupported(
             format!(
                 "a foreign key from {} to {} would reject rows whose parent is in another shard",
@@ -265,6 +269,7 @@ impl PlanRequest<'_> {
                 ));
                 self.new_part(source, read)
             });
+
         Guard {
             parts: parts.collect(),
             rejection: Rejection::unsupported(

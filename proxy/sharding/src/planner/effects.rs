@@ -200,6 +200,7 @@ impl PlanRequest<'_> {
                 SessionValue::ErrorCount => context.error_count.to_string(),
                 SessionValue::SelectLimit => context.select_limit.unwrap_or(u64::MAX).to_string(),
             };
+
             // The space keeps `AND@@identity` from becoming one word.
             let range = self.lexed.byte_range(span.from, span.to);
             let is_joined =
@@ -209,6 +210,7 @@ impl PlanRequest<'_> {
                 if is_joined { format!(" {text}") } else { text },
             ))
         };
+
         let qualifiers = self
             .function_qualifiers()
             .map(|index| Ok(Edit::replace(self.lexed.byte_range(index, index + 2), " ")));

@@ -71,6 +71,7 @@ impl PlanRequest<'_> {
                 "Call the lock function in a statement without tables",
             ));
         }
+
         if matches!(merge, Merge::Rows(_)) {
             self.reject_side_effects()?;
         }
@@ -78,6 +79,7 @@ impl PlanRequest<'_> {
         for part in parts {
             self.require_functions(&part.source)?;
         }
+
         Ok(plan)
     }
 

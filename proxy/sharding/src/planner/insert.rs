@@ -43,10 +43,12 @@ impl<'s> PlanRequest<'s> {
         else {
             return reject("the target of the INSERT is not a table", "");
         };
+
         names.analyze_assignments(&insert.update, block);
         for value in insert.returning.iter().flatten() {
             names.analyze_expression(value, block);
         }
+
         let table = match location {
             TableLocation::Sharded(table) => &self.rules.tables[table],
             _ => {
@@ -54,18 +56,21 @@ impl<'s> PlanRequest<'s> {
                 return self.plan_unsharded_insert(&names, insert, location, columns);
             }
         };
+
         let target = InsertTarget {
             request: self,
             table,
             columns,
         };
         target.check_duplicate_key_update(insert)?;
+
         let Some(given_columns) = self.given_columns(insert, columns) else {
             return reject(
                 format!("the columns of {} are unknown", table.name),
                 "List them explicitly: INSERT INTO t (a, b) ..",
             );
         };
+
         let plan = if let InsertRows::Query(query) = &insert.rows {
             names.link_keys_to_select(query, &given_columns, &table.key_columns());
             target.plan_insert_select(&names, insert, query, &given_columns)?
@@ -78,6 +83,7 @@ impl<'s> PlanRequest<'s> {
                 &insert.value_rows().unwrap_or_default(),
             )?
         };
+
         let is_like_single = table.nodes.len() == 1 && plan.generated_key.is_none();
         Ok(if is_like_single {
             plan.with_last_id(self.server_last_id(insert, columns))
@@ -116,11 +122,13 @@ impl<'s> PlanRequest<'s> {
                 self.plan_change(names, placement, Vec::new(), insert.returning.is_some())?;
             return Ok(plan.with_last_id(self.server_last_id(insert, columns)));
         }
+
         let Some(table) = columns.filter(|_| self.rules.sources.len() > 1) else {
             return Ok(self
                 .plan_for_all_sources(names, Vec::new(), false)?
                 .with_last_id(self.server_last_id(insert, columns)));
         };
+
         let (given_columns, rows) = (
             self.given_columns(insert, columns).unwrap_or_default(),
             insert.value_rows(),
@@ -148,6 +156,7 @@ impl<'s> PlanRequest<'s> {
                 );
             }
         }
+
         // The other copies can repeat the first one's keys if those are consecutive.
         let values = self.auto_increment_values(insert, table);
         let generates_keys = values.contains(&KeyValue::Generated);
@@ -166,6 +175,7 @@ impl<'s> PlanRequest<'s> {
                 "Provide a value for the column in all rows, or in none of a plain INSERT",
             );
         }
+
         self.plan_for_all_sources(names, Vec::new(), generates_keys)
     }
 }
@@ -190,6 +200,7 @@ impl InsertTarget<'_, '_> {
     fn check_duplicate_key_update(&self, insert: &Insert) -> Result<(), Rejection> {
         let lexed = self.request.lexed;
         let keys = self.table.key_columns();
+
         let is_same = |column: &Column, value: &Expression| {
             let value = match &value.kind {
                 ExpressionKind::Call(call)
@@ -202,6 +213,7 @@ impl InsertTarget<'_, '_> {
             let name = |index| lexed.unquoted_name(index).to_lowercase();
             matches!(value.map(|value| &value.kind), Some(ExpressionKind::Column(other)) if name(other.name) == name(column.name))
         };
+
         for (column, value) in &insert.update {
             let name = lexed.unquoted_name(column.name).to_lowercase();
             if keys.contains(&&*name) && !is_same(column, value) {
@@ -214,6 +226,7 @@ impl InsertTarget<'_, '_> {
                 );
             }
         }
+
         Ok(())
     }
 
@@ -265,11 +278,13 @@ impl InsertTarget<'_, '_> {
         let mut generated_columns = generated
             .into_iter()
             .chain(auto_increment_columns.map(|column| column.name.to_lowercase()));
+
         let items = match &query.first {
             QueryBody::Select(select) => &select.items[..],
             QueryBody::Query(_) => &[],
         };
         let is_requested = |index: usize| matches!(items.get(index).map(|item| &item.value), Some(ItemValue::Expression(value)) if request.classify_key_value(Some(value), true) == KeyValue::Generated);
+
         if let Some(missing) = generated_columns.find(|column| {
             given_columns
                 .iter()
@@ -282,10 +297,12 @@ impl InsertTarget<'_, '_> {
                 "Select a value for it, or insert the rows with VALUES",
             );
         }
+
         let placement: Placement = request.select_shards(names)?;
         if let Some(root) = placement.root {
             select::check_insert_select(names, query, root)?;
         }
+
         let edits = Vec::from_iter(self.column_list_edit(insert));
         request.plan_change(names, placement, edits, insert.returning.is_some())
     }
@@ -299,18 +316,21 @@ impl InsertTarget<'_, '_> {
     ) -> Result<Plan, Rejection> {
         let (request, table) = (self.request, self.table);
         let lexed = request.lexed;
+
         if names.members.len() > 1 && table.nodes.len() > 1 {
             return reject(
                 "a subquery in the values of an INSERT into a sharded table is not supported",
                 "Read its value in a separate statement",
             );
         }
+
         let key = table.key.as_ref();
         let key_index = key.and_then(|key| {
             given_columns
                 .iter()
                 .position(|column| column.eq_ignore_ascii_case(&key.column))
         });
+
         self.check_auto_increment(given_columns, rows)?;
         if given_columns.is_empty() && (table.nodes.len() > 1 || key.is_some()) {
             return reject(
@@ -318,6 +338,7 @@ impl InsertTarget<'_, '_> {
                 "Provide a value for the shard key",
             );
         }
+
         let is_auto_increment = key
             .and_then(|key| self.column(&key.column))
             .is_some_and(|column| column.is_auto_increment);
@@ -325,6 +346,7 @@ impl InsertTarget<'_, '_> {
         let needs_key = |row: &[&'e Expression]| {
             request.classify_key_value(old_key(row), is_auto_increment) == KeyValue::Generated
         };
+
         let new_keys = match key {
             Some(key) => request.keys.generate_batch(
                 key.generator,
@@ -338,12 +360,14 @@ impl InsertTarget<'_, '_> {
             _ => None,
         };
         let mut new_keys = new_keys.into_iter();
+
         // The generated keys of each data node.
         let mut keys_by_node: BTreeMap<usize, Vec<String>> = BTreeMap::new();
         let mut edits = request.session_edits()?;
         edits.extend(self.column_list_edit(insert));
         // Pairs of a data node and the indexes of its rows.
         let mut shards: Vec<(usize, Vec<usize>)> = Vec::new();
+
         for (row_index, row) in rows.iter().enumerate() {
             if row.len() != given_columns.len() && !matches!(insert.rows, InsertRows::Set(_)) {
                 let text = format!(
@@ -352,6 +376,7 @@ impl InsertTarget<'_, '_> {
                 );
                 return Err(Rejection::new(1136, b"21S01", text, ""));
             }
+
             let mut key_literal = None;
             if let Some(key) = key.filter(|_| needs_key(row))
                 && let Some(value) = new_keys.next()
@@ -364,6 +389,7 @@ impl InsertTarget<'_, '_> {
                     _ => Literal::Null,
                 });
             }
+
             let value = |column: &str| -> Option<Literal> {
                 if let (Some(key_literal), Some(key)) = (&key_literal, key)
                     && key.column.eq_ignore_ascii_case(column)
@@ -373,6 +399,7 @@ impl InsertTarget<'_, '_> {
                 let index = given_columns.iter().position(|name| name == column)?;
                 request.constants().known_value(row.get(index)?)
             };
+
             let column = |name: &str| self.column(name);
             let route = TableRouter {
                 table,
@@ -384,6 +411,7 @@ impl InsertTarget<'_, '_> {
             if let Some(Literal::Integer(key)) = key_literal {
                 keys_by_node.entry(node).or_default().push(key.to_string());
             }
+
             // RETURNING must keep the order of the rows, so only adjacent ones can share a statement.
             let shard_position = match shards.last() {
                 Some((last, _)) if insert.returning.is_some() && *last == node => {
@@ -397,12 +425,14 @@ impl InsertTarget<'_, '_> {
                 Err(index) => shards.insert(index, (node, vec![row_index])),
             }
         }
+
         if let (Some(key), None, Some(columns)) = (key, key_index, &insert.columns) {
             let end = lexed
                 .byte_range(0, columns.last().map_or(0, |last| last + 1))
                 .end;
             edits.push(Edit::replace(end..end, format!(", {}", key.column)));
         }
+
         let rewriter = Rewriter::new(lexed, table_edits(names), edits);
         let parts = shards.into_iter().map(|(node, row_indexes)| {
             let node = &table.nodes[node];
@@ -412,6 +442,7 @@ impl InsertTarget<'_, '_> {
                 let written = rewriter.write(0..lexed.end, &name);
                 return request.new_part(node.source, written);
             };
+
             let row =
                 |index: usize| lexed.byte_range(value_rows[index].0.from, value_rows[index].0.to);
             rewriter.write_range(0..row(0).start, &name, &mut written);
@@ -428,12 +459,14 @@ impl InsertTarget<'_, '_> {
             );
             request.new_part(node.source, written)
         });
+
         let parts: Vec<Part> = parts.collect();
         let merge = if insert.returning.is_some() {
             Merge::Returning
         } else {
             Merge::Sum
         };
+
         let mut plan = request.plan_from_parts(parts, merge, Access::Write);
         plan.generated_key = generated_key;
         if request.may_skip_rows(insert) {
@@ -478,6 +511,7 @@ impl InsertTarget<'_, '_> {
         let Some(column) = self.columns.and_then(schema::Table::auto_increment_column) else {
             return Ok(());
         };
+
         let key = self.table.key.as_ref();
         let is_generated_by_proxy =
             key.is_some_and(|key| key.column.eq_ignore_ascii_case(&column.name));
@@ -492,6 +526,7 @@ impl InsertTarget<'_, '_> {
                 KeyValue::Explicit(_) => false,
             }
         };
+
         if self.table.nodes.len() == 1 || !rows.iter().any(uses_auto_increment) {
             return Ok(());
         }
@@ -521,6 +556,7 @@ impl InsertTarget<'_, '_> {
             InsertRows::Values(rows) => rows[row_index].0.from..rows[row_index].0.to,
             _ => 0..lexed.tokens.len(),
         };
+
         // Use a placeholder if the row has placeholders, and a literal otherwise.
         let next = lexed
             .parameters
@@ -535,12 +571,14 @@ impl InsertTarget<'_, '_> {
             (false, Value::Integer(value)) => EditPart::Text(value.to_string()),
             (false, _) => EditPart::Text("NULL".to_owned()),
         };
+
         if let Some(old) = old {
             return Edit {
                 range: range(old),
                 replacement: vec![bit],
             };
         }
+
         let end = match (&insert.rows, row.last()) {
             (InsertRows::Values(rows), None) => {
                 lexed

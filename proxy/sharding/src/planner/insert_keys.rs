@@ -108,6 +108,7 @@ impl PlanRequest<'_> {
         let Some(column) = table.auto_increment_column() else {
             return Vec::new();
         };
+
         let given = self.given_columns(insert, Some(table)).unwrap_or_default();
         let index = given
             .iter()
@@ -115,6 +116,7 @@ impl PlanRequest<'_> {
         let value = |row: &Vec<&Expression>| {
             self.classify_key_value(index.and_then(|index| row.get(index).copied()), true)
         };
+
         match insert.value_rows() {
             Some(rows) => rows.iter().map(value).collect(),
             None if index.is_none() => vec![KeyValue::Generated],
@@ -132,6 +134,7 @@ impl PlanRequest<'_> {
         let Some(table) = table else {
             return LastId::OnServer;
         };
+
         let values = self.auto_increment_values(insert, table);
         // After an update, the OK packet has the existing row's key. A result set has no key.
         let is_reported = insert.update.is_empty() && insert.returning.is_none();

@@ -71,6 +71,7 @@ impl PlanRequest<'_> {
         {
             return None;
         }
+
         let is_this_database =
             |column: &str| format!("{column} = {}", string_literal(self.database.as_bytes()));
         // The select list, the view, its condition, and the column to which LIKE applies.
@@ -89,6 +90,7 @@ impl PlanRequest<'_> {
                     "TABLE_NAME",
                 )
             }
+
             InspectionKind::TableStatus => {
                 let extra_columns = if self.planner.is_mariadb {
                     MARIADB_TABLE_STATUS
@@ -102,6 +104,7 @@ impl PlanRequest<'_> {
                     "TABLE_NAME",
                 )
             }
+
             InspectionKind::Triggers => (
                 format!("{TRIGGERS}, {CHARACTER_SETS}"),
                 "TRIGGERS",
@@ -114,6 +117,7 @@ impl PlanRequest<'_> {
                 is_this_database("EVENT_SCHEMA"),
                 "EVENT_NAME",
             ),
+
             InspectionKind::Procedures | InspectionKind::Functions => {
                 let language = if self.planner.is_mariadb {
                     ""
@@ -135,6 +139,7 @@ impl PlanRequest<'_> {
                     "ROUTINE_NAME",
                 )
             }
+
             InspectionKind::Databases => {
                 let suffix = pattern
                     .as_ref()
@@ -149,10 +154,12 @@ impl PlanRequest<'_> {
             }
             _ => return None,
         };
+
         let mut written = Written::default();
         written.push(format!(
             "SELECT * FROM (SELECT {items} FROM information_schema.{view} WHERE {condition}"
         ));
+
         let filter = inspection
             .filter
             .map(|span| &lexed.sql[lexed.byte_range(span.from, span.to)]);
@@ -173,6 +180,7 @@ impl PlanRequest<'_> {
             ),
             _ => {}
         }
+
         written.push(") AS shown ");
         written.push(filter.filter(|_| !is_like).unwrap_or_default());
         written.push(if matches!(view, "ROUTINES" | "EVENTS") {
@@ -189,12 +197,14 @@ impl PlanRequest<'_> {
         if let Some(span) = inspection.database.filter(|_| !names_other_database) {
             edits.push(Edit::replace(self.lexed.byte_range(span.from, span.to), ""));
         }
+
         if inspection.kind == InspectionKind::Tables
             && !names_other_database
             && (inspection.filter.is_none() || self.like_pattern(inspection).is_some())
         {
             return Ok(self.plan_show_tables(inspection, edits));
         }
+
         let mut source = self.available_source(self.rules.default_source);
         let mut merge = Merge::Pass;
         if let Some(table) = inspection.table.filter(|_| !names_other_database) {
@@ -209,6 +219,7 @@ impl PlanRequest<'_> {
                 }));
             }
         }
+
         Ok(self.plan_from_parts(
             vec![self.new_part(source, self.edited_statement(edits))],
             merge,
@@ -223,6 +234,7 @@ impl PlanRequest<'_> {
             renames_values: true,
             ..RowMerge::default()
         };
+
         let mut title = format!("Tables_in_{}", self.database);
         if let (Some(filter), Some(pattern)) = (inspection.filter, self.like_pattern(inspection)) {
             // The pattern applies to logical names, which the servers do not have, so the merger
@@ -235,6 +247,7 @@ impl PlanRequest<'_> {
                 "",
             ));
         }
+
         merge.names.push((At::Start(0), title.into_bytes()));
         for table in &self.rules.tables {
             for node in &table.nodes {
@@ -243,6 +256,7 @@ impl PlanRequest<'_> {
                     .push((node.table.to_string(), table.name.clone()));
             }
         }
+
         let written = self.edited_statement(edits);
         let parts =
             (0..self.rules.sources.len()).map(|source| self.new_part(source, written.clone()));

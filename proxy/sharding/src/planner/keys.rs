@@ -78,6 +78,8 @@ impl Keys {
         count: usize,
     ) -> Result<Vec<Value>, Rejection> {
         let mut state = self.lock_state();
+
+        // If the keys do not fit into the current millisecond, they all start in the next one.
         if now_ms <= state.last_ms && state.sequence + count as u64 > SEQUENCE_MAX {
             state.sequence = SEQUENCE_MAX;
         }
@@ -102,6 +104,7 @@ impl Keys {
                     format!("{:032x}", scramble(state.counter)).into_bytes(),
                 ))
             }
+
             Generator::Snowflake {
                 vibration_max,
                 offset_minutes,
@@ -112,10 +115,12 @@ impl Keys {
                         "Start the proxy with a unique worker ID from 0 to 1023",
                     ));
                 };
+
                 let shift_minutes =
                     offset_minutes.map_or(0, |offset| EPOCH_OFFSET_MINUTES - offset);
                 let epoch_ms = EPOCH_MS.saturating_add_signed(i64::from(shift_minutes) * 60_000);
                 let now_ms = now_ms.max(epoch_ms);
+
                 let (timestamp_ms, sequence, start_sequence) = if now_ms > state.last_ms {
                     let next = state
                         .start_sequence
@@ -131,6 +136,7 @@ impl Keys {
                 } else {
                     (state.last_ms, state.sequence + 1, state.start_sequence)
                 };
+
                 if timestamp_ms > worker.until_ms {
                     return Err(Rejection::unsupported(
                         "cannot generate SNOWFLAKE keys, because the reservation of this \
@@ -138,6 +144,7 @@ impl Keys {
                         "Key generation resumes when the shared decision log is reachable again",
                     ));
                 }
+
                 (state.last_ms, state.sequence, state.start_sequence) =
                     (timestamp_ms, sequence, start_sequence);
                 let number = u64::from(worker.number);
@@ -203,16 +210,19 @@ mod tests {
             Value::Integer(key) => key as u64,
             value => panic!("{value:?}"),
         };
+
         let start_ms = EPOCH_MS + 1000;
         assert_eq!(generate(start_ms), 1000 << 22 | 5 << 12);
         assert_eq!(generate(start_ms), 1000 << 22 | 5 << 12 | 1);
         assert_eq!(generate(start_ms + 1), 1001 << 22 | 5 << 12 | 1);
+
         let mut last = generate(start_ms + 1);
         for index in 0..10_000 {
             let key = generate(start_ms - index % 3);
             assert!(key > last);
             last = key;
         }
+
         let without_worker = Keys::new(None, 1).generate_one(generator, start_ms);
         assert!(without_worker.unwrap_err().to_string().contains("worker"));
 
@@ -233,18 +243,22 @@ mod tests {
             Ok(Value::Integer(key)) => Some(key as u64),
             _ => None,
         };
+
         let worker = |until_ms| Worker {
             number: 6,
             after_ms: EPOCH_MS + 2,
             until_ms: EPOCH_MS + until_ms,
         };
+
         assert_eq!(generate(0), None);
         keys.set_worker(worker(5));
         assert_eq!(generate(0), Some(3 << 22 | 6 << 12));
         assert_eq!(generate(5), Some(5 << 22 | 6 << 12));
+
         keys.set_worker(worker(5));
         assert_eq!(generate(5), Some(5 << 22 | 6 << 12 | 1));
         assert_eq!(generate(6), None);
+
         keys.set_worker(worker(9));
         assert_eq!(generate(6), Some(6 << 22 | 6 << 12 | 1));
     }

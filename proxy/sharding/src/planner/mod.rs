@@ -168,9 +168,11 @@ impl Planner {
                 request.route_assignments(&mut command)?;
                 return Ok(Plan::new(Action::Session(command), Access::Read));
             }
+
             if let Some(source) = request.hinted_source() {
                 return Ok(request.plan_verbatim(source));
             }
+
             match self.cache.parse(request.lexed) {
                 Ok(statement) => match request.equivalent_statement(&statement) {
                     Some(rewritten) => self.plan(&rewritten.sql, parameters, context),
@@ -212,15 +214,18 @@ impl Planner {
         context: &Context,
     ) -> Result<Lexed<'s>, Rejection> {
         let lexed = Lexed::read(sql, context)?;
+
         if lexed.tokens.is_empty() {
             return Err(Rejection::new(1065, b"42000", "Query was empty", ""));
         }
+
         let rest = sql.get(lexed.end + 1..).unwrap_or_default();
         if !rest.is_empty() && !Lexed::read(rest, context)?.tokens.is_empty() {
             return Err(Rejection::syntax(
                 "the query contains more than one statement",
             ));
         }
+
         if lexed.is_ambiguous && !self.rules.is_plain() {
             return Err(Rejection::unsupported(
                 "MySQL and MariaDB interpret a comment such as /*!80000 .. */ differently",
@@ -257,6 +262,7 @@ impl Planner {
                     Err(rejection) => first_part(request.plan_unparsed(rejection.clone())?),
                 }
             };
+
             Ok(Prepared {
                 parameters: request.lexed.parameters.len(),
                 describe,
@@ -354,11 +360,13 @@ impl<'a> PlanRequest<'a> {
             }
             merge => merge,
         };
+
         let access = match access {
             Access::Read => self.read_access(),
             Access::Lock if self.read_access() == Access::Write => Access::Write,
             access => access,
         };
+
         let effects = self.effects;
         let mut plan = Plan::new(Action::Run { parts, merge }, access);
         (plan.pins_connection, plan.sets_variables) = (effects.takes_lock, effects.sets_variables);
@@ -372,6 +380,7 @@ impl<'a> PlanRequest<'a> {
         if effects.counts_rows {
             plan.found_rows = FoundRows::OnServer;
         }
+
         plan
     }
 }

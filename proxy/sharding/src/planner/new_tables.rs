@@ -56,6 +56,7 @@ impl PlanRequest<'_> {
                 self.edited_statement(edits.into_iter().flatten().collect()),
             ));
         }
+
         Ok((parts, tables))
     }
 
@@ -69,6 +70,7 @@ impl PlanRequest<'_> {
                 TableLocation::Sharded(_) | TableLocation::Broadcast
             )
         };
+
         if self.rules.is_plain() || !pairs.iter().flatten().any(has_rule) {
             return Ok(None);
         }
@@ -135,6 +137,7 @@ impl PlanRequest<'_> {
             }
             _ => [old, new].map(|name| self.location(name)) == [TableLocation::Broadcast; 2],
         };
+
         if !has_same_rule {
             return Err(Rejection::unsupported(
                 format!(
@@ -160,6 +163,7 @@ impl PlanRequest<'_> {
                 ));
             }
         }
+
         Ok(())
     }
 }

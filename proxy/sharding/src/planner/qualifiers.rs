@@ -37,6 +37,7 @@ pub(crate) fn statement_tables<'s>(
             ]
             .concat();
         }
+
         Statement::Insert(insert) => {
             names.analyze_source(&insert.target, block, false);
             names.analyze_assignments(&insert.update, block);
@@ -50,11 +51,13 @@ pub(crate) fn statement_tables<'s>(
                 .into_iter()
                 .for_each(|value| names.analyze_expression(value, block));
         }
+
         Statement::Update(update) => {
             names.analyze_source(&update.source, block, false);
             names.analyze_assignments(&update.set, block);
             names.analyze_selection(&update.filter, block);
         }
+
         Statement::Delete(delete) => {
             names.analyze_source(&delete.source, block, false);
             names.analyze_selection(&delete.filter, block);
@@ -63,6 +66,7 @@ pub(crate) fn statement_tables<'s>(
             }
         }
     }
+
     let name = |member: &crate::names::FromMember<'_>| match member.kind {
         MemberKind::Table { name, .. } => Some(name),
         MemberKind::Derived { .. } => None,
@@ -76,9 +80,11 @@ impl Planner {
         let Ok(lexed) = Lexed::read(sql, context) else {
             return Vec::new();
         };
+
         let identifiers = || (1..lexed.tokens.len()).filter(|&index| lexed.is_identifier(index));
         let before_dots = identifiers().filter(|&index| lexed.token_is(index + 1, "."));
         let is_command = !matches!(syntax::parse_session_command(&lexed, context), Ok(None));
+
         let Ok(statement) = self.cache.parse(&lexed) else {
             let after_keywords = identifiers().filter(|&index| {
                 !is_command && lexed.token_is_any(index - 1, &["DATABASE", "SCHEMA", "EXISTS"])
@@ -95,6 +101,7 @@ impl Planner {
             }
             return qualifiers;
         };
+
         let qualifier_of = |index: Option<usize>| {
             index.map_or(Qualifier::Default, |index| {
                 Qualifier::Named(lexed.unquoted_name(index))
@@ -106,6 +113,7 @@ impl Planner {
             .iter()
             .map(|table| qualifier_of(table.database))
             .collect();
+
         match &*statement {
             Statement::Inspect(inspection) => match (inspection.database, inspection.kind) {
                 (Some(clause), _) => qualifiers.push(qualifier_of(Some(clause.to - 1))),
@@ -127,6 +135,7 @@ impl Planner {
                     .map(|index| qualifier_of(Some(index))),
             ),
         }
+
         qualifiers
     }
 }

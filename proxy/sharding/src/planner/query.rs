@@ -67,6 +67,7 @@ impl<'a> PlanRequest<'a> {
             QueryBody::Select(select) => select,
             QueryBody::Query(query) => return self.alias_edits_where(query, is_rewritten),
         };
+
         let needs_alias = |item: &&SelectItem| {
             let is_plain = item.column().is_some() || matches!(item.value, ItemValue::All(_));
             let has_value = || {
@@ -80,6 +81,7 @@ impl<'a> PlanRequest<'a> {
             };
             item.alias.is_none() && !is_plain && (is_rewritten(item.span) || has_value())
         };
+
         let alias_edit = |item: &SelectItem| {
             let range = self.lexed.byte_range(item.span.from, item.span.to);
             let text = String::from_utf8_lossy(&self.lexed.sql[range.clone()]).into_owned();
@@ -100,6 +102,7 @@ impl<'a> PlanRequest<'a> {
         } else {
             Access::Read
         };
+
         let (parts, merge) = if self.context.locks_reads && !query.locks {
             self.locking_parts(query)?
         } else if query.further_operands.is_empty() {
@@ -107,6 +110,7 @@ impl<'a> PlanRequest<'a> {
         } else {
             self.plan_union(query)?
         };
+
         let parts = parts
             .into_iter()
             .map(|(source, written)| self.new_part(source, written));
@@ -146,8 +150,10 @@ impl<'a> PlanRequest<'a> {
         let mut names = self.name_resolver();
         names.analyze_query(query, None, BlockRole::Top);
         let placement = self.select_shards(&names)?;
+
         let mut edits = self.session_edits()?;
         let aliases = self.alias_edits(&names, query);
+
         if placement.parts.len() == 1 {
             edits.extend(aliases.into_iter().map(|(_, edit)| edit));
             let rewriter = Rewriter::new(self.lexed, table_edits(&names), edits);
@@ -155,12 +161,14 @@ impl<'a> PlanRequest<'a> {
             let name = |member: usize| shard.physical_table(self, &names, member);
             return Ok((vec![(shard.source, rewriter.write(range, &name))], None));
         }
+
         if self.effects.sets_variables || self.effects.takes_lock || self.effects.sets_last_id {
             return Err(Rejection::unsupported(
                 "a statement across shards cannot set a user variable or LAST_INSERT_ID(), or call GET_LOCK",
                 "Add a condition on the shard key, or keep the value in the application",
             ));
         }
+
         let merge_plan = select::plan_merge(self, &names, query, &placement)?;
         // Select items that are replaced entirely already have their names.
         let is_unreplaced = |start: usize| {
@@ -173,6 +181,7 @@ impl<'a> PlanRequest<'a> {
         edits.extend(aliases.map(|(_, edit)| edit));
         edits.extend(merge_plan.edits);
         let rewriter = Rewriter::new(self.lexed, table_edits(&names), edits);
+
         let may_unite = merge_plan.may_unite && !self.explains && !self.context.locks_reads;
         let last = self.lexed.byte_range(0, self.lexed.tokens.len()).end;
         let range = if may_unite {
@@ -180,6 +189,7 @@ impl<'a> PlanRequest<'a> {
         } else {
             range
         };
+
         let mut parts: Vec<(usize, Written)> = Vec::with_capacity(placement.parts.len());
         for shard in &placement.parts {
             let name = |member: usize| shard.physical_table(self, &names, member);
@@ -192,6 +202,7 @@ impl<'a> PlanRequest<'a> {
                 None => parts.push((shard.source, rewriter.write(range.clone(), &name))),
             }
         }
+
         let mut merge = merge_plan.merge;
         // The merged result uses the column definitions of the first part.
         merge.tables = self.physical_names(&names, &placement.parts[0]);
@@ -226,6 +237,7 @@ impl<'a> PlanRequest<'a> {
     ) -> Result<Option<(usize, Written)>, Rejection> {
         let mut names = self.name_resolver();
         names.analyze_query(query, None, BlockRole::Top);
+
         let mut edits = self.session_edits()?;
         edits.extend(
             self.alias_edits(&names, query)
@@ -233,6 +245,7 @@ impl<'a> PlanRequest<'a> {
                 .map(|(_, edit)| edit),
         );
         let rewriter = Rewriter::new(self.lexed, table_edits(&names), edits);
+
         Ok(self.any_shard(&names, source).map(|shard| {
             let name = |member: usize| shard.physical_table(self, &names, member);
             (shard.source, rewriter.write(range, &name))

@@ -47,6 +47,7 @@ impl Shard {
         else {
             return None;
         };
+
         Some(request.rules.tables[table].nodes[*node].table.clone())
     }
 }
@@ -98,6 +99,7 @@ impl<'a> PlanRequest<'a> {
                 && !self.effects.needs_primary()
                 && !self.context.locks_reads
         };
+
         if is_available(&preferred) || !is_plain_read() {
             return preferred;
         }
@@ -127,6 +129,7 @@ impl<'a> PlanRequest<'a> {
             let MemberKind::Table { location, .. } = &member.kind else {
                 continue;
             };
+
             let source = match location {
                 TableLocation::Single(source) => *source,
                 TableLocation::Unknown => self.unknown_table_source(),
@@ -138,6 +141,7 @@ impl<'a> PlanRequest<'a> {
                 }
                 TableLocation::Sharded(_) | TableLocation::Broadcast => continue,
             };
+
             match fixed_source {
                 Some((other, name)) if other != source => {
                     return Err(Rejection::unsupported(
@@ -153,6 +157,7 @@ impl<'a> PlanRequest<'a> {
                 _ => fixed_source = Some((source, &member.name)),
             }
         }
+
         Ok(fixed_source.map(|(source, _)| source))
     }
 
@@ -171,10 +176,12 @@ impl<'a> PlanRequest<'a> {
                 constants: self.constants(),
                 column: &column,
             };
+
             let selected = route.matching_nodes(&|column| names.constraints_on(member, column));
             let nodes: Vec<usize> = (0..selected.len())
                 .filter(|&index| selected[index])
                 .collect();
+
             if table.needs_key
                 && nodes.len() == selected.len()
                 && nodes.len() > 1
@@ -188,12 +195,14 @@ impl<'a> PlanRequest<'a> {
                     "Add such a condition, or use the DISABLE_AUDIT_NAMES hint",
                 ));
             }
+
             routed.push(MemberNodes {
                 member,
                 table,
                 nodes,
             });
         }
+
         Ok(routed)
     }
 
@@ -209,8 +218,10 @@ impl<'a> PlanRequest<'a> {
                 "Read it in a separate statement",
             ));
         }
+
         let fixed_source = self.single_tables_source(names)?;
         let routed = self.route_members(names)?;
+
         if routed.is_empty() {
             let is_broadcast = names.members.iter().any(|member| {
                 matches!(
@@ -237,6 +248,7 @@ impl<'a> PlanRequest<'a> {
                 root: None,
             });
         }
+
         if routed
             .iter()
             .all(|member_nodes| member_nodes.nodes.len() <= 1)
@@ -260,6 +272,7 @@ impl<'a> PlanRequest<'a> {
         let source = fixed_source
             .or_else(|| first_node.map(|(member_nodes, node)| member_nodes.source(node)));
         let source = source.unwrap_or_else(|| routed[0].source(0));
+
         let mut nodes = Vec::with_capacity(routed.len());
         for member_nodes in routed {
             // If no row can match, any node in the data source will do.
@@ -286,6 +299,7 @@ impl<'a> PlanRequest<'a> {
             }
             nodes.push((member_nodes.member, node));
         }
+
         Ok(Placement {
             parts: vec![Shard { source, nodes }],
             root: None,
@@ -308,6 +322,7 @@ impl<'a> PlanRequest<'a> {
                 "Add a condition on the shard key inside it",
             ));
         }
+
         let is_root = |member_nodes: &&MemberNodes<'_>| {
             member_nodes.nodes.len() > 1 && is_in_every_result_row(names, member_nodes.member)
         };
@@ -318,6 +333,7 @@ impl<'a> PlanRequest<'a> {
                 && names.blocks[member.block].select.is_none()
                 && member_nodes.nodes.len() > 1
         };
+
         let Some(root) = routed.iter().find(is_root) else {
             if let Some(target) = routed.iter().find(|member_nodes| is_target(member_nodes)) {
                 return Err(Rejection::unsupported(
@@ -334,6 +350,7 @@ impl<'a> PlanRequest<'a> {
                 "Add a condition on its shard key, or read it in a separate statement",
             ));
         };
+
         let mut nodes = root.nodes.clone();
         let mut fixed_nodes = Vec::new();
         let mut colocated = Vec::new();
@@ -348,6 +365,7 @@ impl<'a> PlanRequest<'a> {
                 }
                 continue;
             }
+
             let source = member_nodes
                 .nodes
                 .first()
@@ -363,9 +381,11 @@ impl<'a> PlanRequest<'a> {
                 _ => return Err(self.not_colocated_error(names, root, member_nodes)),
             }
         }
+
         if nodes.is_empty() {
             nodes.push(root.nodes[0]);
         }
+
         if let Some(fixed_source) = fixed_source
             && let Some(other_node) = nodes
                 .iter()
@@ -381,6 +401,7 @@ impl<'a> PlanRequest<'a> {
                 "List that table under !BROADCAST, or add a condition on the shard key",
             ));
         }
+
         let shard = |&node: &usize| {
             let colocated_members = [root.member].into_iter().chain(colocated.iter().copied());
             Shard {
@@ -411,6 +432,7 @@ impl<'a> PlanRequest<'a> {
         {
             return None;
         }
+
         let fixed_source = fixed_source.or(source);
         let mut sources = Vec::from_iter(
             fixed_source.map_or(0..self.rules.sources.len(), |fixed_source| {
@@ -423,6 +445,7 @@ impl<'a> PlanRequest<'a> {
             let nodes = &self.rules.tables[table].nodes;
             Some((member, nodes.iter().position(|node| node.source == source)?))
         };
+
         let has_functions =
             |source: &usize| self.missing_function(self.source_name(*source)).is_none();
         sources
@@ -468,6 +491,7 @@ impl<'a> PlanRequest<'a> {
             .zip(other.key_columns())
             .map(|(left, right)| format!("{}.{left} = {}.{right}", first.name, other.name))
             .collect();
+
         let remedy = match (first.binding == other.binding, equalities.is_empty()) {
             (_, true) => "Add conditions on their shard keys".to_owned(),
             (true, _) if is_inexact => format!(
@@ -480,6 +504,7 @@ impl<'a> PlanRequest<'a> {
                 equalities.join(" AND ")
             ),
         };
+
         Rejection::unsupported(
             format!(
                 "matching rows of {} and {} may be in different shards",
@@ -497,6 +522,7 @@ fn is_in_every_result_row(names: &NameResolver<'_, '_>, member: usize) -> bool {
     if member.nullable {
         return false;
     }
+
     match names.blocks[member.block].role {
         BlockRole::Top => true,
         BlockRole::Expression => false,

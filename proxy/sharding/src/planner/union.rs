@@ -24,6 +24,7 @@ impl<'a> PlanRequest<'a> {
         {
             return self.rewrite_for_shards(query, 0..self.lexed.end);
         }
+
         let remedy = "Run the SELECTs separately, or restrict them to the same shard key value";
         if query
             .further_operands
@@ -32,6 +33,7 @@ impl<'a> PlanRequest<'a> {
         {
             return reject("INTERSECT or EXCEPT is not supported across shards", remedy);
         }
+
         // Duplicates are removed up to the last UNION. Rows of a later UNION ALL are kept.
         let is_union = |(set, _): &(SetOperator, QueryBody)| *set == SetOperator::Union;
         let last_distinct = query
@@ -50,6 +52,7 @@ impl<'a> PlanRequest<'a> {
                 remedy,
             );
         }
+
         let mut merge = RowMerge::default();
         let mut parts = Vec::new();
         let bodies = std::iter::once(&query.first)
@@ -58,6 +61,7 @@ impl<'a> PlanRequest<'a> {
             let QueryBody::Query(inner) = body else {
                 return reject("this UNION is not supported across shards", remedy);
             };
+
             let (branch_parts, branch_merge) = self
                 .rewrite_for_shards(inner, self.lexed.byte_range(inner.span.from, inner.span.to))?;
             let is_plain = branch_merge.as_ref().is_none_or(RowMerge::is_concatenation);
@@ -71,6 +75,7 @@ impl<'a> PlanRequest<'a> {
                     remedy,
                 );
             }
+
             merge.tables.extend(
                 branch_merge
                     .map(|branch_merge| branch_merge.tables)
@@ -81,6 +86,7 @@ impl<'a> PlanRequest<'a> {
                 merge.distinct_parts = parts.len();
             }
         }
+
         let first = first_select(query).filter(|select| is_star_free(select));
         for order in &query.order {
             merge.order.push(self.union_sort_key(first, order)?);
@@ -88,6 +94,7 @@ impl<'a> PlanRequest<'a> {
         if let Some(limit) = query.limit {
             (merge.offset, merge.limit) = self.evaluate_limit(limit)?;
         }
+
         let mut suffix = String::new();
         for (number, key) in merge.order.iter().enumerate() {
             if let ColumnPosition::Start(index) = key.position {
@@ -101,6 +108,7 @@ impl<'a> PlanRequest<'a> {
         {
             suffix += &format!(" LIMIT {}", merge.offset.saturating_add(count));
         }
+
         for (_, written) in &mut parts {
             written.sql.extend(suffix.as_bytes());
         }
@@ -136,6 +144,7 @@ impl<'a> PlanRequest<'a> {
             }
             _ => None,
         };
+
         match index {
             Some(index) => Ok(SortKey {
                 position: ColumnPosition::Start(index),

@@ -38,11 +38,13 @@ impl PlanRequest<'_> {
         } else {
             Access::Write
         };
+
         let mut plan = self.plan_from_parts(
             vec![self.new_part(source, self.edited_statement(edits))],
             Merge::Pass,
             access,
         );
+
         plan.pins_connection |= self.lexed.token_is_any(0, &STATEFUL_VERBS);
         plan.changes_schema = access == Access::Define;
         if access == Access::Define {
@@ -55,6 +57,7 @@ impl PlanRequest<'_> {
                 .lexed
                 .token_is_any(0, &["CALL", "EXECUTE", "SET", "GET"]);
         }
+
         plan
     }
 
@@ -91,6 +94,7 @@ impl PlanRequest<'_> {
         } else {
             self.session_edits()?
         };
+
         for index in 1..lexed.tokens.len() {
             let is_qualifier = lexed.token_is(index + 1, ".")
                 && !lexed.token_is(index - 1, ".")
@@ -99,6 +103,7 @@ impl PlanRequest<'_> {
                 edits.push(Edit::replace(lexed.byte_range(index, index + 2), ""));
             }
         }
+
         Ok(self.plan_for_source(source, edits))
     }
 
@@ -115,9 +120,11 @@ impl PlanRequest<'_> {
         if let Some(plan) = self.plan_database_statement() {
             return plan;
         }
+
         if self.rules.is_plain() {
             return self.plan_passthrough(0);
         }
+
         let mut common_source = None;
         for index in (0..lexed.tokens.len()).filter(|&index| lexed.is_identifier(index)) {
             let program = self.schema.program_source(&lexed.unquoted_name(index));
@@ -134,6 +141,7 @@ impl PlanRequest<'_> {
             }
             common_source = source;
         }
+
         if common_source.is_none() && lexed.token_is(0, "FLUSH") {
             let plan = self.plan_from_parts(
                 self.parts_for_all_sources(&self.edited_statement(Vec::new())),
@@ -146,6 +154,7 @@ impl PlanRequest<'_> {
                 ..plan
             });
         }
+
         let is_harmless =
             lexed.token_is_any(0, &["SELECT", "SHOW", "HELP", "DO", "UNLOCK", "CALL"]);
         match common_source {
@@ -191,9 +200,11 @@ impl PlanRequest<'_> {
         if !lexed.token_is_any(keyword, &["DATABASE", "SCHEMA"]) {
             return None;
         }
+
         let is_conditional = lexed.token_is(keyword + 1, "IF");
         let name = keyword + if is_conditional { 4 } else { 1 };
         let is_named = self.is_own_database(name);
+
         if lexed.token_is(0, "ALTER")
             && (is_named
                 || lexed.token_is_any(name, &["DEFAULT", "CHARACTER", "CHARSET", "COLLATE"]))
@@ -202,9 +213,11 @@ impl PlanRequest<'_> {
             let parts = self.parts_for_all_sources(&self.edited_statement(Vec::from_iter(edit)));
             return Some(Ok(self.plan_from_parts(parts, Merge::Same, Access::Define)));
         }
+
         if !is_named || !is_show && !lexed.token_is(0, "CREATE") {
             return None;
         }
+
         Some(if is_show {
             let condition = if is_conditional {
                 "/*!32312 IF NOT EXISTS*/ "
@@ -240,6 +253,7 @@ impl PlanRequest<'_> {
         let lexed = self.lexed;
         let mut statements = vec![Written::default(); self.rules.sources.len()];
         let mut from = 2;
+
         while from <= lexed.tokens.len() {
             let to = (from..lexed.tokens.len()).find(|&index| lexed.token_is(index, ","));
             let to = to.unwrap_or(lexed.tokens.len());
@@ -251,6 +265,7 @@ impl PlanRequest<'_> {
             if !lexed.is_identifier(table.name) || table.name + 1 >= to {
                 return Err(lexed.syntax_error(from));
             }
+
             let is_foreign = self.name_resolver().is_in_other_database(table);
             let name_text = &lexed.sql
                 [lexed.byte_range(if is_foreign { from } else { table.name }, table.name + 1)];
@@ -268,8 +283,10 @@ impl PlanRequest<'_> {
                 written.push(" ");
                 written.push(&lexed.sql[lexed.byte_range(table.name + 1, to)]);
             }
+
             from = to + 1;
         }
+
         let statements = statements
             .into_iter()
             .enumerate()

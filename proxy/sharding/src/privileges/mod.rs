@@ -178,6 +178,7 @@ impl Confinement<'_> {
                 self.check_database(index, is_translated)?;
             }
         }
+
         Ok(())
     }
 

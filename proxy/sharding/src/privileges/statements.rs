@@ -238,6 +238,7 @@ impl Confinement<'_> {
                 return Err(Denial::Operation(format!("SET {}", words.join(" "))));
             }
         }
+
         Ok(())
     }
 
@@ -268,6 +269,7 @@ impl Confinement<'_> {
                 return Err(self.operation_denial(index));
             }
         }
+
         Ok(())
     }
 

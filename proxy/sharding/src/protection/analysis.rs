@@ -42,6 +42,7 @@ impl<'a> ProtectionAnalysis<'a> {
         tables: &[&Arc<TableRule>],
     ) -> Self {
         let columns = tables.iter().flat_map(|table| &table.columns);
+
         Self {
             planner,
             schema,
@@ -74,6 +75,7 @@ impl<'a> ProtectionAnalysis<'a> {
             let rewriter = Rewriter::new(self.lexed, Vec::new(), self.edits);
             protected.statement = Some(rewriter.write(0..self.lexed.sql.len(), &|_| None));
         }
+
         Ok(protected)
     }
 

@@ -48,6 +48,7 @@ impl Planner {
         {
             return Ok(None);
         }
+
         let lexed = Lexed::read(sql, context)?;
         if lexed.tokens.len() != KEYWORDS.len() + 1
             || !KEYWORDS
@@ -75,6 +76,7 @@ impl Planner {
             else {
                 continue;
             };
+
             backfills.extend(
                 self.stored_tables(&name)
                     .into_iter()
@@ -145,6 +147,7 @@ impl Backfill {
             self.rule
                 .reject("backfilled without a primary key", "Add a primary key")
         })?;
+
         let start = if continues {
             format!(" AND {first_key} >= ?")
         } else {
@@ -168,6 +171,7 @@ impl Backfill {
             table = quote_identifier(&self.table),
             pending = pending.join(" OR "),
         );
+
         Ok(self.single_part_plan(
             sql,
             Vec::from_iter(continues.then_some(Argument::Client(0))),
@@ -188,6 +192,7 @@ impl Backfill {
             .map(|name| format!("{0} = {0}", quote_identifier(name)))
             .collect();
         let mut arguments = Vec::new();
+
         for column in self.rule.stored_columns() {
             if let Some(ciphertext) = column
                 .encryptor

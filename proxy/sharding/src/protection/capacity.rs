@@ -59,6 +59,7 @@ impl Planner {
             else {
                 continue;
             };
+
             let name = lexed.unquoted_name(name);
             let Some(rule) = table.owning_rule(&name) else {
                 continue;
@@ -80,6 +81,7 @@ impl Planner {
                 ));
             }
         }
+
         Ok(())
     }
 

@@ -50,6 +50,7 @@ impl Protection {
                 target: target.clone(),
             }));
         }
+
         handovers
     }
 

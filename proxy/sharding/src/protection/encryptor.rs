@@ -34,6 +34,7 @@ impl Encryptor {
                 .as_ref()
                 .to_vec()
         };
+
         let digest = match &*digest_name.to_ascii_uppercase().replace('-', "") {
             "MD5" => md5::compute(secret).to_vec(),
             "SHA" | "SHA1" => sha(&digest::SHA1_FOR_LEGACY_USE_ONLY),

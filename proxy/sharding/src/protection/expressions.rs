@@ -187,6 +187,7 @@ impl ProtectionAnalysis<'_> {
         let Some(reference) = self.resolve_reference(column)? else {
             return Ok(());
         };
+
         let rule = &reference.rule;
         let can_assist =
             reference.stored_in.is_some() && self.innermost_scope().clause == Clause::Filter;
@@ -242,6 +243,7 @@ impl ProtectionAnalysis<'_> {
         let Some(encryptor) = stored.encryptor.as_ref().filter(|_| !is_unbound) else {
             return Ok(None);
         };
+
         let cannot_encrypt = || {
             rule.reject(
                 "given a value that the proxy cannot encrypt",

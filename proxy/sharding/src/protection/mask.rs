@@ -61,6 +61,7 @@ impl Mask {
                         letter
                     }
                 };
+
                 text.chars().enumerate().map(mask_char).collect()
             }
             Self::Md5 { salt } => salted_md5(text, salt),
@@ -74,6 +75,7 @@ impl Mask {
                     };
                     alphabet[diwan_random::random() as usize % alphabet.len()]
                 };
+
                 text.chars().map(replacement).collect()
             }
         }

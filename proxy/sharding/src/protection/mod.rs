@@ -163,6 +163,7 @@ impl Planner {
         else {
             return Ok(None);
         };
+
         let database = inspection
             .database
             .map(|clause| clause.to - 1)

@@ -107,6 +107,7 @@ impl ProtectionAnalysis<'_> {
                 qualifier: alias.or(Some(name.name)),
                 ..self.table_relation(*name)?
             },
+
             TableSource::JsonTable { document, alias } => {
                 self.analyze_expression(document)?;
                 Relation {
@@ -115,6 +116,7 @@ impl ProtectionAnalysis<'_> {
                     table: None,
                 }
             }
+
             TableSource::Derived {
                 query,
                 alias,
@@ -200,6 +202,7 @@ impl ProtectionAnalysis<'_> {
                 ));
             }
         }
+
         Ok(Relation {
             qualifier: None,
             fields,
@@ -221,6 +224,7 @@ impl ProtectionAnalysis<'_> {
         {
             return Err(rule.reject("part of a NATURAL JOIN", "Join with ON"));
         }
+
         for &name in &join.using {
             if let Some(reference) = self.resolve_reference(Column {
                 database: None,
@@ -230,6 +234,7 @@ impl ProtectionAnalysis<'_> {
                 return Err(reference.rule.reject("listed in USING", "Join with ON"));
             }
         }
+
         self.analyze_expressions(&join.on)
     }
 
@@ -257,6 +262,7 @@ impl ProtectionAnalysis<'_> {
                 self.analyze_operand(&group.value)?;
             }
         }
+
         self.analyze_expressions(&select.having)?;
         Ok(fields)
     }
@@ -326,6 +332,7 @@ impl ProtectionAnalysis<'_> {
                     .collect()
             }
         };
+
         if item.alias.is_none() && self.edits.len() > edit_count {
             self.append_to_token(item.span.to - 1, format!(" AS {}", quote_identifier(&name)));
         }
@@ -372,6 +379,7 @@ impl ProtectionAnalysis<'_> {
                 ]);
             }
         }
+
         if relations.iter().any(|relation| relation.table.is_some()) {
             self.replace_span(item.span, list);
         }
@@ -389,6 +397,7 @@ impl ProtectionAnalysis<'_> {
             fields.is_partial |= relation.fields.is_partial;
             return Ok(vec!["*".to_owned()]);
         };
+
         if relation.fields.is_partial {
             return Err(self.missing_table_error(&table.name));
         }

@@ -41,6 +41,7 @@ pub(crate) fn read_rules(
             Some(tag @ "MASK") => (tag, "maskAlgorithms"),
             _ => continue,
         };
+
         let rule = Section {
             node,
             path: format!("!{tag}"),
@@ -160,6 +161,7 @@ fn read_encryption(
     {
         return Err(like.error("LIKE on an encrypted column is not supported, because it also matches other values; remove this key"));
     }
+
     let other_keys = ["plainColumn", "name", "logicColumn", QUERY_WITH_CIPHER];
     column.check_keys(&[&CIPHER_KEYS[..], &ASSISTED_KEYS, &other_keys].concat())?;
 
@@ -213,6 +215,7 @@ fn read_stored_column(
         },
         other => return Err(algorithm.error(&format!("unsupported type {other}; use AES or MD5"))),
     };
+
     Ok(Some(StoredColumn {
         name: name.to_owned(),
         encryptor: Some(Arc::new(encryptor)),

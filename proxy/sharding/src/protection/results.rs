@@ -100,6 +100,7 @@ fn bind_column(
     let Some(rule) = &field.rule else {
         return Ok(None);
     };
+
     let has_exact_name = field.name.is_ascii() && !is_confusable(&field.name);
     if has_exact_name && !column.name.eq_ignore_ascii_case(field.name.as_bytes()) {
         return Err(ValueError::UnexpectedColumns);
@@ -116,6 +117,7 @@ fn bind_column(
     if rule.encryption.is_some() {
         column.original_name = rule.name.clone().into_bytes();
     }
+
     column.length = column.length.max(DIGEST_BYTES);
     column.flags &= KEPT_FLAGS;
     column.decimals = 0;
@@ -148,6 +150,7 @@ impl ValueRule {
                 });
             }
         };
+
         let name = || format!("{}.{}", rule.table, rule.name);
 
         // Zero bytes indicate UTF-16 or UTF-32.

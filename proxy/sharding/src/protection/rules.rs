@@ -178,6 +178,7 @@ impl ColumnRule {
         } else {
             "masked"
         };
+
         Rejection::unsupported(
             format!(
                 "the {kind} column {}.{} cannot be {usage}",

@@ -248,6 +248,7 @@ impl ProtectionAnalysis<'_> {
                     .iter()
                     .filter(|relation| self.has_qualifier(relation, qualifier))
             };
+
             let mut candidates: Vec<Candidate> = relations()
                 .filter_map(|relation| relation.candidate(name))
                 .collect();
@@ -291,6 +292,7 @@ impl ProtectionAnalysis<'_> {
                     return Err(ambiguous_column_error(rule));
                 }
             }
+
             innermost = candidates.into_iter().next();
             may_be_hidden |= relations().any(|relation| relation.fields.is_partial);
         }

@@ -60,6 +60,7 @@ fn exposes_all_columns(lexed: &Lexed<'_>, index: TokenIndex) -> bool {
         "LOCAL",
         "NO_WRITE_TO_BINLOG",
     ];
+
     let is_statement_head = || {
         index > 0
             && (0..index).all(|earlier| {
@@ -116,6 +117,7 @@ pub(super) fn check_unanalysed(lexed: &Lexed<'_>, table: &TableRule) -> Result<(
             ));
         }
     }
+
     Ok(())
 }
 
@@ -156,6 +158,7 @@ pub(super) fn check_definition(lexed: &Lexed<'_>, table: &TableRule) -> Result<(
                 "Remove its rule first",
             ));
         }
+
         // A former plain column can have the logical name.
         let is_dropped = lexed.follows(index, &["DROP"])
             || lexed.follows(index, &["COLUMN"]) && lexed.follows(index - 1, &["DROP"]);
@@ -180,6 +183,7 @@ pub(super) fn check_definition(lexed: &Lexed<'_>, table: &TableRule) -> Result<(
             ));
         }
     }
+
     Ok(())
 }
 

@@ -29,6 +29,7 @@ impl ProtectionAnalysis<'_> {
             self.analyze_query(query)?
                 .require_unprotected("copied by INSERT .. SELECT")?;
         }
+
         self.analyze_source(&insert.target)?;
         self.innermost_scope().clause = Clause::Values;
 
@@ -165,6 +166,7 @@ impl ProtectionAnalysis<'_> {
             }
             targets.push(rule);
         }
+
         Ok(targets)
     }
 
@@ -225,6 +227,7 @@ impl ProtectionAnalysis<'_> {
             list.pop();
             self.replace_span(value.span, list);
         }
+
         Ok(())
     }
 
@@ -255,6 +258,7 @@ impl ProtectionAnalysis<'_> {
                 self.analyze_expression(value)?;
             }
         }
+
         Ok(())
     }
 

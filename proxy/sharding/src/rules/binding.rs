@@ -18,6 +18,7 @@ pub(super) fn align_nodes(first: &ShardedTable, table: &mut ShardedTable) -> Res
         let suffix = node.table.get(table.table_naming.prefix.len()..);
         (node.source, suffix.unwrap_or_default().to_owned())
     };
+
     let difference = |description: &str| {
         Err(format!(
             "{} and {} have {description}",
@@ -27,6 +28,7 @@ pub(super) fn align_nodes(first: &ShardedTable, table: &mut ShardedTable) -> Res
     let index_by_identity: HashMap<_, _> = (0..table.nodes.len())
         .map(|index| (node_identity(table, index), index))
         .collect();
+
     let mut nodes = Vec::with_capacity(table.nodes.len());
     for index in 0..first.nodes.len() {
         match index_by_identity.get(&node_identity(first, index)) {
@@ -37,6 +39,7 @@ pub(super) fn align_nodes(first: &ShardedTable, table: &mut ShardedTable) -> Res
     if nodes.len() != table.nodes.len() {
         return difference("different data nodes");
     }
+
     let is_equivalent = are_strategies_equivalent(&first.by_source, &table.by_source, ["", ""])
         && are_strategies_equivalent(
             &first.by_table,
@@ -46,6 +49,7 @@ pub(super) fn align_nodes(first: &ShardedTable, table: &mut ShardedTable) -> Res
     if !is_equivalent {
         return difference("different sharding algorithms");
     }
+
     table.nodes = nodes;
     table.binding = first.binding;
     Ok(())
@@ -68,6 +72,7 @@ fn are_strategies_equivalent(left: &Strategy, right: &Strategy, prefixes: [&str;
             (left, right) => left == right,
         }
     };
+
     match (left, right) {
         (Strategy::None, Strategy::None) => true,
         (Strategy::Columns(left_columns, left), Strategy::Columns(right_columns, right)) => {

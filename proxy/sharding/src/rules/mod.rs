@@ -181,6 +181,7 @@ impl ShardedTable {
                 }),
             }
         }
+
         let names = self
             .layout
             .iter()

@@ -39,6 +39,7 @@ pub(super) fn read_rules(rules: &[&Node], sources: &[&str]) -> (Rules, Vec<Diagn
         used_nodes: HashSet::new(),
         default_column: None,
     };
+
     for rule in rules {
         match rule.get(TAG).and_then(scalar_str).unwrap_or_default() {
             "SHARDING" => reader.read_sharding_rule(rule),
@@ -48,6 +49,7 @@ pub(super) fn read_rules(rules: &[&Node], sources: &[&str]) -> (Rules, Vec<Diagn
             tag => reader.report_error(rule.line, format!("rules: unsupported rule !{tag}")),
         }
     }
+
     for table in &mut reader.rules.tables {
         table.group_nodes_by_source(&reader.rules.sources);
     }
@@ -125,13 +127,18 @@ impl<'a> RuleReader<'a> {
             "scaling",
             "scalingName",
         ];
+
         self.check_keys(rule, "!SHARDING", &keys);
         for key in ["shardingCache", "scaling", "scalingName"] {
             if let Some(node) = rule.get(key) {
                 self.report_warning(node.line, format!("{key} is ignored"));
             }
         }
+
         self.default_column = rule.get("defaultShardingColumn").and_then(scalar_str);
+
+        // Algorithms, generators and auditors are read first, because the tables refer to them by
+        // name.
         for entry in map_entries(rule.get("shardingAlgorithms")) {
             let path = format!("shardingAlgorithms.{}", entry.key);
             if let Some((kind, properties)) = self.read_type_and_props(entry, &path) {
@@ -144,6 +151,7 @@ impl<'a> RuleReader<'a> {
                 }
             }
         }
+
         for entry in map_entries(rule.get("keyGenerators")) {
             self.read_generator(entry);
         }
@@ -159,12 +167,14 @@ impl<'a> RuleReader<'a> {
                 None => {}
             }
         }
+
         for entry in map_entries(rule.get("tables")) {
             self.read_table(rule, entry);
         }
         for entry in map_entries(rule.get("autoTables")) {
             self.read_auto_table(rule, entry);
         }
+
         for group in rule
             .get("bindingTables")
             .map(Node::items)
@@ -187,6 +197,7 @@ impl<'a> RuleReader<'a> {
             self.report_error(entry.line, format!("{path} has no type"));
             return None;
         };
+
         let properties = map_entries(entry.node.get("props")).iter();
         let properties = properties.map(|property| {
             (
@@ -202,6 +213,7 @@ impl<'a> RuleReader<'a> {
         let Some((kind, properties)) = self.read_type_and_props(entry, &path) else {
             return;
         };
+
         let mut vibration_max = 1;
         let mut offset_minutes = None;
         for (name, value) in &properties {
@@ -235,6 +247,7 @@ impl<'a> RuleReader<'a> {
                 }
             }
         }
+
         let generator = match &*kind {
             "SNOWFLAKE" => Generator::Snowflake {
                 vibration_max,
@@ -264,6 +277,7 @@ impl<'a> RuleReader<'a> {
         let Some(node) = explicit.or_else(|| rule.get(default)) else {
             return Strategy::None;
         };
+
         self.check_keys(node, path, &["standard", "complex", "hint", "none"]);
         let [entry] = map_entries(Some(node)) else {
             if !map_entries(Some(node)).is_empty() {
@@ -271,6 +285,7 @@ impl<'a> RuleReader<'a> {
             }
             return Strategy::None;
         };
+
         let keys: &[&str] = match &*entry.key {
             "standard" => &["shardingColumn", "shardingAlgorithmName"],
             "complex" => &["shardingColumns", "shardingAlgorithmName"],
@@ -278,6 +293,7 @@ impl<'a> RuleReader<'a> {
             _ => return Strategy::None,
         };
         self.check_keys(&entry.node, path, keys);
+
         let name = entry
             .node
             .get("shardingAlgorithmName")
@@ -290,6 +306,7 @@ impl<'a> RuleReader<'a> {
         if entry.key == "hint" {
             return Strategy::Hint(algorithm);
         }
+
         let columns = entry
             .node
             .get(keys[0])
@@ -305,6 +322,7 @@ impl<'a> RuleReader<'a> {
             self.report_error(entry.line, format!("{path}: {} is missing", keys[0]));
             return Strategy::None;
         }
+
         if let Algorithm::Inline(template) = &*algorithm {
             let missing = columns.iter().find(|column| {
                 !template.has_variable(column) && !template.has_variable(&column.to_uppercase())
@@ -316,6 +334,7 @@ impl<'a> RuleReader<'a> {
                 );
             }
         }
+
         Strategy::Columns(columns, algorithm)
     }
 
@@ -328,12 +347,14 @@ impl<'a> RuleReader<'a> {
         let default = rule.get("defaultKeyGenerateStrategy");
         let node = explicit.or(default)?;
         self.check_keys(node, path, &["column", "keyGeneratorName"]);
+
         let setting = |key: &str| {
             let explicit = explicit.and_then(|node| node.get(key)).and_then(scalar_str);
             explicit.or_else(|| default.and_then(|node| node.get(key)).and_then(scalar_str))
         };
         let column = setting("column")?.to_owned();
         let name = setting("keyGeneratorName").map(str::to_lowercase);
+
         // The default generator is SNOWFLAKE.
         let generator = match &name {
             None => Some(Generator::Snowflake {
@@ -361,6 +382,7 @@ impl<'a> RuleReader<'a> {
             .get("auditorNames")
             .map(Node::items)
             .unwrap_or_default();
+
         for name in names {
             let name = scalar_str(name).unwrap_or_default().to_lowercase();
             if !self.auditors.contains(&name) {
@@ -394,6 +416,7 @@ impl<'a> RuleReader<'a> {
             "exactShardingKey",
         ];
         self.check_keys(node, &path, &keys);
+
         let names = match node.get("actualDataNodes").and_then(scalar_str) {
             Some(names) => names.to_owned(),
             // By default, the table exists under its logical name in every data source.
@@ -412,6 +435,7 @@ impl<'a> RuleReader<'a> {
                 return self.report_error(entry.line, format!("{path}.actualDataNodes: {reason}"));
             }
         };
+
         let by_source = self.read_strategy(
             rule,
             node.get("databaseStrategy"),
@@ -438,6 +462,7 @@ impl<'a> RuleReader<'a> {
             "exactShardingKey",
         ];
         self.check_keys(node, &path, &keys);
+
         let sources = match node.get("actualDataSources").and_then(scalar_str) {
             Some(names) => groovy::expand_names(names),
             None => Ok(self.rules.sources.iter().map(ToString::to_string).collect()),
@@ -450,6 +475,7 @@ impl<'a> RuleReader<'a> {
                     .report_error(entry.line, format!("{path}.actualDataSources: {reason}"));
             }
         };
+
         let path = format!("{path}.shardingStrategy");
         let strategy = self.read_strategy(rule, node.get("shardingStrategy"), "", &path);
         let count = match &strategy {
@@ -460,6 +486,7 @@ impl<'a> RuleReader<'a> {
             let text = "expected MOD, HASH_MOD, VOLUME_RANGE, BOUNDARY_RANGE or AUTO_INTERVAL";
             return self.report_error(entry.line, format!("{path}: {text}"));
         };
+
         let nodes: Vec<String> = (0..count as usize)
             .map(|index| format!("{}.{}_{index}", sources[index % sources.len()], entry.key))
             .collect();
@@ -476,6 +503,7 @@ impl<'a> RuleReader<'a> {
         is_auto: bool,
     ) {
         let path = &entry.key;
+
         let mut nodes: Vec<DataNode> = Vec::with_capacity(names.len());
         for name in names {
             let Some((source, table)) = name.split_once('.') else {
@@ -495,6 +523,7 @@ impl<'a> RuleReader<'a> {
                     format!("{path}: unknown data source '{source}'"),
                 );
             };
+
             let node = DataNode {
                 source: index,
                 table: table.into(),
@@ -506,12 +535,14 @@ impl<'a> RuleReader<'a> {
             }
             nodes.push(node);
         }
+
         if nodes.is_empty() {
             return self.report_error(entry.line, format!("{path} has no data nodes"));
         }
         if self.rules.table_index(path).is_some() {
             return self.report_error(entry.line, format!("table {path} is defined twice"));
         }
+
         let key = self.read_generated_key(rule, entry.node.get("keyGenerateStrategy"), path);
         let needs_key = self.read_audit_strategy(rule, entry.node.get("auditStrategy"), path);
         let has_exact_key = self.read_exact_key(entry);
@@ -520,6 +551,7 @@ impl<'a> RuleReader<'a> {
             .map(|node| self.rules.sources[node.source].clone())
             .collect();
         let tables: Vec<Arc<str>> = nodes.iter().map(|node| node.table.clone()).collect();
+
         self.rules.tables.push(ShardedTable {
             name: path.clone(),
             binding: self.rules.tables.len(),
@@ -541,6 +573,7 @@ impl<'a> RuleReader<'a> {
     fn read_binding_group(&mut self, group: &Node) {
         let names = scalar_str(group).unwrap_or_default();
         let names = names.split_once(':').map_or(names, |(_, names)| names);
+
         let mut first = None;
         for name in names.split(',').map(str::trim) {
             let Some(index) = self.rules.table_index(name) else {
@@ -594,6 +627,7 @@ impl<'a> RuleReader<'a> {
                 .iter()
                 .position(|candidate| **candidate == *name)
         };
+
         if let Some(node) = rule.get("defaultDataSource") {
             let name = scalar_str(node).unwrap_or_default();
             match source(&self.rules, name) {
@@ -603,6 +637,7 @@ impl<'a> RuleReader<'a> {
                 }
             }
         }
+
         for table in rule.get("tables").map(Node::items).unwrap_or_default() {
             for name in scalar_str(table)
                 .unwrap_or_default()
@@ -621,6 +656,7 @@ impl<'a> RuleReader<'a> {
                     );
                     continue;
                 };
+
                 let index = source(&self.rules, first);
                 if index.is_none() && first != "*" {
                     self.report_error(

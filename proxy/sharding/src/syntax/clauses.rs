@@ -89,6 +89,7 @@ impl DdlStatement {
                 let _ = parser.parse_alteration(item.to, &mut clauses);
             }
         }
+
         clauses
     }
 }
@@ -175,6 +176,7 @@ impl Parser<'_> {
         } else {
             columns.clone()
         };
+
         clauses.push(Clause::ForeignKey(ForeignKey {
             columns,
             parent,
@@ -192,6 +194,7 @@ pub(crate) fn renamed_tables(lexed: &Lexed<'_>) -> Option<Vec<[TableName; 2]>> {
         position: 0,
         depth: 0,
     };
+
     let is_alter = parser.accept("ALTER");
     if !is_alter && !parser.accept("RENAME") || !parser.accept_any(&["TABLE", "TABLES"]) {
         return None;

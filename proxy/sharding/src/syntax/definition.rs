@@ -18,6 +18,7 @@ impl Parser<'_> {
             ("REPAIR", DdlVerb::Maintain),
             ("CHECKSUM", DdlVerb::Maintain),
         ];
+
         let verb = verbs.iter().find(|(word, _)| self.next_is(word));
         let Some(&(_, verb)) = verb else {
             return Err(self.unexpected_token());
@@ -26,6 +27,7 @@ impl Parser<'_> {
         if verb == DdlVerb::Create && self.accept("OR") {
             self.expect("REPLACE")?;
         }
+
         let mut definition = DdlStatement {
             verb,
             tables: Vec::new(),
@@ -46,6 +48,7 @@ impl Parser<'_> {
             "NO_WRITE_TO_BINLOG",
             "LOCAL",
         ]) {}
+
         if self.accept("INDEX") {
             self.skip_existence_condition()?;
             let name = self.parse_name()?;
@@ -60,6 +63,7 @@ impl Parser<'_> {
             self.scan_definition_names(&mut definition)?;
             return Ok(definition);
         }
+
         definition.is_view = self.accept("VIEW");
         if !definition.is_view
             && !self.accept("TABLE")
@@ -68,12 +72,14 @@ impl Parser<'_> {
         {
             return Err(self.unexpected_token());
         }
+
         self.skip_existence_condition()?;
         definition.tables.push(self.parse_table_name()?);
         let is_list = matches!(verb, DdlVerb::Drop | DdlVerb::Maintain);
         while is_list && self.accept(",") {
             definition.tables.push(self.parse_table_name()?);
         }
+
         self.scan_definition_names(&mut definition)?;
         Ok(definition)
     }
@@ -93,6 +99,7 @@ impl Parser<'_> {
         if !matches!(definition.verb, DdlVerb::Create | DdlVerb::Alter) {
             self.position = lexed.tokens.len();
         }
+
         while self.next_kind().is_some() {
             let index = self.position;
             let is_change = lexed.token_is_any(index, &["DROP", "ALTER", "RENAME"]);
@@ -133,12 +140,14 @@ impl Parser<'_> {
                 definition.copy_or_rename_token = definition.copy_or_rename_token.or(Some(index));
             }
         }
+
         Ok(())
     }
 
     pub(super) fn parse_show(&mut self) -> Result<Inspection, Rejection> {
         self.position += 1;
         while self.accept_any(&["FULL", "EXTENDED"]) {}
+
         let kinds: [(&[&str], &str, InspectionKind); 10] = [
             (&["TABLES"], "", InspectionKind::Tables),
             (&["COLUMNS", "FIELDS"], "", InspectionKind::Columns),
@@ -151,6 +160,7 @@ impl Parser<'_> {
             (&["FUNCTION"], "STATUS", InspectionKind::Functions),
             (&["CREATE"], "", InspectionKind::Create),
         ];
+
         let matched = kinds.iter().find(|(first, second, _)| {
             self.lexed.token_is_any(self.position, first)
                 && (second.is_empty() || self.lookahead_is(1, second))
@@ -161,6 +171,7 @@ impl Parser<'_> {
             database: None,
             filter: None,
         };
+
         if let Some((_, second, kind)) = matched {
             self.position += 1 + usize::from(!second.is_empty());
             inspection.kind = *kind;
@@ -177,6 +188,7 @@ impl Parser<'_> {
             self.parse_database_clause(&mut inspection)?;
             inspection.filter = self.next_kind().map(|_| self.span_to_end());
         }
+
         self.position = self.lexed.tokens.len();
         Ok(inspection)
     }
@@ -206,6 +218,7 @@ impl Parser<'_> {
             self.parse_name()?;
         }
         self.accept_any(&["EXTENDED", "PARTITIONS"]);
+
         if [
             "SELECT", "INSERT", "REPLACE", "UPDATE", "DELETE", "WITH", "(",
         ]
@@ -214,6 +227,7 @@ impl Parser<'_> {
         {
             return Ok(Statement::Explain(Box::new(self.parse_any_statement()?)));
         }
+
         let table: TableName = self.parse_table_name()?;
         self.position = self.lexed.tokens.len();
         Ok(Statement::Inspect(Inspection {

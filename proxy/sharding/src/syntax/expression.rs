@@ -64,6 +64,7 @@ impl Parser<'_> {
                 }
                 items.push(parser.parse_conjunction()?);
             }
+
             Ok(parser.combine_items(from, items, if is_plain { Or } else { Other }))
         })
     }
@@ -114,6 +115,7 @@ impl Parser<'_> {
     fn parse_comparison(&mut self) -> Result<Expression, Rejection> {
         let from = self.position;
         let mut value = self.parse_predicate()?;
+
         loop {
             if self.accept("IS") {
                 self.accept("NOT");
@@ -123,11 +125,13 @@ impl Parser<'_> {
                 value = self.opaque_expression(from, vec![value]);
                 continue;
             }
+
             let operator = COMPARISONS.iter().find(|(sign, _)| self.next_is(sign));
             let Some((_, operator)) = operator else {
                 return Ok(value);
             };
             self.position += 1;
+
             let is_first = !matches!(value.kind, Compare(..));
             let is_subquery = self.accept_any(&["ALL", "ANY", "SOME"]);
             let right = self.parse_predicate()?;
@@ -148,6 +152,7 @@ impl Parser<'_> {
         let from = self.position;
         let value = self.parse_arithmetic()?;
         let is_negated = self.accept("NOT");
+
         let kind = if self.accept("IN") {
             self.expect("(")?;
             let kind = if self.is_query() {
@@ -180,6 +185,7 @@ impl Parser<'_> {
         } else {
             return Ok(value);
         };
+
         let predicate = Expression {
             span: self.span_from(from),
             kind,
@@ -245,6 +251,7 @@ impl Parser<'_> {
             Some(TokenKind::Sign) => return self.parse_after_sign(),
             None => return Err(self.unexpected_token()),
         };
+
         Ok(Expression {
             span: self.span_from(from),
             kind,
@@ -271,6 +278,7 @@ impl Parser<'_> {
             inner.span = self.span_from(from);
             return Ok(inner);
         }
+
         // An ODBC escape such as `{d '2026-01-01'}`.
         if self.accept("{") {
             self.position += 1;
@@ -278,6 +286,7 @@ impl Parser<'_> {
             self.expect("}")?;
             return Ok(self.opaque_expression(from, vec![value]));
         }
+
         let is_minus = self.accept("-");
         if !is_minus && !self.accept_any(&["+", "~", "!"]) {
             return Err(self.unexpected_token());
@@ -298,6 +307,7 @@ impl Parser<'_> {
         let word = self.lexed.text(from).to_ascii_uppercase();
         let is_call = self.lookahead_is(1, "(");
         let next = self.lexed.kind(from + 1);
+
         let kind = match &*word {
             b"NULL" | b"TRUE" | b"FALSE" => {
                 self.position += 1;
@@ -369,6 +379,7 @@ impl Parser<'_> {
             }
             _ => return self.parse_column_or_call(),
         };
+
         Ok(Expression {
             span: self.span_from(from),
             kind,
@@ -398,6 +409,7 @@ impl Parser<'_> {
         if self.next_is("(") {
             return self.parse_call(from);
         }
+
         let mut names = vec![first];
         while names.len() < 3 && self.next_is(".") && !self.lookahead_is(1, "*") {
             self.position += 1;
@@ -407,6 +419,7 @@ impl Parser<'_> {
             // A qualified call: `database.function(..)`.
             return self.parse_call(from);
         }
+
         let column = match names[..] {
             [database, table, name] => Column {
                 database: Some(database),
@@ -424,6 +437,7 @@ impl Parser<'_> {
                 name: first,
             },
         };
+
         Ok(Expression {
             span: self.span_from(from),
             kind: ExpressionKind::Column(column),
@@ -466,6 +480,7 @@ impl Parser<'_> {
         let name = self.position - 1;
         let is_cast = self.lexed.token_is(name, "CAST") || self.lexed.token_is(name, "CONVERT");
         self.expect("(")?;
+
         let mut call = Call {
             name,
             distinct: self.accept("DISTINCT"),
@@ -475,11 +490,13 @@ impl Parser<'_> {
             window: false,
             partition: 0..0,
         };
+
         self.accept("ALL");
         if self.next_is("*") && self.lookahead_is(1, ")") {
             call.star = true;
             self.position += 1;
         }
+
         while !self.accept(")") {
             if self.accept(",") {
                 // CONVERT(x, CHAR(10)) and CAST(x AS CHAR(10)) end with a type.
@@ -510,6 +527,7 @@ impl Parser<'_> {
             }
             call.arguments.push(self.parse_expression()?);
         }
+
         if self.accept("AGAINST") {
             self.expect("(")?;
             call.arguments.push(self.parse_arithmetic()?);
@@ -523,6 +541,7 @@ impl Parser<'_> {
                 self.parse_name()?;
             }
         }
+
         Ok(Expression {
             span: self.span_from(from),
             kind: ExpressionKind::Call(call),

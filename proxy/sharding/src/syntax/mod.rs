@@ -132,6 +132,7 @@ impl<'a> Parser<'a> {
             Some(TokenKind::Word) => has_as || !is_reserved(self.lexed.text(self.position)),
             _ => false,
         };
+
         match (is_alias, has_as) {
             (true, _) => {
                 self.position += 1;
@@ -181,6 +182,7 @@ impl<'a> Parser<'a> {
                 "Reduce the nesting",
             ));
         }
+
         let result = parse_inner(self);
         self.depth -= 1;
         result

@@ -34,12 +34,14 @@ impl Parser<'_> {
         if !self.lexed.token_is_any(first, &["SELECT", "WITH"]) {
             return false;
         }
+
         let mut depth = 0_usize;
         let end = (self.position..self.lexed.tokens.len()).find(|&index| {
             depth += usize::from(self.lexed.token_is(index, "("));
             depth = depth.saturating_sub(usize::from(self.lexed.token_is(index, ")")));
             depth == 0
         });
+
         let continuations = [")", "UNION", "INTERSECT", "EXCEPT", "ORDER", "LIMIT"];
         first == self.position
             || end.is_some_and(|end| self.lexed.token_is_any(end + 1, &continuations))
@@ -57,6 +59,7 @@ impl Parser<'_> {
                 }
             }
         }
+
         let mut first = self.parse_query_body()?;
         let mut others = Vec::new();
         loop {
@@ -77,9 +80,11 @@ impl Parser<'_> {
             let body = self.parse_query_body()?;
             others.push((set, wrap_in_query(from, body)));
         }
+
         if !others.is_empty() {
             first = wrap_in_query(from, first);
         }
+
         let order = if self.accept("ORDER") {
             self.expect("BY")?;
             self.parse_order_list()?
@@ -95,6 +100,7 @@ impl Parser<'_> {
         if let QueryBody::Select(select) = &first {
             into = into.or(select.into);
         }
+
         Ok(Query {
             span: self.span_from(from),
             with,
@@ -116,6 +122,7 @@ impl Parser<'_> {
         } else {
             Vec::new()
         };
+
         self.expect("AS")?;
         self.expect("(")?;
         let query = self.parse_query()?;
@@ -150,12 +157,14 @@ impl Parser<'_> {
                 break;
             }
         }
+
         loop {
             select.items.push(self.parse_select_item()?);
             if !self.accept(",") {
                 break;
             }
         }
+
         select.into = self.parse_into()?;
         if self.accept("FROM") {
             select.from = Some(self.parse_from_list()?);
@@ -164,6 +173,7 @@ impl Parser<'_> {
         if self.accept("WHERE") {
             select.condition = Some(self.parse_expression()?);
         }
+
         let group_start = self.position;
         if self.accept("GROUP") {
             self.expect("BY")?;
@@ -174,11 +184,13 @@ impl Parser<'_> {
                 select.rollup = true;
             }
         }
+
         let having_start = self.position;
         if self.accept("HAVING") {
             select.having = Some(self.parse_expression()?);
             select.having_span = self.span_from(having_start);
         }
+
         while self.accept("WINDOW") || select.windows && self.accept(",") {
             select.windows = true;
             self.parse_name()?;
@@ -186,6 +198,7 @@ impl Parser<'_> {
             self.expect("(")?;
             self.parse_window(&mut select.window_values)?;
         }
+
         select.end = self.position;
         Ok(select)
     }
@@ -197,6 +210,7 @@ impl Parser<'_> {
             alias: None,
             value,
         };
+
         if self.accept("*") {
             return Ok(item(self, ItemValue::All(None)));
         }
@@ -221,6 +235,7 @@ impl Parser<'_> {
                 return Ok(item(self, ItemValue::All(Some(name))));
             }
         }
+
         let value = self.parse_expression()?;
         let mut item = item(self, ItemValue::Expression(value));
         item.alias = self.parse_alias(true)?;
@@ -251,6 +266,7 @@ impl Parser<'_> {
 
     fn parse_joins(&mut self) -> Result<TableSource, Rejection> {
         let mut source = self.parse_table_factor()?;
+
         for _ in 0..TABLES_MAX {
             let natural = self.accept("NATURAL");
             let mut kind = JoinKind::Inner;
@@ -272,6 +288,7 @@ impl Parser<'_> {
                     Ok(source)
                 };
             }
+
             let right = self.parse_table_factor()?;
             let mut join = Join {
                 left: source,
@@ -299,6 +316,7 @@ impl Parser<'_> {
             let alias = self.parse_alias(false)?;
             return Ok(TableSource::JsonTable { document, alias });
         }
+
         let is_lateral = self.lookahead_is(1, "(") && self.accept("LATERAL");
         if self.accept("(") {
             if self.is_query() {
@@ -321,6 +339,7 @@ impl Parser<'_> {
             self.expect(")")?;
             return Ok(source);
         }
+
         if self.accept("DUAL") {
             return Ok(TableSource::Nothing);
         }
@@ -329,6 +348,7 @@ impl Parser<'_> {
         if self.next_is("(") || self.next_is("PARTITION") {
             return Err(self.unexpected_token());
         }
+
         let alias = self.parse_alias(false)?;
         while self.accept_any(&["USE", "FORCE", "IGNORE"]) {
             if !self.accept_any(&["INDEX", "KEY"]) {
@@ -341,6 +361,7 @@ impl Parser<'_> {
             }
             self.skip_parentheses()?;
         }
+
         Ok(TableSource::Table { name, alias })
     }
 
@@ -363,6 +384,7 @@ impl Parser<'_> {
         if !self.accept("LIMIT") {
             return Ok(None);
         }
+
         let first = self.parse_row_count()?;
         if self.accept(",") {
             return Ok(Some(LimitClause {
@@ -370,6 +392,7 @@ impl Parser<'_> {
                 count: self.parse_row_count()?,
             }));
         }
+
         let offset = if self.accept("OFFSET") {
             Some(self.parse_row_count()?)
         } else {

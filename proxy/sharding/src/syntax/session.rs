@@ -28,6 +28,7 @@ impl Parser<'_> {
     fn parse_command(&mut self, context: &Context) -> Result<Option<Command>, Rejection> {
         let word = self.lexed.text(0).to_ascii_uppercase();
         self.position = 1;
+
         let command = match &*word {
             b"BEGIN" if !self.next_is("NOT") => {
                 self.accept("WORK");
@@ -36,6 +37,7 @@ impl Parser<'_> {
                     snapshot: false,
                 }
             }
+
             b"START" => {
                 self.expect("TRANSACTION")?;
                 let (mut read_only, mut snapshot) = (false, false);
@@ -57,6 +59,7 @@ impl Parser<'_> {
                     snapshot,
                 }
             }
+
             b"COMMIT" => {
                 self.accept("WORK");
                 let (chain, release) = self.parse_chain_and_release()?;
@@ -71,12 +74,14 @@ impl Parser<'_> {
                 let (chain, release) = self.parse_chain_and_release()?;
                 Command::Rollback { chain, release }
             }
+
             b"SAVEPOINT" => Command::Savepoint(self.parse_unquoted_name()?),
             b"RELEASE" => {
                 self.expect("SAVEPOINT")?;
                 Command::ReleaseSavepoint(self.parse_unquoted_name()?)
             }
             b"USE" => Command::Use(self.parse_unquoted_name()?),
+
             b"KILL" => {
                 self.accept_any(&["HARD", "SOFT"]);
                 let query = self.accept("QUERY");
@@ -88,6 +93,7 @@ impl Parser<'_> {
                 self.position += 1;
                 Command::Kill { id, query }
             }
+
             b"SET" if !self.next_is("STATEMENT") => Command::Set(self.parse_settings(context)?),
             b"SHOW" => {
                 self.accept("FULL");
@@ -110,6 +116,7 @@ impl Parser<'_> {
             }
             _ => return Ok(None),
         };
+
         Ok(Some(command))
     }
 
@@ -125,6 +132,7 @@ impl Parser<'_> {
             chain = !self.accept("NO");
             self.expect("CHAIN")?;
         }
+
         let has_no = self.accept("NO");
         let release = self.accept("RELEASE");
         if has_no && !release {
@@ -156,11 +164,13 @@ impl Parser<'_> {
             self.position += if self.next_is("CHARACTER") { 2 } else { 1 };
             return self.parse_assignment_value(Target::Names, from, context);
         }
+
         let is_global = self.next_is("GLOBAL");
         let is_session = self.next_is("SESSION") || self.next_is("LOCAL");
         if is_global || is_session {
             self.position += 1;
         }
+
         if self.next_is("TRANSACTION") {
             self.position += 1;
             let target = if is_global {
@@ -182,6 +192,7 @@ impl Parser<'_> {
                 sql: self.lexed.sql[self.lexed.byte_range(from, self.position)].to_vec(),
             });
         }
+
         let target = match self.next_kind() {
             Some(TokenKind::UserVariable) => {
                 let name = lower(self.position);
@@ -193,6 +204,7 @@ impl Parser<'_> {
                         .collect(),
                 )
             }
+
             Some(TokenKind::SystemVariable) => {
                 let name = lower(self.position);
                 let name = name.strip_prefix(b"@@").unwrap_or(&name).to_vec();
@@ -225,6 +237,7 @@ impl Parser<'_> {
             Some(TokenKind::Word | TokenKind::Name) => Target::Session(lower(self.position)),
             _ => return Err(self.unexpected_token()),
         };
+
         self.position += 1;
         if !self.accept("=") {
             self.expect(":=")?;
@@ -250,6 +263,7 @@ impl Parser<'_> {
         if self.position == start {
             return Err(self.unexpected_token());
         }
+
         let is_text = self.position == start + 1 && self.lexed.kind(start) == Some(TokenKind::Text);
         let value = if is_text {
             self.lexed.string_value(start, context)
@@ -276,12 +290,14 @@ mod tests {
             let lexed = Lexed::read(sql.as_bytes(), &context).unwrap();
             parse_session_command(&lexed, &context)
         };
+
         let set = |target, value: &str, sql: &str| Assignment {
             target,
             value: value.as_bytes().to_vec(),
             has_query: false,
             sql: sql.as_bytes().to_vec(),
         };
+
         assert_eq!(
             read("SET autocommit=1, @A = 'it''s', @@session.sql_mode = CONCAT(@@sql_mode, ',X'), NAMES utf8mb4").unwrap(),
             Some(Command::Set(vec![
@@ -303,6 +319,7 @@ mod tests {
                 "SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED"
             )]))
         );
+
         let cases = [
             (
                 "begin",
@@ -335,6 +352,7 @@ mod tests {
         for (sql, command) in cases {
             assert_eq!(read(sql).unwrap(), Some(command), "{sql}");
         }
+
         assert_eq!(read("SELECT 1").unwrap(), None);
         assert_eq!(read("SHOW TABLES").unwrap(), None);
         for sql in ["BEGIN now", "SET a", "SET = 1", "KILL x", "COMMIT NO"] {

@@ -22,6 +22,7 @@ impl Parser<'_> {
             name: self.parse_table_name()?,
             alias: None,
         };
+
         let has_columns =
             self.next_is("(") && !self.lookahead_is(1, "SELECT") && !self.lookahead_is(1, "WITH");
         let columns = if has_columns {
@@ -29,6 +30,7 @@ impl Parser<'_> {
         } else {
             None
         };
+
         let rows = if self.accept("VALUES") || self.accept("VALUE") {
             let mut rows = Vec::new();
             loop {
@@ -52,6 +54,7 @@ impl Parser<'_> {
         } else {
             InsertRows::Query(Box::new(self.parse_query()?))
         };
+
         // MySQL 8 allows an alias for the inserted row.
         if self.accept("AS") {
             self.parse_name()?;
@@ -59,6 +62,7 @@ impl Parser<'_> {
                 self.parse_name_list()?;
             }
         }
+
         let mut update = Vec::new();
         if self.accept("ON") {
             for word in ["DUPLICATE", "KEY", "UPDATE"] {
@@ -66,6 +70,7 @@ impl Parser<'_> {
             }
             update = self.parse_assignments()?;
         }
+
         let returning = self.parse_returning()?;
         Ok(Insert {
             target,
@@ -80,6 +85,7 @@ impl Parser<'_> {
         if !self.accept("RETURNING") {
             return Ok(None);
         }
+
         let mut values = Vec::new();
         loop {
             if !self.accept("*") {
@@ -108,6 +114,7 @@ impl Parser<'_> {
                     name: self.parse_name()?,
                 };
             }
+
             if !self.accept("=") {
                 self.expect(":=")?;
             }
@@ -121,9 +128,11 @@ impl Parser<'_> {
     pub(super) fn parse_update(&mut self) -> Result<Update, Rejection> {
         self.position += 1;
         while self.accept_any(&WRITE_OPTIONS) {}
+
         let from = self.position;
         let source = self.parse_from_list()?;
         let source_span = self.span_from(from);
+
         self.expect("SET")?;
         let set = self.parse_assignments()?;
         Ok(Update {
@@ -141,11 +150,13 @@ impl Parser<'_> {
         } else {
             None
         };
+
         let mut order = Vec::new();
         if self.accept("ORDER") {
             self.expect("BY")?;
             order = self.parse_order_list()?;
         }
+
         Ok(RowFilter {
             condition,
             order,
@@ -157,6 +168,7 @@ impl Parser<'_> {
     pub(super) fn parse_delete(&mut self) -> Result<Delete, Rejection> {
         self.position += 1;
         while self.accept_any(&WRITE_OPTIONS) {}
+
         let mut targets = Vec::new();
         if !self.accept("FROM") {
             loop {
@@ -170,6 +182,7 @@ impl Parser<'_> {
             }
             self.expect("FROM")?;
         }
+
         let from = self.position;
         let source = self.parse_from_list()?;
         let source_span = self.span_from(from);
@@ -177,6 +190,7 @@ impl Parser<'_> {
         if self.next_is("USING") {
             return Err(self.unexpected_token());
         }
+
         let filter = self.parse_filter()?;
         let returning = self.parse_returning()?;
         Ok(Delete {

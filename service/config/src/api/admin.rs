@@ -41,6 +41,7 @@ impl Configuration {
             .get(read_item)
             .merge(api.put(publish_item))
             .merge(api.delete(remove_item));
+
         Router::new()
             .route("/config/v1/items", api.get(list_items))
             .route("/config/v1/items/{namespace}/{group}/{data_id}", item)
@@ -120,6 +121,7 @@ impl From<ChangeError> for ApiError {
             ChangeError::NotUpgraded => ErrorCode::NotUpgraded,
             ChangeError::Log(_) | ChangeError::Behind => ErrorCode::Unavailable,
         };
+
         let response = Self::new(code, &error);
         match error {
             ChangeError::Form(error) => response.with_reason(
@@ -255,6 +257,7 @@ fn is_selected(filter: &ItemQuery, query: &ListQuery, key: &Key, item: &Item) ->
     let Some(Release { about, content, .. }) = listed_release(item) else {
         return false;
     };
+
     let field_matches = |filter: &Option<String>, value: &str| {
         filter.as_ref().is_none_or(|expected| expected == value)
     };
@@ -266,10 +269,12 @@ fn is_selected(filter: &ItemQuery, query: &ListQuery, key: &Key, item: &Item) ->
             content.contains(part)
         }
     };
+
     // Earlier releases listed the descriptions of namespaces, and their clients send none of these
     // parameters.
     let hides_descriptions =
         filter.namespace.is_some() || query.ignore_case || !filter.sort.is_empty();
+
     !(hides_descriptions && is_description(key))
         && filter.namespace.as_ref().is_none_or(is_in_namespace)
         && field_matches(&filter.group, &key.group)
@@ -302,7 +307,9 @@ async fn list_items(configuration: Configuration, call: ApiRequest) -> Reply<Con
         call.extension::<Principal>()?.clone(),
     );
     filter.namespace = filter.namespace.as_deref().map(stored_namespace);
+
     let order = SortOrder::parse(&filter.sort, &SORT_FIELDS)?;
+
     // A search in the content can read gigabytes.
     let scan = move || {
         let mut matches = configuration
@@ -320,6 +327,7 @@ async fn list_items(configuration: Configuration, call: ApiRequest) -> Reply<Con
                 },
             )
         };
+
         let items = page
             .items
             .iter()
@@ -330,6 +338,7 @@ async fn list_items(configuration: Configuration, call: ApiRequest) -> Reply<Con
             total: page.total,
         })
     };
+
     tokio::task::spawn_blocking(scan)
         .await
         .map_err(ApiError::internal)
@@ -340,6 +349,7 @@ async fn check_syntax(_: Configuration, call: ApiRequest) -> Reply<SyntaxCheck> 
     if content.len() > super::CONTENT_BYTES_MAX {
         return Err(ChangeError::TooLarge.into());
     }
+
     let result = tokio::task::spawn_blocking(move || crate::check_syntax(&kind, &content)).await;
     let error = result
         .map_err(ApiError::internal)?
@@ -368,6 +378,7 @@ async fn publish_item(configuration: Configuration, call: ApiRequest) -> Reply<R
     let mut request: PublishRequest = call.json()?;
     request.about.author = resolve_author(&call, request.about.author)?;
     let audience = request.audience.map(parse_audience).transpose()?;
+
     let publish = Publish {
         key: key_from_path(&call)?,
         about: request.about.into(),
@@ -390,6 +401,7 @@ async fn run_release_action(configuration: Configuration, call: ApiRequest) -> R
     let key = key_from_path(&call)?;
     let request: ReleaseAction = call.json_or_default()?;
     let gray = request.gray.unwrap_or_else(|| ROLLOUT_GRAY_NAME.to_owned());
+
     let command = match (call.path_parameter("action"), request.audience) {
         ("rollback", None) => {
             let (key, author) = (
@@ -422,5 +434,6 @@ async fn run_release_action(configuration: Configuration, call: ApiRequest) -> R
             )));
         }
     };
+
     configuration.apply_for_caller(&call, command).await
 }

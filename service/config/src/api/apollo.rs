@@ -68,6 +68,7 @@ async fn list_services(
     let scheme = if tls.is_some() { "https" } else { "http" };
     let forwarded = headers.get("x-forwarded-proto");
     let is_behind_tls_proxy = forwarded.is_some_and(|scheme| scheme == "https");
+
     let addresses = configuration.client_addresses(peer, &headers, |endpoints| &endpoints.apollo);
     let addresses = addresses.await.into_iter().enumerate();
     let services = addresses.map(|(index, address)| {
@@ -83,6 +84,7 @@ async fn list_services(
             "homepageUrl": format!("{scheme}://{address}/"),
         })
     });
+
     Json(Vec::from_iter(services)).into_response()
 }
 
@@ -153,12 +155,14 @@ impl KeyResolver<'_> {
                 data_id: format!("{}{PROPERTIES_SUFFIX}", key.data_id),
                 ..key.clone()
             };
+
             let mut spellings = self.configuration.key_spellings(&key);
             spellings.retain(|other| *other != key);
             spellings.extend(self.configuration.key_spellings(&suffixed));
             keys.push(key);
             keys.extend(spellings);
         }
+
         keys.into_iter()
             .flat_map(|key| self.caller.read(key))
             .collect()
@@ -232,6 +236,7 @@ fn md5_or_empty(release: Option<&Release>) -> String {
 /// format yields the single entry `content`.
 fn to_apollo_values(namespace: &str, releases: &[Release]) -> Pairs {
     let namespace = namespace.to_ascii_lowercase();
+
     let is_file = [".yaml", ".yml", ".json", ".xml", ".txt"]
         .iter()
         .any(|end| namespace.ends_with(end));
@@ -242,6 +247,7 @@ fn to_apollo_values(namespace: &str, releases: &[Release]) -> Pairs {
             .into_iter()
             .collect();
     }
+
     let entries = releases
         .iter()
         .rev()
@@ -294,12 +300,14 @@ async fn resolve_namespace(request: &ReadRequest) -> Result<Option<ResolvedNames
     let (State(configuration), ConnectInfo(peer), Path(path), Query(query), headers, uri) = request;
     let (application, cluster, namespace) = path;
     let caller = configuration.authenticate_apollo_caller(application, headers, uri)?;
+
     // Another node may have notified the client of a change that this node has not applied yet.
     let messages: Messages = serde_json::from_str(&query.messages).unwrap_or_default();
     let newest = messages.details.values().copied().max();
     if let Some(newest) = newest.and_then(|newest| u64::try_from(newest).ok()) {
         configuration.wait_applied(newest).await;
     }
+
     let resolver = KeyResolver {
         configuration,
         caller,
@@ -307,6 +315,7 @@ async fn resolve_namespace(request: &ReadRequest) -> Result<Option<ResolvedNames
         data_center: &query.data_center,
     };
     let client = query.client(application, *peer);
+
     let lookup = || resolve_releases(configuration, &resolver.lookup_keys(namespace), &client);
     let with_release =
         || Some(lookup()).filter(|releases| releases.iter().any(|(_, release)| release.is_some()));
@@ -314,12 +323,14 @@ async fn resolve_namespace(request: &ReadRequest) -> Result<Option<ResolvedNames
         .find(with_release)
         .await?
         .unwrap_or_else(lookup);
+
     let held_values = resolved
         .iter()
         .map(|(key, release)| (Key::clone(key), Some(md5_or_empty(release.as_ref()))));
     configuration
         .polling_clients
         .record_request(&client, held_values.collect());
+
     let releases: Vec<Release> = resolved
         .into_iter()
         .filter_map(|(_, release)| release)
@@ -336,14 +347,17 @@ async fn read_config(request: ReadRequest) -> Result<Response, ReadError> {
         );
         return Ok((StatusCode::NOT_FOUND, message).into_response());
     };
+
     let release_keys = resolved
         .releases
         .iter()
         .map(|release| format!("{}-{}", release.number, release.md5));
     let release_key = release_keys.collect::<Vec<_>>().join("+");
+
     if release_key == query.release_key {
         return Ok(StatusCode::NOT_MODIFIED.into_response());
     }
+
     Ok(Json(json!({
         "appId": application,
         "cluster": cluster,
@@ -391,6 +405,7 @@ async fn poll_notifications(
         Ok(caller) => caller,
         Err(error) => return ReadError::from(error).into_response(),
     };
+
     let subscriptions: Vec<Notification> = match serde_json::from_str(&query.notifications) {
         Ok(subscriptions) => subscriptions,
         Err(error) => {
@@ -401,9 +416,11 @@ async fn poll_notifications(
                 .into_response();
         }
     };
+
     let deadline = Instant::now() + LONG_POLL_TIMEOUT;
     let client = query.client(&query.app_id, peer);
     let client = configuration.polling_clients.with_recorded_labels(client);
+
     let watcher = configuration.watchers().register_long_poll();
     let mut held_values = Vec::new();
     let resolver = KeyResolver {
@@ -412,6 +429,7 @@ async fn poll_notifications(
         cluster: &query.cluster,
         data_center: &query.data_center,
     };
+
     for subscription in &subscriptions {
         for key in resolver.watched_keys(&subscription.namespace_name) {
             watcher.watch_key(key, ClientValue::default());
@@ -432,6 +450,7 @@ async fn poll_notifications(
             ));
         }
     }
+
     configuration
         .polling_clients
         .record_request(&client, held_values);
@@ -467,6 +486,7 @@ fn notification_if_newer(
         let name = format!("{}+{}+{}", key.namespace, key.group, key.data_id);
         Some((name, configuration.item(key)?.revision))
     };
+
     let details: BTreeMap<String, u64> = keys.iter().filter_map(revision).collect();
     let newest = details.values().copied().max()?;
     let is_new = i64::try_from(newest).is_ok_and(|newest| newest > subscription.notification_id);

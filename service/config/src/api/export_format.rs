@@ -83,6 +83,7 @@ impl Export {
     ) -> Vec<String> {
         let unreadable = self.not_utf8.iter();
         let unreadable = unreadable.map(|(group, id)| format!("{group}/{id}: {NOT_UTF8}"));
+
         let invalid = self.entries.iter().filter_map(|entry| {
             let reason = if let Err(error) = Key::new(namespace, &entry.group, &entry.data_id) {
                 error.to_string()
@@ -94,6 +95,7 @@ impl Export {
             };
             Some(format!("{}/{}: {reason}", entry.group, entry.data_id))
         });
+
         let mut problems = Vec::from_iter(unreadable.chain(invalid));
         if problems.is_empty() && self.entries.is_empty() && !self.skipped.is_empty() {
             problems.push("no file is named GROUP/DATA-ID".to_owned());
@@ -144,6 +146,7 @@ fn enclosing_directory<'a>(mut names: impl Iterator<Item = &'a str> + Clone) -> 
 /// metadata is malformed.
 pub fn read_export(file: &[u8], bytes_max: usize) -> Result<Export, ImportError> {
     unpacked_size(file, bytes_max)?;
+
     let (mut export, mut files) = (Export::default(), BTreeMap::new());
     for entry in zip::list_entries(file)? {
         // Some Windows tools write backslashes.
@@ -154,12 +157,14 @@ pub fn read_export(file: &[u8], bytes_max: usize) -> Result<Export, ImportError>
             files.insert(name, entry);
         }
     }
+
     let root = enclosing_directory(files.keys().map(String::as_str)).to_owned();
     let mut metadata_file = |name: &str| match files.remove(&format!("{root}{name}")) {
         None => Ok(String::new()),
         Some(entry) => String::from_utf8(entry.content(ENTRY_BYTES_MAX)?)
             .map_err(|_| ImportError::Metadata(format!("{name} is not UTF-8"))),
     };
+
     let (mut metadata_by_key, old_metadata) = (
         parse_metadata(&metadata_file(METADATA_FILE)?)?,
         metadata_file(OLD_METADATA_FILE)?,
@@ -168,18 +173,21 @@ pub fn read_export(file: &[u8], bytes_max: usize) -> Result<Export, ImportError>
     let applications: BTreeMap<_, _> = old_metadata
         .filter_map(|line| line.split_once('='))
         .collect();
+
     for (name, entry) in files {
         let parts = name[root.len()..].split_once('/');
         let Some((group, data_id)) = parts.filter(|(_, data_id)| !data_id.contains('/')) else {
             export.skipped.push(name);
             continue;
         };
+
         let key = (group.to_owned(), data_id.to_owned());
         let mut about = metadata_by_key.remove(&key).unwrap_or_default();
         let Ok(content) = String::from_utf8(entry.content(ENTRY_BYTES_MAX)?) else {
             export.not_utf8.push(key);
             continue;
         };
+
         let (old_name, extension) = match data_id.rsplit_once('.') {
             Some((stem, extension)) => (format!("{group}.{stem}~{extension}.app"), extension),
             None => (format!("{group}.{data_id}.app"), "text"),
@@ -190,6 +198,7 @@ pub fn read_export(file: &[u8], bytes_max: usize) -> Result<Export, ImportError>
         if let Some(application) = applications.get(&*old_name) {
             (*application).clone_into(&mut about.application);
         }
+
         export.entries.push(ExportEntry {
             group: key.0,
             data_id: key.1,
@@ -197,6 +206,7 @@ pub fn read_export(file: &[u8], bytes_max: usize) -> Result<Export, ImportError>
             about,
         });
     }
+
     let without_file = metadata_by_key.into_keys();
     let without_file =
         without_file.map(|(group, id)| format!("{group}/{id} (only in {METADATA_FILE})"));
@@ -214,9 +224,11 @@ fn parse_metadata(text: &str) -> Result<BTreeMap<(String, String), ReleaseMetada
             "{METADATA_FILE} is too large"
         )));
     }
+
     let (mut entries, mut depth) = (BTreeMap::new(), 0_usize);
     let (mut name, mut about) = <((String, String), ReleaseMetadata)>::default();
     let mut field: Option<String> = None;
+
     for event in Parser::new_from_str(text.trim_start_matches('\u{feff}')) {
         let invalid = |error| ImportError::Metadata(format!("{METADATA_FILE}: {error}"));
         match event.map_err(invalid)?.0 {
@@ -249,6 +261,7 @@ fn parse_metadata(text: &str) -> Result<BTreeMap<(String, String), ReleaseMetada
             _ => {}
         }
     }
+
     Ok(entries)
 }
 
@@ -256,6 +269,7 @@ fn parse_metadata(text: &str) -> Result<BTreeMap<(String, String), ReleaseMetada
 pub fn write_export(items: Vec<ConfigItem>) -> Result<Vec<u8>, ZipError> {
     let mut files = Vec::new();
     let mut metadata = String::from("metadata:\n");
+
     for item in items {
         let Some(live) = item.live else { continue };
         let fields = [
@@ -273,6 +287,7 @@ pub fn write_export(items: Vec<ConfigItem>) -> Result<Vec<u8>, ZipError> {
         let content = live.content.unwrap_or_default().into_bytes();
         files.push((format!("{}/{}", item.group, item.data_id), content));
     }
+
     files.push((METADATA_FILE.to_owned(), metadata.into_bytes()));
     zip::write(&files)
 }
@@ -296,6 +311,7 @@ mod tests {
                 ..ReleaseMetadata::default()
             },
         };
+
         let item = ConfigItem {
             group: entry.group.clone(),
             data_id: entry.data_id.clone(),
@@ -306,6 +322,7 @@ mod tests {
             }),
             ..ConfigItem::default()
         };
+
         assert_eq!(
             read_export(&write_export(vec![item]).unwrap(), BYTES_MAX)
                 .unwrap()
@@ -333,10 +350,12 @@ mod tests {
             ["one two", "yaml", ""]
         );
         assert_eq!(export.skipped, ["g/gone (only in .metadata.yml)"]);
+
         let old = b"g.a~json.app=shop\r\n";
         let export = read_zip_of(&[("g/a.json", b"1"), (OLD_METADATA_FILE, old)]).unwrap();
         let about = &export.entries[0].about;
         assert_eq!([&about.application, &about.kind], ["shop", "json"]);
+
         let error = read_zip_of(&[(METADATA_FILE, b"metadata: [")]).unwrap_err();
         assert!(matches!(error, ImportError::Metadata(_)), "{error}");
     }
@@ -359,6 +378,7 @@ mod tests {
             assert!(keys.eq([("g", "a")]), "{names:?}");
             assert_eq!(export.skipped.len(), skipped, "{names:?}");
         }
+
         let export = read_zip_of(&[("g/a", b"\xff")]).unwrap();
         assert_eq!(export.not_utf8, [("g".to_owned(), "a".to_owned())]);
     }

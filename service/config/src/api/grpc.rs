@@ -170,6 +170,7 @@ pub async fn serve_grpc(
     naming: Option<Arc<dyn NamingHandler>>,
 ) {
     let listener = listener.into();
+
     let (connection_sender, accepted) = mpsc::channel(1);
     tokio::spawn(async move {
         while !connection_sender.is_closed() {
@@ -183,6 +184,7 @@ pub async fn serve_grpc(
             });
         }
     });
+
     serve_streams(ReceiverStream::new(accepted), configuration, naming).await;
 }
 
@@ -196,6 +198,7 @@ pub async fn serve_streams<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         configuration: Arc::new(configuration),
         naming,
     };
+
     let (mut accepted, mut id) = (pin!(accepted), 0);
     while let Some((socket, peer)) = accepted.next().await {
         id += 1;
@@ -260,20 +263,24 @@ impl GrpcService {
         class: &mut &'static str,
     ) -> Result<Payload, Failure> {
         let request = Request::read(&payload).map_err(|error| parse_failure(&error))?;
+
         self.configuration.gate.check_membership()?;
         if let Request::ServerCheck = request {
             return Ok(nacos::server_check_response(connection));
         }
+
         let unregistered = || Failure::new(Code::Unregistered, "Connection is unregistered.");
         let session = connection.session.get();
         let session = session.filter(|_| !connection.is_closed.load(Relaxed));
         let session = session.ok_or_else(unregistered)?;
+
         let configuration = &self.configuration;
         connection.mark_active();
         *class = nacos::response_class(&request);
         if let Request::HealthCheck = request {
             return Ok(response_payload("HealthCheckResponse", Ok(())));
         }
+
         let caller = &configuration.authenticate_nacos_caller(payload.header("accessToken"))?;
         if matches!(
             request,
@@ -284,6 +291,7 @@ impl GrpcService {
         ) {
             configuration.gate.check_configurations()?;
         }
+
         let change = nacos::describe_change(&request);
         let result = match request {
             Request::ConfigQuery(query) => {
@@ -326,6 +334,7 @@ impl GrpcService {
                 )),
             },
         };
+
         if let Some(audit) = configuration.on_change.get()
             && let Some(description) = change
         {
@@ -363,6 +372,7 @@ impl GrpcService {
                     continue;
                 }
             };
+
             was_probed = false;
             match Request::read(&payload) {
                 Ok(Request::Setup(setup)) if connection.session.get().is_none() => {
@@ -397,6 +407,7 @@ impl GrpcService {
                 }
             }
         }
+
         connection.is_closed.store(true, Relaxed);
         self.configuration.connections.remove(&connection);
         if let Some(notifier) = notifier {
@@ -408,6 +419,7 @@ impl GrpcService {
         if let Some(naming) = &self.naming {
             naming.on_stream_closed(&connection);
         }
+
         // If the client is still alive, this error makes it reconnect.
         let close_status = Status::unavailable("the server has closed this session; reconnect");
         let _ = pushes.send(Err(close_status)).await;

@@ -65,6 +65,7 @@ pub(super) async fn serve_connection(
         .initial_connection_window_size(WINDOW_BYTES)
         .max_header_list_size(HEADER_BYTES_MAX)
         .handshake(socket);
+
     // Boxed, so that the handshake's state does not stay part of this task.
     let Ok(Ok(mut http2)) = Box::pin(timeout(2 * KEEPALIVE_INTERVAL, handshake)).await else {
         return;
@@ -72,9 +73,11 @@ pub(super) async fn serve_connection(
     let Some(mut pings) = http2.ping_pong() else {
         return;
     };
+
     let mut calls = FuturesUnordered::new();
     let (mut idle, mut last_active, mut is_pinging) =
         (pin!(sleep(KEEPALIVE_INTERVAL)), Instant::now(), false);
+
     poll_fn(|cx| {
         loop {
             while let Poll::Ready(Some(_)) = calls.poll_next_unpin(cx) {}
@@ -88,9 +91,11 @@ pub(super) async fn serve_connection(
                 Poll::Ready(_) => return Poll::Ready(()),
                 Poll::Pending => {}
             }
+
             if is_pinging && pings.poll_pong(cx).is_ready() {
                 (last_active, is_pinging) = (Instant::now(), false);
             }
+
             ready!(idle.as_mut().poll(cx));
             if last_active.elapsed() < KEEPALIVE_INTERVAL {
                 idle.as_mut().reset(last_active + KEEPALIVE_INTERVAL);
@@ -114,6 +119,7 @@ async fn handle_stream(
 ) -> Result<(), h2::Error> {
     let (head, body) = request.into_parts();
     let payloads = service.payloads(RequestBody(body));
+
     let result = match head.uri.path() {
         "/Request/request" => tokio::select! {
             biased;
@@ -132,6 +138,7 @@ async fn handle_stream(
         }
         _ => Err(Status::unimplemented("unknown gRPC method")),
     };
+
     match result {
         Ok(response) => {
             let mut stream = respond.send_response(response_head(), false)?;
@@ -158,11 +165,13 @@ async fn forward_pushes(
             next = queue.recv() => next,
             reset = poll_fn(|cx| stream.poll_reset(cx)) => return reset.map(drop),
         };
+
         let push = match next {
             Some(Ok(push)) => push,
             Some(Err(status)) => break status,
             None => break Status::ok(""),
         };
+
         stream.reserve_capacity(1);
         while stream.capacity() == 0 {
             let closed = Err(h2::Reason::STREAM_CLOSED.into());
@@ -172,6 +181,7 @@ async fn forward_pushes(
         }
         stream.send_data(encode_grpc_message(&push), false)?;
     };
+
     stream.send_trailers(status.into_http::<()>().into_parts().0.headers)
 }
 

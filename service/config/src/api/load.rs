@@ -45,6 +45,7 @@ fn plan_redirections(mut loads: Vec<NodeLoad>, factor: f32) -> Vec<Redirection> 
     let total: usize = loads.iter().map(|load| load.connections).sum();
     let average = (total / loads.len().max(1)) as f32;
     let [low, high] = [1.0 - factor, 1.0 + factor].map(|share| (average * share) as usize);
+
     loads.sort_by_key(|load| load.connections);
     let busy = loads
         .iter()
@@ -134,6 +135,7 @@ impl Configuration {
             ["cacheData", "snapshotData"].map(|kind| json!({ "type": kind, "key": key }))
         });
         let request = json!({ "metricsKeys": Vec::from_iter(keys) });
+
         let connections = self.connections.all();
         let sessions = connections.iter().filter_map(|item| item.session.get());
         let responses = sessions
@@ -151,6 +153,7 @@ impl Configuration {
                     CLIENT_METRICS_TIMEOUT,
                 )
             });
+
         let mut metrics = Map::new();
         for mut response in join_all(responses).await.into_iter().flatten() {
             if let Some(Value::Object(reported)) = response.remove("metrics") {

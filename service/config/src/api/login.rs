@@ -84,6 +84,7 @@ impl Configuration {
             None if self.login.is_some() => return Err(AuthError::Missing),
             None => {}
         }
+
         Ok(Principal::application(&stored))
     }
 
@@ -110,6 +111,7 @@ fn check_signature(
 ) -> Result<(), AuthError> {
     let header_text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let authorization = header_text(header::AUTHORIZATION.as_str()).ok_or(AuthError::Missing)?;
+
     let signed_at = || {
         let timestamp = header_text("timestamp")?;
         let signature = authorization
@@ -121,6 +123,7 @@ fn check_signature(
         hmac::verify(&key, content.as_bytes(), &signature).ok()?;
         timestamp.parse().ok().map(Duration::from_millis)
     };
+
     let signed_at = signed_at().ok_or(AuthError::InvalidToken)?;
     if diwan_clock::unix_time().abs_diff(signed_at) >= SIGNATURE_SKEW_MAX {
         return Err(AuthError::ExpiredToken);
@@ -154,6 +157,7 @@ async fn log_in(State(login): State<Option<Authenticator>>, request: Request) ->
     let body = to_bytes(body, LOGIN_BYTES_MAX).await;
     let parameters = Parameters::new(head.uri.query(), &body.unwrap_or_default());
     let name = parameters.get("username");
+
     let session = async {
         // Login is disabled. Return a dummy token so that clients configured with a password keep
         // working.
@@ -164,6 +168,7 @@ async fn log_in(State(login): State<Option<Authenticator>>, request: Request) ->
         let is_admin = login.authenticate(&token)?.role() == Some(Role::Admin);
         Ok((token, is_admin))
     };
+
     match session.await {
         Ok((token, is_admin)) => Json(json!({
             "accessToken": token,
@@ -198,6 +203,7 @@ async fn authenticate_request(
         request.extensions_mut().insert(Principal::unrestricted());
         return next.run(request).await;
     };
+
     let caller = if let Some(token) = plain_token(&request) {
         login.authenticate(token)
     } else if request.uri().path().starts_with("/nacos/prometheus")
@@ -225,10 +231,12 @@ async fn authenticate_request(
         request = Request::from_parts(head, Body::from(body));
         caller
     };
+
     let caller = match caller {
         Ok(caller) => caller,
         Err(error) => return rejection_response(authentication_failure(error)),
     };
+
     request.extensions_mut().insert(caller.clone());
     let mut response = next.run(request).await;
     // The audit log reads the user's name from the response.

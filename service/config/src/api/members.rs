@@ -57,12 +57,14 @@ impl Configuration {
         let Some(nodes) = &self.nodes else {
             return Arc::default();
         };
+
         let mut cache = self.members.0.lock().await;
         if let Some((fetched_at, members)) = &*cache
             && fetched_at.elapsed() < MEMBERS_LIFETIME
         {
             return members.clone();
         }
+
         let peer_responses = nodes.query_others(&*nodes.node_caller, &NodeQuery::Endpoints);
         let own_response = (nodes.name.clone(), Ok(nodes.endpoints.clone()));
         let nodes_with_endpoints = peer_responses.await.into_iter().chain([own_response]);
@@ -80,6 +82,7 @@ impl Configuration {
                     apollo: String::new(),
                 }),
             }));
+
         nodes_with_endpoints
             .sort_by(|left, right| left.endpoints.nacos.cmp(&right.endpoints.nacos));
         cache
@@ -104,6 +107,7 @@ impl Configuration {
             .and_then(|value| value.to_str().ok());
         let own_address = self.nodes.as_ref().map(|nodes| &**port(&nodes.endpoints));
         let is_cut_off = self.gate.availability() == Availability::CutOff;
+
         let mut addresses = Vec::from_iter(host.or(own_address).map(str::to_owned));
         if self.nodes.as_ref().is_some_and(|nodes| nodes.lists_peers) {
             for member in self.members().await.iter() {
@@ -115,6 +119,7 @@ impl Configuration {
                 }
             }
         }
+
         if is_cut_off {
             addresses.reverse();
         }

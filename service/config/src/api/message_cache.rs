@@ -30,10 +30,12 @@ impl MessageCache {
             });
             entry.map(|(.., message)| message.clone())
         };
+
         let entries = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(message) = lookup(&entries()) {
             return message;
         }
+
         // Encode without holding the lock, so that a large message blocks no other caller.
         // Concurrent callers may encode the same message twice.
         let message = encode();
@@ -43,6 +45,7 @@ impl MessageCache {
             entries.push_front((class, revision, namespace.to_owned(), message.clone()));
             entries.truncate(CACHED_MESSAGES_MAX);
         }
+
         message
     }
 }

@@ -133,6 +133,7 @@ impl Configuration {
             |_, ()| {},
             move |key| notified_watchers.notify_changed(&key),
         );
+
         Self {
             store: ConfigStore::new(host),
             watchers,

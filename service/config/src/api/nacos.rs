@@ -57,16 +57,19 @@ pub(super) async fn start_session(
         application: setup.labels.get("AppName").cloned().unwrap_or_default(),
         labels: setup.labels,
     };
+
     tracing::debug!(
         connection = connection.id,
         ip = client.ip,
         version = setup.client_version,
         "Nacos client connected"
     );
+
     let watcher = configuration.watchers().register_client(client.clone());
     let session = Session::new(client, setup.client_version, pushes.clone(), watcher);
     let id = session.next_push_id();
     let _ = connection.session.set(session);
+
     // Older clients send no ability table. They do not support this acknowledgement and do not wait
     // for it.
     if setup.ability_table.is_some() {
@@ -181,13 +184,16 @@ pub(super) async fn query_config(
     let tag = payload.header(TAG_HEADER).or(Some(&*query.tag));
     let key = parse_key(&query.tenant, &query.group, &query.data_id)?;
     let key = caller.read(key).map_err(forbidden_failure)?;
+
     let client = client_with_tag(session, tag);
     let release = configuration
         .find(|| configuration.release(&key, &client))
         .await?;
+
     session
         .watcher
         .record_read(&key, release.as_ref().map_or("", |found| &found.md5));
+
     let release = release.ok_or_else(|| Failure::new(Code::NotFound, "config data not exist"))?;
     let subject = (CLASS, release.revision, "");
     Ok(configuration.message_cache.get_or_encode(subject, || {
@@ -238,6 +244,7 @@ pub(super) fn parse_gray_release(
         });
         return Ok(Some((BETA_GRAY_NAME.into(), Audience::Ips(ips?))));
     }
+
     Ok((!tag.is_empty()).then(|| {
         let audience = Audience::Label {
             name: TAG_LABEL.into(),
@@ -261,6 +268,7 @@ pub(super) async fn publish_config(
             .flatten()
             .unwrap_or_default()
     };
+
     let publish = Publish {
         key: parse_key(&request.tenant, &request.group, &request.data_id)?,
         about: release_metadata(parameter, caller, &session.client),
@@ -268,6 +276,7 @@ pub(super) async fn publish_config(
         gray: parse_gray_release(&parameter("betaIps"), &parameter("tag"))?,
         content: request.content.as_str().into(),
     };
+
     publish_or_create(configuration, caller, publish).await?;
     Ok(response_payload("ConfigPublishResponse", Ok(())))
 }
@@ -285,6 +294,7 @@ pub(super) async fn publish_or_create(
         let result = compare_and_set(configuration, caller, publish).await;
         result.map(drop).map_err(Failure::from)
     };
+
     if let Err(Failure { code, message }) = &result
         && configuration.rejection_log.try_log_line()
     {
@@ -373,12 +383,14 @@ pub(super) async fn update_listeners(
         let message = format!("a connection may watch at most {WATCHED_KEYS_MAX} configurations");
         return Err(Failure::new(Code::TooMany, message));
     }
+
     // A rejected request must not register any of its listeners.
     let mut contexts = Vec::new();
     for context in request.config_listen_contexts {
         let key = listened_key(caller, &context.tenant, &context.group, &context.data_id)?;
         contexts.extend(key.map(|key| (key, context)));
     }
+
     for (key, context) in contexts {
         if !request.listen {
             session.watcher.unwatch_key(&key);
@@ -392,6 +404,7 @@ pub(super) async fn update_listeners(
         session.watcher.watch_key(key.clone(), client_value);
         watched.push((key, context));
     }
+
     let client_value: Vec<_> = watched
         .iter()
         .map(|(key, entry)| (key, &*entry.md5))
@@ -399,6 +412,7 @@ pub(super) async fn update_listeners(
     let outdated = configuration
         .check_outdated(&session.client, &client_value)
         .await?;
+
     let (mut changed, mut revision) = (Vec::new(), 0);
     for ((key, context), is_outdated) in watched.into_iter().zip(outdated) {
         if is_outdated {
@@ -410,6 +424,7 @@ pub(super) async fn update_listeners(
             });
         }
     }
+
     let encode = || response_payload(CLASS, Ok(json!({ "changedConfigs": changed })));
     Ok(match &changed[..] {
         // After a change, many clients listen again at the same time, so cache the common
@@ -433,6 +448,7 @@ pub(super) async fn push_change_notifications(
     let Some(session) = connection.session.get() else {
         return;
     };
+
     let mut stopping = configuration.stopping.subscribe();
     loop {
         let changed = tokio::select! {
@@ -445,11 +461,13 @@ pub(super) async fn push_change_notifications(
                 return;
             }
         };
+
         configuration.pacer.wait_for_send_time().await;
         for (key, client_value) in changed {
             if configuration.md5(&key, &session.client) == client_value.md5 {
                 continue;
             }
+
             const CLASS: &str = "ConfigChangeNotifyRequest";
             let (revision, namespace) = (configuration.item_revision(&key), client_value.namespace);
             let subject = (CLASS, revision, &*namespace);
@@ -463,6 +481,7 @@ pub(super) async fn push_change_notifications(
                 };
                 push_payload(CLASS, revision, changed)
             };
+
             let request = match revision {
                 // The deleted configuration has been evicted, so it has no revision to use as a
                 // cache key.

@@ -71,6 +71,7 @@ impl ClusterNodes {
                 (name, response)
             });
         }
+
         calls.join_all().await
     }
 }
@@ -121,6 +122,7 @@ impl Configuration {
                 md5: watcher.md5,
                 age_ms: None,
             });
+
         let polling = self.polling_clients.clients_polling(key).into_iter();
         let polling = polling.map(|(client, md5, age)| ReportedWatcher {
             ip: client.ip,
@@ -129,6 +131,7 @@ impl Configuration {
             md5,
             age_ms: Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
         });
+
         watching.chain(polling).collect()
     }
 
@@ -239,6 +242,7 @@ mod tests {
             age_ms,
             ..ReportedWatcher::default()
         };
+
         let mut by_node = vec![
             ("a".to_owned(), Ok(vec![seen("1", "old", Some(50))])),
             ("b".to_owned(), Err("away".to_owned())),
@@ -250,6 +254,7 @@ mod tests {
                 ]),
             ),
         ];
+
         keep_newest_reports(&mut by_node);
         let remaining = by_node
             .iter()

@@ -50,9 +50,11 @@ mod tests {
     #[test]
     fn burst_is_sent_immediately_and_the_rest_is_spread_out() {
         let (pacer, now) = (NotificationPacer::default(), Instant::now());
+
         let delays: Vec<_> = (0..10_000)
             .map(|_| pacer.reserve_send_time(now) - now)
             .collect();
+
         assert!(delays[..BURST_SIZE as usize].iter().all(Duration::is_zero));
         assert!(delays.is_sorted());
         let last = delays[9_999];

@@ -40,12 +40,14 @@ impl PayloadReader {
                 return Err(status);
             }
         };
+
         if message.is_compressed {
             self.rejections.count_rejection(Code::BadParameter);
             return Err(Status::unimplemented(
                 "compressed messages are not supported",
             ));
         }
+
         match Payload::read(message.bytes) {
             Ok(payload) => Ok(Some((payload, message.reservation))),
             Err(error @ PayloadError::TooManyElements(_)) => {

@@ -80,6 +80,7 @@ impl PollingClients {
         if values.is_empty() || bytes > NAMES_BYTES_MAX {
             return;
         }
+
         let table = &mut *self.lock_table();
         let new_value_count = table.value_count + values.len();
         let is_recent = |last_sweep: Instant| last_sweep.elapsed() < SWEEP_INTERVAL_MIN;
@@ -91,9 +92,11 @@ impl PollingClients {
         if table.value_count + values.len() > VALUES_MAX {
             return;
         }
+
         let name = (client.ip.clone(), client.application.clone());
         let polling_client = table.clients.entry(name).or_default();
         polling_client.labels.clone_from(&client.labels);
+
         let previous_count = polling_client.held.len();
         for (key, md5) in values {
             let (recorded_md5, last_request) = polling_client
@@ -105,6 +108,7 @@ impl PollingClients {
                 *recorded_md5 = md5;
             }
         }
+
         table.value_count += polling_client.held.len() - previous_count;
     }
 
@@ -160,6 +164,7 @@ mod tests {
     async fn tracked_clients_are_limited_in_size_count_and_age() {
         let polling_clients = PollingClients::default();
         let key = Key::new("", "g", "d").unwrap();
+
         let record_client = |ip: String| {
             let client = Client {
                 ip,
@@ -167,12 +172,15 @@ mod tests {
             };
             polling_clients.record_request(&client, vec![(key.clone(), Some("md5".into()))]);
         };
+
         record_client("x".repeat(NAMES_BYTES_MAX + 1));
         assert_eq!(polling_clients.clients_polling(&key).len(), 0);
+
         for number in 0..=VALUES_MAX {
             record_client(number.to_string());
         }
         assert_eq!(polling_clients.clients_polling(&key).len(), VALUES_MAX);
+
         tokio::time::advance(RETENTION).await;
         assert_eq!(polling_clients.clients_polling(&key).len(), 0);
         record_client("later".into());

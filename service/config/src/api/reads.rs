@@ -82,6 +82,7 @@ impl Configuration {
                 .map(|(key, md5)| self.compare_md5(key, client, md5));
             comparisons.collect()
         };
+
         let local = compare();
         let has_missing = local.contains(&Comparison::Missing);
         if (has_missing || local.contains(&Comparison::Unknown))
@@ -92,6 +93,7 @@ impl Configuration {
                 .map(|comparison| *comparison != Comparison::Current)
                 .collect());
         }
+
         if has_missing {
             return Err(Unconfirmed);
         }

@@ -88,6 +88,7 @@ pub(super) async fn count_rejections(
     next: Next,
 ) -> Response {
     let response = next.run(request).await;
+
     let code = response.extensions().get().copied();
     let code = code.or(match response.status() {
         StatusCode::BAD_REQUEST => Some(Code::BadParameter),
@@ -98,5 +99,6 @@ pub(super) async fn count_rejections(
     if let Some(code) = code {
         rejections.count_rejection(code);
     }
+
     response
 }

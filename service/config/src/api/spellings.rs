@@ -11,12 +11,14 @@ use crate::state::Key;
 fn find_spellings(name: &str, first_name_from: impl Fn(&str) -> Option<String>) -> Vec<String> {
     // Each prefix is paired with the first stored name that starts with it.
     let mut prefixes = vec![(String::new(), String::new())];
+
     for character in name.chars() {
         let mut cases = vec![
             character.to_ascii_uppercase(),
             character.to_ascii_lowercase(),
         ];
         cases.dedup();
+
         let mut longer_prefixes = Vec::new();
         for (prefix, first_name) in &prefixes {
             for case in &cases {
@@ -30,11 +32,13 @@ fn find_spellings(name: &str, first_name_from: impl Fn(&str) -> Option<String>) 
                 longer_prefixes.extend(first_name.map(|first_name| (prefix, first_name)));
             }
         }
+
         prefixes = longer_prefixes;
         if prefixes.is_empty() {
             break;
         }
     }
+
     prefixes.retain(|(prefix, first_name)| prefix == first_name && !prefix.is_empty());
     prefixes.into_iter().map(|(prefix, _)| prefix).collect()
 }
@@ -61,6 +65,7 @@ impl Configuration {
             let found = self.first_key_from_parts(&key.namespace, group, data_id);
             found.filter(|found| found.namespace == key.namespace)
         };
+
         let mut keys = Vec::new();
         for group in find_spellings(&key.group, |lower_bound| {
             Some(first_key_from(lower_bound, "")?.group)

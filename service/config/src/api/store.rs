@@ -48,6 +48,7 @@ impl ConfigStore {
                 return Err(ChangeError::NotUpgraded);
             }
         }
+
         self.submit(command).await
     }
 
@@ -161,6 +162,7 @@ impl Configuration {
         if item.earlier.len() >= RELEASES_KEPT && !is_found {
             releases.extend(self.archived_releases(key, with_content).await?);
         }
+
         releases.sort_by_key(|release| Reverse(release.revision));
         // A release may have moved to the archive between the two reads.
         releases.dedup_by_key(|release| release.revision);
@@ -177,6 +179,7 @@ impl Configuration {
         let Some(archive) = self.store.0.state().archive().cloned() else {
             return Ok(Vec::new());
         };
+
         let id = key.to_string();
         let decode_release = move |record: Record| {
             let value = Some(record.value).filter(|_| record.id == id)?;
@@ -187,6 +190,7 @@ impl Configuration {
             }
             Some(release)
         };
+
         let scan = move || {
             let (mut releases, mut cursor) = (Vec::new(), None);
             loop {
@@ -199,6 +203,7 @@ impl Configuration {
                 }
             }
         };
+
         tokio::task::spawn_blocking(scan).await?
     }
 
@@ -249,6 +254,7 @@ impl Configuration {
             last = Some(chunk.last()?.0.clone());
             Some(chunk)
         });
+
         chunks.flatten().filter(|(key, _)| caller.may_read(key))
     }
 

@@ -86,11 +86,13 @@ pub(super) fn stored_namespace(namespace: &str) -> String {
 fn describe_user(name: &str, user: &User) -> api::User {
     let namespaces = user.namespaces.iter();
     let namespaces = namespaces.map(|name| if name.is_empty() { "public" } else { name });
+
     let grants = user.grants.iter().map(|grant| api::Grant {
         namespace: grant.namespace.clone(),
         group: grant.group.clone(),
         writes: grant.writes,
     });
+
     api::User {
         name: name.to_owned(),
         admin: user.is_admin,
@@ -116,6 +118,7 @@ async fn list_users(configuration: Configuration, call: ApiRequest) -> Reply<Use
             .map(|(name, user)| describe_user(name, user))
             .collect(),
     );
+
     let signers = stored_users.signers().filter(|name| query.matches(name));
     let keys = stored_users
         .message_keys()
@@ -125,6 +128,7 @@ async fn list_users(configuration: Configuration, call: ApiRequest) -> Reply<Use
         name: name.clone(),
         may: key.split_once(' ').map(|(_, rights)| rights.to_owned()),
     });
+
     Ok(Json(UserList {
         users: page.items,
         more: page.more,
@@ -140,6 +144,7 @@ async fn list_grants(configuration: Configuration, call: ApiRequest) -> Reply<Ro
         ("namespace", |row| row.namespace.as_str().into()),
         ("group", |row| row.group.as_str().into()),
     ];
+
     call.extension::<Principal>()?.read(Scope::Users)?;
     let (query, mut rows) = (call.list_query()?, Vec::new());
     for (name, user) in configuration.store.users().all() {
@@ -153,6 +158,7 @@ async fn list_grants(configuration: Configuration, call: ApiRequest) -> Reply<Ro
             writes: grant.writes,
         }));
     }
+
     rows.retain(|row| {
         [&row.user, &row.namespace, &row.group]
             .iter()
@@ -173,6 +179,7 @@ fn reject_removing_last_admin(
         .all()
         .iter()
         .filter(|(_, user)| user.role() == Some(Role::Admin));
+
     if call.extension::<Principal>()?.is_stored_user(name)
         && admins.map(|(name, _)| name).eq([name])
     {
@@ -186,15 +193,18 @@ fn reject_removing_last_admin(
 async fn put_user(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
     let (name, user) = (call.path_parameter("name"), call.json::<PutUser>()?);
     validate_name(name).map_err(|error| ApiError::invalid_name("name", error))?;
+
     let role = user.role.map(|role| match role {
         UserRole::Viewer => Role::Viewer,
         UserRole::Operator => Role::Operator,
         UserRole::Admin => Role::Admin,
     });
+
     let is_admin = user.admin || role == Some(Role::Admin);
     if !is_admin {
         reject_removing_last_admin(&configuration, &call, name)?;
     }
+
     for namespace in user.namespaces.iter().flatten() {
         if is_admin || role != Some(Role::Viewer) {
             return Err(ApiError::invalid(
@@ -203,6 +213,7 @@ async fn put_user(configuration: Configuration, call: ApiRequest) -> Reply<Revis
         }
         Key::new(namespace, "group", "id")?;
     }
+
     let password = match user.password {
         None => None,
         Some(password)
@@ -221,6 +232,7 @@ async fn put_user(configuration: Configuration, call: ApiRequest) -> Reply<Revis
                 .map_err(ApiError::internal)?,
         ),
     };
+
     let command = UserChange::Put {
         name: name.to_owned(),
         password,
@@ -263,11 +275,13 @@ async fn revoke_grant(configuration: Configuration, call: ApiRequest) -> Reply<R
 async fn add_access_key(configuration: Configuration, call: ApiRequest) -> Reply<NewSecret> {
     let PutAccessKey { secret } = call.json_or_default()?;
     let secret = secret.unwrap_or_else(random_token);
+
     if secret.is_empty() || secret.len() > SECRET_BYTES_MAX {
         return Err(ApiError::invalid(format!(
             "invalid secret: use 1 to {SECRET_BYTES_MAX} bytes"
         )));
     }
+
     let command = UserChange::AccessKey {
         application: call.path_parameter("application").to_owned(),
         secret: Some(secret.clone()),
@@ -288,11 +302,13 @@ async fn remove_access_key(configuration: Configuration, call: ApiRequest) -> Re
 
 async fn add_message_key(configuration: Configuration, call: ApiRequest) -> Reply<NewSecret> {
     let PutMessageKey { may, keep_secret } = call.json()?;
+
     let is_incomplete =
         |right: &&String| right.contains(char::is_whitespace) || right.ends_with(':');
     if let Some(right) = may.iter().find(is_incomplete) {
         return Err(ApiError::invalid(InvalidRight(right.clone())));
     }
+
     let secret = if keep_secret {
         current_secret(&configuration, call.path_parameter("name")).await?
     } else {
@@ -300,6 +316,7 @@ async fn add_message_key(configuration: Configuration, call: ApiRequest) -> Repl
     };
     let key = format!("{secret} {}", may.join(" "));
     QueueKey::parse(&key).map_err(ApiError::invalid)?;
+
     let command = UserChange::MessageKey {
         name: call.path_parameter("name").to_owned(),
         key: Some(key),

@@ -72,6 +72,7 @@ impl Watchers {
         let mut table = self.lock_table();
         let (id, wake) = (table.next_id, Arc::new(Notify::new()));
         table.next_id += 1;
+
         let entry = WatcherEntry {
             client,
             client_values: HashMap::new(),
@@ -79,6 +80,7 @@ impl Watchers {
             wake: wake.clone(),
         };
         table.watchers.insert(id, entry);
+
         Watcher {
             id,
             wake,
@@ -189,6 +191,7 @@ impl Watcher {
                     .map(|(key, held)| (key.clone(), held.clone()))
                     .collect();
             }
+
             notified.await;
         }
     }

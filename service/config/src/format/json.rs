@@ -47,6 +47,7 @@ impl<'a> Tokenizer<'a> {
         };
         loop {
             self.rest = self.rest.trim_start_matches(is_space);
+
             let offset = self.content.len() - self.rest.len();
             if let Some(comment) = self.rest.strip_prefix("//") {
                 self.rest = comment.split_once('\n').map_or("", |(_, rest)| rest);
@@ -56,6 +57,7 @@ impl<'a> Tokenizer<'a> {
                 self.rest = comment.split_once("*/").map_or("", |(_, rest)| rest);
                 continue;
             }
+
             let (token, length) = match self.rest.chars().next() {
                 None => (Token::End, 0),
                 Some(character @ ('{' | '}' | '[' | ']' | ',' | ':')) => {
@@ -74,6 +76,7 @@ impl<'a> Tokenizer<'a> {
                     (Token::Word(&self.rest[..length]), length)
                 }
             };
+
             self.rest = &self.rest[length..];
             return Ok((offset, token));
         }
@@ -89,9 +92,11 @@ impl<'a> Tokenizer<'a> {
         if key.as_str().starts_with("//") || key.as_str().starts_with("/*") {
             return false;
         }
+
         if matches!(key.next(), None | Some('"' | '\'' | ',' | '{' | '}' | '[')) {
             return false;
         }
+
         let rest = key.as_str().trim_start_matches(|character: char| {
             !character.is_ascii_whitespace() && !":{}[],".contains(character)
         });
@@ -136,16 +141,19 @@ fn check_json_dialect(content: &str, is_fastjson2: bool) -> Result<(), SyntaxErr
     // The state to which each open bracket returns when it closes.
     let mut open_brackets: Vec<Expected> = Vec::new();
     let mut expected = Expected::Value;
+
     loop {
         if is_fastjson2 && expected == Expected::Key && tokens.skip_unquoted_key() {
             expected = Expected::Value;
         }
+
         let (offset, token) = tokens.next_token()?;
         let after_value = match expected {
             Expected::Value => Expected::Key,
             Expected::Key => Expected::Colon,
             unchanged => unchanged,
         };
+
         expected = match (expected, token) {
             (_, End) if open_brackets.is_empty() => return Ok(()),
             (_, End) => return Err((offset, "unclosed bracket")),
@@ -172,6 +180,7 @@ fn check_json_dialect(content: &str, is_fastjson2: bool) -> Result<(), SyntaxErr
             (_, Quoted) => after_value,
             _ => return Err((offset, "expected a value")),
         };
+
         if open_brackets.is_empty() {
             return Ok(());
         }
@@ -198,6 +207,7 @@ mod tests {
         ] {
             assert_eq!(check_json(content), Ok(()), "{content}");
         }
+
         for (content, offset) in [
             ("{\"a\": }", 6),
             ("{\"a\" 1}", 5),

@@ -38,12 +38,14 @@ pub struct FormatError {
 /// Returns the position and description of the first syntax error.
 pub fn check_syntax(kind: &str, content: &str) -> Result<(), FormatError> {
     let content = content.strip_prefix('\u{feff}').unwrap_or(content);
+
     let error_at = |line: usize, column: usize, reason: String| FormatError {
         kind: kind.to_owned(),
         line,
         column,
         why: reason,
     };
+
     match kind.to_ascii_lowercase().as_str() {
         "json" => json::check_json(content).map_err(|(offset, reason)| {
             let (line, column) = line_and_column(content, offset);
@@ -96,6 +98,7 @@ fn is_yaml_1_1(content: &str) -> bool {
     let (mut parser, mut depth) = (libyaml_safer::Parser::new(), 0_usize);
     let content = adapt_for_libyaml(content);
     parser.set_input(content.as_bytes());
+
     loop {
         let event = match parser.parse() {
             Ok(event) => event,
@@ -115,6 +118,7 @@ fn is_yaml_1_1(content: &str) -> bool {
 /// Rewrites `content` in ways that do not affect SnakeYAML's verdict, but that libyaml needs.
 fn adapt_for_libyaml(content: &str) -> String {
     let (mut text, mut is_in_tag) = (String::with_capacity(content.len() + 1), false);
+
     for character in content.chars() {
         // The parser panics if a comma follows a tag directly.
         if is_in_tag && character == ',' {
@@ -155,6 +159,7 @@ fn check_xml(content: &str) -> Result<(), (usize, String)> {
     let mut reader = Reader::from_str(content);
     reader.config_mut().expand_empty_elements = true;
     let (mut depth, mut has_root) = (0_usize, false);
+
     loop {
         let offset = usize::try_from(reader.buffer_position()).unwrap_or(usize::MAX);
         let error_at = |reason: &dyn ToString| Err((offset, reason.to_string()));
@@ -163,6 +168,7 @@ fn check_xml(content: &str) -> Result<(), (usize, String)> {
             let offset = usize::try_from(reader.error_position()).unwrap_or(usize::MAX);
             (offset, error.to_string())
         })?;
+
         match event {
             Event::Start(_) if depth == 0 && has_root => {
                 return error_at(&"more than one root element");
@@ -247,10 +253,12 @@ mod tests {
                 Err(error)
             );
         }
+
         assert_eq!(check_syntax("properties", "{"), Ok(()));
         for tag in ["!,", "!<a>,", "!a!b,"] {
             assert!(check_syntax("yaml", &format!("a: [{tag}b")).is_err());
         }
+
         assert!(check_syntax("json", &"[".repeat(100_000)).is_err());
         assert!(check_syntax("yaml", &"[".repeat(100_000)).is_err());
         assert!(check_syntax("xml", &"<a>".repeat(100_000)).is_err());

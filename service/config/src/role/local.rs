@@ -30,12 +30,14 @@ impl ConfigService for LocalConfigService {
         let Ok(mut start) = Key::new(namespace, group, "any") else {
             return Vec::new();
         };
+
         // An empty data ID sorts before all others of the group.
         start.data_id.clear();
         let caller = Principal::unrestricted();
         let items = self.0.scan_after(&caller, Some(start.clone()));
         let items =
             items.take_while(|(key, _)| key.namespace == start.namespace && key.group == group);
+
         let values = items.filter_map(|(key, item)| {
             Some(ConfigValue {
                 data_id: key.data_id,

@@ -11,6 +11,7 @@ pub(crate) fn collect_metrics(configuration: &Configuration, readings: &Readings
         .scan(&caller)
         .filter(|(_, item)| item.live.is_some());
     let (items, revision) = (items.count(), configuration.revision());
+
     let metrics = [
         (
             "items",
@@ -29,6 +30,7 @@ pub(crate) fn collect_metrics(configuration: &Configuration, readings: &Readings
         ),
     ];
     readings.add_all("diwan_config_", metrics);
+
     for (reason, count) in configuration.rejections().snapshot() {
         readings.add(
             "diwan_config_refused_total",

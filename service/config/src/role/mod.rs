@@ -102,6 +102,7 @@ role_section! { config: Config {
 
 fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let config = Config::read(text)?;
+
     for (key, addr) in [("nacos", config.nacos), ("apollo", config.apollo)] {
         if !addr.ip().is_loopback() && !config.open && !config.login {
             return Err(ConfigError(format!(
@@ -111,6 +112,7 @@ fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
             )));
         }
     }
+
     for (key, address) in [
         ("advertise", &config.advertise),
         ("advertise_apollo", &config.advertise_apollo),
@@ -123,6 +125,7 @@ fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
             )));
         }
     }
+
     let context = &config.context_path;
     let is_valid =
         |character: char| character.is_ascii_alphanumeric() || "/-_.".contains(character);
@@ -131,6 +134,7 @@ fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
             "config.context_path = {context:?}: use a path that starts with /, such as /nacos"
         )));
     }
+
     Ok(Box::new(config))
 }
 
@@ -186,6 +190,7 @@ impl Config {
         )
         .with_availability(node.view.watch_availability(GROUP));
         configuration.on_change(node.ports.audit(grpc_address(self.nacos), "Nacos"));
+
         let configuration = configuration.with_nodes(ClusterNodes {
             name: node.name.clone(),
             names: members,
@@ -197,6 +202,7 @@ impl Config {
             },
             lists_peers: self.list_peers,
         });
+
         let watchers_source = configuration.clone();
         node.cluster.serve(
             WATCHERS_CLASS,
@@ -231,6 +237,7 @@ impl Config {
                 });
             }),
         );
+
         tracing::info!(nacos = %self.nacos, apollo = %self.apollo, "configuration service listening");
         Ok(configuration)
     }
@@ -266,6 +273,7 @@ impl Config {
         let listener = node
             .ports
             .listen("config.nacos", grpc_address(self.nacos))?;
+
         let http = configuration.with_availability_check(api::nacos_router(configuration.clone()));
         let http = api::with_login(configuration.clone(), http);
         let http = http.merge(api::nacos_public_router(configuration.clone()));
@@ -273,14 +281,17 @@ impl Config {
             .ports
             .serve_under("config.nacos", self.nacos, &["/nacos/"], http)
             .await?;
+
         let context = self.context_path.clone();
         let rewrite = Box::new(move |path: &str| paths::canonical_path(&context, path));
         node.ports.rewrite_paths(bound, rewrite).await;
+
         let services = naming::naming_routes(node.registry.clone());
         let services = api::with_login(configuration.clone(), services);
         node.ports
             .serve_under("config.nacos", self.nacos, &NAMING_PATHS, services)
             .await?;
+
         let naming = Arc::new(naming::NamingForwarder(node.registry.clone()));
         tokio::spawn(api::serve_grpc(
             listener,

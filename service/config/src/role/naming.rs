@@ -29,6 +29,7 @@ pub(crate) fn naming_routes(registry: Arc<LocalRegistry>) -> Router {
             },
             None => (StatusCode::SERVICE_UNAVAILABLE, NO_REGISTRY_MESSAGE).into_response(),
         };
+
     Router::new().fallback(forward).with_state(registry)
 }
 
@@ -45,6 +46,7 @@ impl NamingHandler for NamingForwarder {
         Box::pin(async move {
             let no_registry = || Failure::new(Code::ServerError, NO_REGISTRY_MESSAGE);
             let registry = registry.ok_or_else(no_registry)?;
+
             let session = connection.session.get();
             let peer = NacosPeer {
                 connection: connection.id,
@@ -56,6 +58,7 @@ impl NamingHandler for NamingForwarder {
                     session.is_some_and(|session| session.pushes.try_send(Ok(payload)).is_ok())
                 }),
             };
+
             registry.nacos_request(peer, caller, request).await
         })
     }

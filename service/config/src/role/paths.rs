@@ -36,6 +36,7 @@ pub(super) fn canonical_path(context: &str, path: &str) -> Option<String> {
                 )
         )
     };
+
     let strip_context = |context: &str| path.strip_prefix(context).filter(is_api);
     let rest = strip_context(context.trim_end_matches('/')).or_else(|| strip_context("/nacos"))?;
     let rest = rest.trim_end_matches('/');
@@ -55,6 +56,7 @@ pub(super) fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
         path if path.starts_with("/nacos/") => DEFAULT_BYTES_MAX,
         _ => return None,
     };
+
     Some((bytes_max, Syntax::Form))
 }
 
@@ -64,12 +66,15 @@ pub(super) fn is_audited(method: &Method, path: &str) -> bool {
     if !path.starts_with("/nacos/") {
         return false;
     }
+
     if method.is_safe() {
         return path.contains("/core/loader/reload") || path.ends_with("/smartReloadCluster");
     }
+
     if path.ends_with("/ns/instance") {
         return matches!(*method, Method::PUT | Method::PATCH);
     }
+
     !["/beat", "/listener", "/login"]
         .iter()
         .any(|suffix| path.ends_with(suffix))

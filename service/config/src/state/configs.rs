@@ -135,6 +135,7 @@ impl Configs {
             gray,
             content,
         } = publish;
+
         let items = Arc::make_mut(&mut self.items);
         let existing = items.get(&key);
         let current = match &gray {
@@ -143,6 +144,7 @@ impl Configs {
                 .and_then(|item| item.grays.get(name))
                 .map(|gray| &gray.release),
         };
+
         let md5 = md5_of(&content);
         let current_md5 = current.map_or("", |release| &release.md5);
         if let Some(expected) = expected_md5
@@ -150,10 +152,14 @@ impl Configs {
         {
             return Err(Rejection::Changed(current_md5.to_owned()));
         }
+
+        // Publishing the live value again with the same metadata creates no release and notifies no
+        // client.
         let unchanged = current.filter(|release| release.md5 == md5 && release.about == about);
         if let (None, Some(unchanged)) = (&gray, unchanged) {
             return Ok(unchanged.revision);
         }
+
         // Share the content with an identical retained release to save memory.
         let shared_content = existing.and_then(|item| {
             let mut releases = item.releases();
@@ -162,14 +168,17 @@ impl Configs {
             shared_content.map(|release| release.content.clone())
         });
         let content = shared_content.unwrap_or(content);
+
         let gray_count = existing.map_or(0, |item| item.grays.len());
         if gray.is_some() && current.is_none() && gray_count >= GRAYS_MAX {
             return Err(Rejection::TooManyGrays(GRAYS_MAX));
         }
+
         let item = Arc::make_mut(items.entry(key.clone()).or_default());
         self.revision += 1;
         item.newest += 1;
         item.revision = self.revision;
+
         let release = Release {
             number: item.newest,
             revision: self.revision,
@@ -179,12 +188,14 @@ impl Configs {
             deletion: None,
             content,
         };
+
         match gray {
             None => replace_live_release(&key, item, Some(release), output),
             Some((name, audience)) => {
                 item.grays.insert(name, GrayRelease { audience, release });
             }
         }
+
         output.event(key);
         Ok(self.revision)
     }
@@ -199,16 +210,19 @@ impl Configs {
         change: impl FnOnce(&Key, &mut Item, u64, &mut Output<Self>) -> bool,
     ) -> CommandResult {
         let missing = || Rejection::NotFound(format!("{subject} of {key}"));
+
         let items = Arc::make_mut(&mut self.items);
         let item = Arc::make_mut(items.get_mut(&key).ok_or_else(missing)?);
         if !change(&key, item, self.revision + 1, output) {
             return Err(missing());
         }
+
         self.revision += 1;
         item.revision = self.revision;
         if item.live.is_none() && item.grays.is_empty() {
             self.removed.push_back((item.newest, key.clone()));
         }
+
         output.event(key);
         self.evict_deleted_items();
         Ok(self.revision)
@@ -239,6 +253,7 @@ fn replace_live_release(
     if let Some(previous) = std::mem::replace(&mut item.live, live) {
         item.earlier.push_front(previous);
     }
+
     while item.earlier.len() > RELEASES_KEPT
         && let Some(oldest) = item.earlier.pop_back()
     {
@@ -296,6 +311,7 @@ impl Service for Configs {
         if context.version >= SESSIONS_SINCE && !self.users.is_upgraded() {
             Arc::make_mut(&mut self.users).set_upgraded();
         }
+
         match command {
             Command::Publish(publish) => self.publish(context, publish, output),
             Command::Remove { key, gray } => {
@@ -336,12 +352,14 @@ impl Service for Configs {
                     let Some(mut release) = item.earlier.iter().find(is_requested).cloned() else {
                         return false;
                     };
+
                     item.newest += 1;
                     release.number = item.newest;
                     release.revision = revision;
                     release.at_ms = context.date_ms();
                     release.about.author = author;
                     release.deletion = None;
+
                     replace_live_release(key, item, Some(release), output);
                     true
                 },

@@ -46,8 +46,10 @@ pub(super) fn read_part(input: &mut dyn Read) -> io::Result<Option<Vec<u8>>> {
     if input.read(&mut length[..1])? == 0 {
         return Ok(None);
     }
+
     input.read_exact(&mut length[1..])?;
     let length = u64::from_be_bytes(length);
+
     let mut part = Vec::new();
     if input.take(length).read_to_end(&mut part)? as u64 == length {
         Ok(Some(part))

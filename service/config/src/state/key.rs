@@ -55,6 +55,7 @@ impl Key {
     pub fn new(namespace: &str, group: &str, data_id: &str) -> Result<Self, KeyError> {
         // Clients spell the public namespace as either `public` or an empty string.
         let namespace = if namespace == "public" { "" } else { namespace };
+
         validate_key_part("the namespace", namespace, 128)?;
         for (part, text, length_max) in [("the group", group, 128), ("the data id", data_id, 256)] {
             match text {
@@ -68,6 +69,7 @@ impl Key {
                 _ => validate_key_part(part, text, length_max)?,
             }
         }
+
         Ok(Self {
             namespace: namespace.to_owned(),
             group: group.to_owned(),
@@ -92,6 +94,7 @@ fn validate_key_part(part: &'static str, text: &str, length_max: usize) -> Resul
     if let Some(character) = text.chars().find(|character| !is_allowed(*character)) {
         return Err(KeyError::Character { part, character });
     }
+
     let length = text.chars().count();
     if length > length_max {
         Err(KeyError::TooLong {

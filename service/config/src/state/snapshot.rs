@@ -21,8 +21,10 @@ pub(super) fn write_snapshot(configs: &Configs, out: &mut dyn Write) -> io::Resu
         serde_json::to_vec(&header)?
     };
     write_part(out, &header)?;
+
     for (key, item) in &*configs.items {
         write_part(out, &serde_json::to_vec(&(key, &**item))?)?;
+
         let grays = item.grays.values().map(|gray| &gray.release);
         let mut written: Vec<&Arc<str>> = Vec::new();
         for release in item.live.iter().chain(&item.earlier).chain(grays) {
@@ -39,6 +41,7 @@ pub(super) fn write_snapshot(configs: &Configs, out: &mut dyn Write) -> io::Resu
             write_part(out, release.content.as_bytes())?;
         }
     }
+
     Ok(())
 }
 
@@ -48,9 +51,11 @@ pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Configs> {
         Ok((revision, removed, users)) => (revision, removed, users, false),
         Err(_) => serde_json::from_slice(&header)?,
     };
+
     let mut items = BTreeMap::new();
     while let Some(json) = read_part(input)? {
         let (key, mut item): (Key, Item) = serde_json::from_slice(&json)?;
+
         let mut contents: Vec<Arc<str>> = Vec::new();
         for release in item.releases_mut() {
             if writes_once {
@@ -62,7 +67,11 @@ pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Configs> {
                     continue;
                 }
             }
+
             let content = read_text(input)?;
+
+            // Snapshots of log version 1 repeat identical values, which are shared again here to
+            // save memory.
             let existing = contents
                 .iter()
                 .find(|existing| **existing == content)
@@ -70,8 +79,10 @@ pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Configs> {
             release.content = existing.unwrap_or(content);
             contents.push(release.content.clone());
         }
+
         items.insert(key, Arc::new(item));
     }
+
     Ok(Configs {
         revision,
         items: Arc::new(items),

@@ -90,6 +90,7 @@ impl Cluster {
         let options = log.lock().unwrap().options.clone();
         let (state, signals) = State::new(configs, options.archive);
         let login = options.has_login.then(Authenticator::default);
+
         log.lock().unwrap().replicas.push(Replica {
             machine: state.machine(),
             pending_entries: VecDeque::new(),
@@ -100,6 +101,7 @@ impl Cluster {
                 1
             },
         });
+
         let (propose_log, barrier_log) = (log.clone(), log.clone());
         let configuration = Configuration::start(
             Options {
@@ -116,9 +118,11 @@ impl Cluster {
             true,
             login.clone(),
         );
+
         if let Some(login) = login {
             login.attach(configuration.user_store());
         }
+
         let nacos = api::nacos_router(configuration.clone());
         let routes = api::with_login(configuration.clone(), nacos)
             .merge(api::nacos_public_router(configuration.clone()))
@@ -129,6 +133,7 @@ impl Cluster {
                     .admin_router()
                     .layer(axum::Extension(unrestricted_caller())),
             );
+
         Node {
             configuration,
             state,
@@ -193,6 +198,7 @@ impl Node {
             gray: gray_audience.map(|audience| ("rollout".to_owned(), audience)),
             content: content.into(),
         };
+
         let caller = unrestricted_caller();
         let published = self
             .configuration
@@ -236,6 +242,7 @@ impl Node {
         let mut request = request.body(Body::from(body)).unwrap();
         let peer = SocketAddr::new(ip.parse().unwrap(), 1);
         request.extensions_mut().insert(ConnectInfo(peer));
+
         let response = self.routes.clone().oneshot(request).await.unwrap();
         let status = response.status().as_u16();
         let body = axum::body::to_bytes(response.into_body(), usize::MAX)

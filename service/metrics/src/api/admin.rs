@@ -52,6 +52,7 @@ fn convert_prometheus_response(
         warnings,
         infos,
     } = serde_json::from_slice(&body)?;
+
     let rows = match data {
         PrometheusData::Scalar(point) => vec![PrometheusSeries {
             metric: Default::default(),
@@ -60,6 +61,7 @@ fn convert_prometheus_response(
         }],
         PrometheusData::Matrix(rows) => rows,
     };
+
     let series = rows.into_iter().map(|row| {
         let points = row.value.into_iter().chain(row.values);
         let (times_ms, values) = points
@@ -71,6 +73,7 @@ fn convert_prometheus_response(
             values,
         }
     });
+
     Ok(QueryResult {
         series: series.collect(),
         warnings: [warnings, infos].concat(),
@@ -85,6 +88,7 @@ async fn evaluate_query(metrics: Metrics, call: ApiRequest) -> Reply<QueryResult
         step_ms,
         limit,
     } = call.query()?;
+
     let (end_ms, format_seconds) = (time_ms.unwrap_or_else(now_ms), |ms: i64| {
         (ms as f64 / 1e3).to_string()
     });
@@ -102,12 +106,14 @@ async fn evaluate_query(metrics: Metrics, call: ApiRequest) -> Reply<QueryResult
         parameters.push(("time", format_seconds(end_ms)));
         "query"
     };
+
     let parameters = Parameters(
         parameters
             .into_iter()
             .map(|(name, value)| (name.to_owned(), value))
             .collect(),
     );
+
     let response = metrics
         .handle_prometheus_route(route, parameters)
         .await
@@ -119,6 +125,7 @@ async fn evaluate_query(metrics: Metrics, call: ApiRequest) -> Reply<QueryResult
                 ApiError::unavailable(error.message)
             }
         })?;
+
     let converted = tokio::task::spawn_blocking(|| {
         convert_prometheus_response(response).map_err(|error| error.to_string())
     })

@@ -64,6 +64,7 @@ impl Metrics {
                 "it is required",
             ));
         }
+
         let result = self.run_query(
             &self.evaluators,
             self.options.query_timeout,
@@ -82,6 +83,7 @@ impl Metrics {
                         },
                     )?;
                 }
+
                 let mut warnings = context.warnings.take();
                 let keys = truncate_with_warning(keys, limit, &mut warnings);
                 Ok(SuccessResponse::new(
@@ -90,6 +92,7 @@ impl Metrics {
                 ))
             },
         );
+
         Ok(result.await?)
     }
 
@@ -103,10 +106,15 @@ impl Metrics {
         let (range_ms, limit) = (parameters.range_ms()?, parameters.limit()?.min(ITEMS_MAX));
         let name = name.map(|name| unescape_name(name).unwrap_or_else(|| name.to_owned()));
         let mut selectors = parameters.selectors()?;
+
+        // A request without `match[]` gets one empty selector, so the loop below runs once.
         selectors.resize(selectors.len().max(1), Vec::new());
+
         let (mut distinct_items, mut warnings) = (BTreeSet::new(), BTreeSet::new());
         for matchers in selectors {
             let selector = (&Selection::new(&matchers, range_ms.clone())).into();
+
+            // One item more than the limit is requested, so that truncation can be detected.
             let request = PeerRequest::Labels {
                 selector,
                 name: name.clone(),
@@ -121,6 +129,7 @@ impl Metrics {
                 warnings.extend(node_warnings);
             }
         }
+
         Ok(SuccessResponse::new(
             &truncate_with_warning(distinct_items, limit, &mut warnings),
             warnings,
@@ -134,6 +143,7 @@ impl Metrics {
         let _slot = self.evaluators.acquire().await;
         let (range_ms, mut distinct_exemplars, mut warnings) =
             (parameters.range_ms()?, BTreeSet::new(), BTreeSet::new());
+
         for matchers in parameters.parse_query()?.selectors()? {
             let selector = (&Selection::new(&matchers, range_ms.clone())).into();
             let request = PeerRequest::Exemplars {
@@ -153,6 +163,7 @@ impl Metrics {
                 warnings.extend(node_warnings);
             }
         }
+
         let distinct_exemplars = Vec::from_iter(distinct_exemplars);
         let series = distinct_exemplars.chunk_by(|left, right| left.0 == right.0).map(|series_exemplars| {
             let exemplars = series_exemplars.iter().map(|(_, time_ms, key, value)| json!({ "labels": labels_of_key(key), "value": value, "timestamp": Seconds(*time_ms) }));
@@ -189,6 +200,7 @@ impl Metrics {
             .gather_from_all_nodes::<Vec<TargetReport>>(PeerRequest::Targets)
             .await;
         let mut active = Vec::from_iter(responses.into_iter().flat_map(|(_, reports)| reports));
+
         let pool = parameters.get("scrapePool");
         active.retain(|report| {
             parameters.get("state") != Some("dropped")
@@ -197,6 +209,7 @@ impl Metrics {
         active.sort_by(|left, right| {
             (&left.scrape_pool, &left.scrape_url).cmp(&(&right.scrape_pool, &right.scrape_url))
         });
+
         Ok(SuccessResponse::new(
             &json!({ "activeTargets": active, "droppedTargets": [], "droppedTargetCounts": {} }),
             warnings,

@@ -74,6 +74,7 @@ impl Metrics {
                 "labels",
             ]
             .contains(&route);
+
         if let Some(remote) = self.options.remote_query.as_ref().filter(|_| reads_samples) {
             return remote::forward_query(
                 remote,
@@ -83,6 +84,7 @@ impl Metrics {
             )
             .await;
         }
+
         match route {
             "query" | "query_range" => self.handle_query(parameters, route == "query_range").await,
             "query_exemplars" => self.list_exemplars(&parameters).await,

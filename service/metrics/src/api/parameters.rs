@@ -21,6 +21,7 @@ impl Parameters {
             .map(|value| value.as_bytes().to_ascii_lowercase());
         let is_form = content_type
             .is_some_and(|value| value.starts_with(b"application/x-www-form-urlencoded"));
+
         let parts = [
             if is_form { body } else { &[] },
             uri.query().unwrap_or_default().as_bytes(),
@@ -60,6 +61,7 @@ impl Parameters {
                 ),
             )
         };
+
         self.get(name)
             .map(|text| parse(text).ok_or_else(|| invalid(text)))
             .transpose()
@@ -103,6 +105,7 @@ impl Parameters {
                 "there are more than {SELECTORS_MAX}"
             )));
         }
+
         let parse = |text| match Query::parse(text).map_err(|error| invalid(&error))? {
             query if query.is_selector() => {
                 Ok(query.selectors().map_err(|error| invalid(&error))?.concat())

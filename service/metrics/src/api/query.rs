@@ -82,6 +82,7 @@ impl Serialize for TimedResult {
             map.serialize_entry("result", &result)?;
             map.end()
         }
+
         match &self.0 {
             Value::Scalar(value) => serialize_typed_result(
                 serializer,
@@ -110,6 +111,7 @@ fn evaluation_times(
             parameters.time_ms("time")?.unwrap_or_else(now_ms),
         ));
     }
+
     let required = |name, value: Option<i64>| {
         value.ok_or_else(|| ErrorResponse::invalid_parameter(name, "it is required"))
     };
@@ -136,6 +138,7 @@ impl Metrics {
         let timeout = requested_timeout
             .unwrap_or(Duration::MAX)
             .min(self.options.query_timeout);
+
         let result = self.run_query(&self.evaluators, timeout, move |context| {
             let query = parameters
                 .parse_query()
@@ -144,12 +147,14 @@ impl Metrics {
                 mut value,
                 mut annotations,
             } = context.evaluate(&query, times)?;
+
             if let Value::Vector(series) | Value::Matrix(series) = &mut value
                 && series.len() > limit
             {
                 series.truncate(limit);
                 annotations.insert(Annotation::Warning(TRUNCATED_WARNING.to_owned()));
             }
+
             let (EvaluationTimes::Instant(time_ms)
             | EvaluationTimes::Range {
                 end_ms: time_ms, ..
@@ -159,6 +164,7 @@ impl Metrics {
                 annotations,
             ))
         });
+
         Ok(result.await?)
     }
 }

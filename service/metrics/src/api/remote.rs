@@ -22,6 +22,7 @@ pub(super) async fn forward_query(
     let form = form_urlencoded::Serializer::new(String::new())
         .extend_pairs(&parameters.0)
         .finish();
+
     let (request, body) = match label {
         None => {
             let request = remote
@@ -56,6 +57,7 @@ pub(super) async fn forward_query(
             (endpoint.request(Method::GET), Bytes::new())
         }
     };
+
     let bad_gateway = |reason: &dyn std::fmt::Display| {
         ErrorResponse::new(
             StatusCode::BAD_GATEWAY,
@@ -65,15 +67,18 @@ pub(super) async fn forward_query(
             ),
         )
     };
+
     let limits = Limits::new(timeout, RESPONSE_BYTES_MAX);
     let response = Client::default()
         .send(&remote.origin, request, body, limits)
         .await
         .map_err(|it| bad_gateway(&it))?;
     let (status, body) = (response.status(), response.into_body());
+
     if status.is_success() && body.trim_ascii_start().starts_with(b"{") {
         return Ok(SuccessResponse(body));
     }
+
     let error =
         serde_json::from_slice::<Value>(&body[..body.len().min(1 << 20)]).unwrap_or_default();
     match (status.as_u16(), error["error"].as_str()) {

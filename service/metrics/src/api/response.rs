@@ -34,18 +34,21 @@ impl SuccessResponse {
             #[serde(skip_serializing_if = "Vec::is_empty")]
             infos: Vec<String>,
         }
+
         let mut envelope = Envelope {
             status: "success",
             data,
             warnings: Vec::new(),
             infos: Vec::new(),
         };
+
         for annotation in annotations {
             match annotation {
                 Annotation::Warning(text) => envelope.warnings.push(text),
                 Annotation::Info(text) => envelope.infos.push(text),
             }
         }
+
         Self(serde_json::to_vec(&envelope).unwrap_or_default().into())
     }
 }
@@ -101,6 +104,7 @@ impl IntoResponse for ErrorResponse {
             503 => "timeout",
             _ => "internal",
         };
+
         (
             self.status,
             Json(json!({ "status": "error", "errorType": kind, "error": self.message })),

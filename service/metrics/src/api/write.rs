@@ -61,6 +61,7 @@ pub(super) async fn handle_remote_write(
             return (StatusCode::UNSUPPORTED_MEDIA_TYPE, reason).into_response();
         }
     };
+
     let encoding = Some(content_encoding(&headers))
         .filter(|encoding| !encoding.is_empty())
         .unwrap_or("snappy")
@@ -69,6 +70,7 @@ pub(super) async fn handle_remote_write(
         decode(&decompress(&encoding, body).map_err(from_decompress_error)?)
             .map_err(from_decode_error)
     };
+
     let store = async {
         let batch = metrics.run_decoder(SOURCE, decode).await?;
         let (samples, exemplars) = (
@@ -80,6 +82,7 @@ pub(super) async fn handle_remote_write(
             .await
             .map(|drops| (samples - drops.total(), exemplars, drops))
     };
+
     match store.await {
         Ok((samples, exemplars, drops)) => {
             let written_headers = [
@@ -96,6 +99,7 @@ pub(super) async fn handle_remote_write(
                     exemplars.to_string(),
                 ),
             ];
+
             // The valid samples are stored in both cases. A sender does not repeat after a 400.
             match drops.message() {
                 None => (StatusCode::NO_CONTENT, written_headers).into_response(),
@@ -117,6 +121,7 @@ pub(super) async fn handle_otlp(
         Encoding::of(content_type(&headers).as_bytes()),
         content_encoding(&headers).to_owned(),
     );
+
     let request = move || decompress(&compression, body).map_err(from_decompress_error);
     match metrics.export_otlp(encoding, request).await {
         Ok(response) => (

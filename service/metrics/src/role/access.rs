@@ -34,6 +34,7 @@ pub(super) fn guarded_routes(
             let Some(Err(error)) = token_check else {
                 return next.run(request).await;
             };
+
             let message = format!(
                 "{error}: send the header Authorization: Bearer TOKEN (metrics.write_token_file)"
             );
@@ -44,6 +45,7 @@ pub(super) fn guarded_routes(
             ([(header::WWW_AUTHENTICATE, "Bearer")], rejection).into_response()
         }
     };
+
     let login = Login::for_cluster_users(&node.users, settings.login);
     Ok(Router::new()
         .route("/-/healthy", get("Diwan is healthy.\n"))

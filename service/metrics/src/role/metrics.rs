@@ -10,6 +10,7 @@ pub(super) async fn collect_readings(metrics: &Metrics, readings: &Readings) {
     let Ok(status) = tokio::task::spawn_blocking(move || reader.status()).await else {
         return;
     };
+
     let figures = [
         (
             "series",
@@ -36,6 +37,7 @@ pub(super) async fn collect_readings(metrics: &Metrics, readings: &Readings) {
         ("samples_stored_total", "Samples stored", status.stored),
     ];
     readings.add_all("diwan_metrics_", figures);
+
     for (reason, count) in &status.dropped {
         let help = "Samples that were rejected, by reason";
         readings.add(
@@ -45,6 +47,7 @@ pub(super) async fn collect_readings(metrics: &Metrics, readings: &Readings) {
             *count as f64,
         );
     }
+
     for (source, counts) in &status.sources {
         let accepted = counts.requests - counts.malformed - counts.unavailable;
         for (result, count) in [
@@ -61,6 +64,7 @@ pub(super) async fn collect_readings(metrics: &Metrics, readings: &Readings) {
             );
         }
     }
+
     for result in ["ok", "error", "limit", "timeout"] {
         let count = lock_ignoring_poison(&metrics.queries)
             .get(result)
@@ -73,6 +77,7 @@ pub(super) async fn collect_readings(metrics: &Metrics, readings: &Readings) {
             count as f64,
         );
     }
+
     metrics.read_rule_metrics(readings);
     if let Some(forwarder) = &metrics.forwarder {
         forwarder.read_metrics(readings);

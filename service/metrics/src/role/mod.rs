@@ -96,11 +96,13 @@ impl Config {
         let metrics = Metrics::open(self.options(directory)?, peers)
             .await
             .map_err(RoleError::io(description))?;
+
         let peer_handler = metrics.clone();
         node.serve_nodes(PEERS_CLASS, move |request| {
             let peer_handler = peer_handler.clone();
             async move { peer_handler.handle_peer(&request).await }
         });
+
         let _ = node.metrics.service.set(Arc::new(metrics.clone()));
         let scrape = self.scrape_options()?;
         let _ = node.metrics.notifier.set(Arc::new(metrics.clone()));
@@ -109,11 +111,13 @@ impl Config {
             probe: scrape.interval,
         };
         tokio::spawn(log.run(metrics.clone(), node.clone(), intervals));
+
         metrics.scrape_self(node.metrics.clone(), scrape.interval);
         if !(scrape.targets.is_empty() && scrape.services.is_empty() && scrape.metadata.is_empty())
         {
             tokio::spawn(metrics.clone().run_scraping(scrape, node.registry.clone()));
         }
+
         // A node that existed before this role must not take the port from a Prometheus on its host.
         if !node.is_upgraded || node.ports.is_configured(LISTEN_KEY) {
             let routes = access::guarded_routes(&metrics, &self, &node)?;
@@ -129,6 +133,7 @@ impl Config {
                 "Prometheus' API is not served, because the data directory is older than the metrics store; set {LISTEN_KEY} to serve it"
             );
         }
+
         Ok(metrics)
     }
 }

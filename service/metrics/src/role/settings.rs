@@ -59,6 +59,7 @@ impl Config {
     /// Reads the table, and checks everything that the start of the role needs.
     pub(super) fn read_and_validate(text: &str) -> Result<Self, ConfigError> {
         let table = Self::read(text)?;
+
         check_in_range("metrics.keep_hours", table.keep_hours, 1, 24 * 36_500)?;
         check_in_range("metrics.bytes_max", table.bytes_max, 16 << 20, 1 << 50)?;
         check_in_range("metrics.series_max", table.series_max, 1_000, 1 << 30)?;
@@ -98,9 +99,12 @@ impl Config {
             100,
             240_000,
         )?;
+
+        // The results are discarded, because these calls only validate the settings.
         table.write_token()?;
         table.options(PathBuf::new())?;
         table.scrape_options()?;
+
         Ok(table)
     }
 
@@ -113,6 +117,7 @@ impl Config {
             "metrics.remote_headers_file",
             self.remote_headers_file.as_deref(),
         )?;
+
         let parse_endpoint = |key: &str, url: &Option<String>| {
             let parsed = url
                 .as_deref()
@@ -120,6 +125,7 @@ impl Config {
                 .transpose();
             parsed.map_err(|reason| ConfigError(format!("metrics.{key}: {reason}")))
         };
+
         // Prometheus and VictoriaMetrics both have this path.
         let with_default_path = |endpoint: Endpoint| {
             if endpoint.path.len() <= 1 {
@@ -128,6 +134,7 @@ impl Config {
                 endpoint
             }
         };
+
         Ok(Options {
             store: diwan_tsdb::Options {
                 directory,
@@ -149,6 +156,7 @@ impl Config {
             "metrics.scrape_headers_file",
             self.scrape_headers_file.as_deref(),
         )?;
+
         let parse_target = |(number, text): (usize, &String)| {
             StaticTarget::parse(text, &headers)
                 .map_err(|reason| ConfigError(format!("metrics.scrape, entry {number}: {reason}")))
@@ -159,6 +167,7 @@ impl Config {
                 "metrics.scrape_metadata: expected KEY=VALUE instead of {text:?}"
             ))),
         };
+
         Ok(ScrapeOptions {
             interval: Duration::from_millis(self.scrape_interval_ms),
             targets: (1..)

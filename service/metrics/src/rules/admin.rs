@@ -155,6 +155,7 @@ async fn put_file(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
         .await
         .map_err(ApiError::internal)?
         .map_err(|reason| ApiError::invalid(format!("rule file {name}: {reason}")))?;
+
     submit_change(
         &metrics,
         Command::File {
@@ -203,11 +204,15 @@ async fn put_receiver(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
             error.column()
         ))
     };
+
     let (name, settings) = (
         validated_name(&call)?,
         serde_json::from_slice::<ReceiverSettings>(&call.body).map_err(invalid_body)?,
     );
+
+    // The receiver is built only to validate the settings before they are stored.
     Receiver::new(&name, settings.clone()).map_err(ApiError::invalid)?;
+
     submit_change(
         &metrics,
         Command::Receiver {
@@ -237,6 +242,7 @@ async fn test_receiver(metrics: Metrics, call: ApiRequest) -> Reply<TestResult> 
     })
     .await?;
     let receiver = Receiver::new(&name, settings).map_err(ApiError::invalid)?;
+
     let alarm = Alarm::new(
         &[
             ("alertname", "DiwanTest"),
@@ -244,6 +250,7 @@ async fn test_receiver(metrics: Metrics, call: ApiRequest) -> Reply<TestResult> 
         ],
         "This is a test notification",
     );
+
     let result = receiver
         .send(&[&Notification {
             alert: standalone_alert(alarm),

@@ -67,6 +67,7 @@ pub(super) fn instantiate_alerts(
                 text.unwrap_or_else(|error| format!("<error expanding template: {error}>")),
             )
         };
+
         let mut labels = StringPairs::from_iter(
             element
                 .labels
@@ -76,6 +77,7 @@ pub(super) fn instantiate_alerts(
         labels.extend(rule.labels.iter().map(expand));
         labels.insert("alertname".to_owned(), name.to_owned());
         labels.retain(|name, value| name != METRIC_NAME && !value.is_empty());
+
         if labels
             .iter()
             .map(|(name, value)| name.len() + value.len())
@@ -84,6 +86,7 @@ pub(super) fn instantiate_alerts(
         {
             return Err(RuleError::LabelsTooLarge);
         }
+
         let mut annotations = rule.annotations.iter().map(expand).collect();
         truncate_values(&mut annotations);
         let alert = Alert {
@@ -92,10 +95,12 @@ pub(super) fn instantiate_alerts(
             value: format_value(element.value),
             ..Alert::default()
         };
+
         if alerts.insert(fingerprint(&alert.labels), alert).is_some() {
             return Err(RuleError::Duplicate);
         }
     }
+
     Ok(alerts)
 }
 
@@ -126,6 +131,7 @@ impl TrackedAlerts {
                 },
             );
         }
+
         for (id, previous) in logged {
             if next.alerts.contains_key(id) {
                 continue;
@@ -137,6 +143,7 @@ impl TrackedAlerts {
             {
                 observation.held_until_ms = time_ms + GRACE_MS;
             }
+
             let mut alert = self.with_latest_values(*id, previous);
             if time_ms >= observation.held_until_ms {
                 let since_ms = *alert.keep_firing_since_ms.get_or_insert(time_ms);
@@ -144,9 +151,11 @@ impl TrackedAlerts {
                     continue;
                 }
             }
+
             next.alerts.insert(*id, Arc::new(alert));
             next.observations.insert(*id, observation);
         }
+
         next
     }
 

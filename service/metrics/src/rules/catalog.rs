@@ -33,10 +33,13 @@ impl ActiveGroup {
                 rule.name,
                 fingerprint(&rule.labels)
             );
+
+            // Rules that are otherwise identical are numbered, so that each has its own key.
             let count = counts.entry(key.clone()).or_default();
             *count += 1;
             format!("{key}\n{count}")
         };
+
         let keys = group.rules.iter().map(key).collect();
         Self {
             file: file.to_owned(),
@@ -80,6 +83,7 @@ impl RuleCatalog {
             },
             disabled,
         );
+
         // The built-in file is last, because an alert of the same name in another file replaces it.
         for (name, text) in files
             .iter()
@@ -91,6 +95,7 @@ impl RuleCatalog {
                     .warnings
                     .push(format!("the rule file {name} is ignored: {error}"))
             });
+
             for mut group in groups.unwrap_or_default() {
                 if name == BUILTIN {
                     group
@@ -108,6 +113,7 @@ impl RuleCatalog {
                 catalog.groups.push(Arc::new(ActiveGroup::new(name, group)));
             }
         }
+
         catalog
     }
 }

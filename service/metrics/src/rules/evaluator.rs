@@ -118,6 +118,7 @@ fn evaluate_rule_query(
             limit_for_kind.min(group_limit)
         }
     };
+
     let Some(alerting) = &rule.alerting else {
         let mut batch = Batch::default();
         for VectorElement { mut labels, value } in evaluate_as_vector(
@@ -136,14 +137,17 @@ fn evaluate_rule_query(
                 .check_size()
                 .map_err(|error| RuleError::Store(error.to_string()))?;
         }
+
         return Ok(RuleOutput::Samples(batch));
     };
+
     let elements = evaluate_as_vector(
         context,
         &rule.query,
         time_ms,
         effective_limit(ALERTS_PER_RULE_MAX),
     )?;
+
     // Most templates send the same query for every alert.
     let last_query = RefCell::new(None::<(String, Vec<VectorElement>)>);
     let query = |text: &str| {
@@ -161,6 +165,7 @@ fn evaluate_rule_query(
         last_query.replace(Some((text.to_owned(), result.clone())));
         Ok(result)
     };
+
     instantiate_alerts(
         &rule.name,
         alerting,
@@ -190,6 +195,7 @@ fn alert_samples(alerts: &Alerts, time_ms: i64) -> Batch {
             value: 1.0,
         });
     }
+
     batch
 }
 
@@ -209,6 +215,7 @@ impl Leader {
             group.file.clone(),
             group.group.name.clone(),
         )])) % interval_ms as u64) as i64;
+
         let (counters, mut time_ms) = (&self.metrics.rules.counters, 0);
         loop {
             let now_ms = now_ms();
@@ -220,6 +227,7 @@ impl Leader {
             };
             time_ms = after_ms + interval_ms - (after_ms - offset_ms).rem_euclid(interval_ms);
             tokio::time::sleep(Duration::from_millis((time_ms - now_ms) as u64)).await;
+
             let start = Instant::now();
             let mut round = GroupEvaluation {
                 group: group.clone(),
@@ -227,18 +235,21 @@ impl Leader {
                 time_ms,
                 missing_nodes: BTreeSet::new(),
             };
+
             for (index, (key, rule)) in group.rules().enumerate() {
                 let start = Instant::now();
                 let error = match self.evaluate_rule(&mut round, index, key).await {
                     Err(RuleError::Rejected(Rejection::Outdated)) => break,
                     result => result.err().map(|error| error.to_string()),
                 };
+
                 let counter = if error.is_some() {
                     &counters.failed_evaluations
                 } else {
                     &counters.evaluations
                 };
                 counter.fetch_add(1, Relaxed);
+
                 let mut rules = lock_ignoring_poison(&self.rules);
                 let last_evaluation = rules.entry(key.to_owned()).or_default();
                 if let (None, Some(error)) = (&last_evaluation.error, &error) {
@@ -255,6 +266,7 @@ impl Leader {
                     last_evaluation.error,
                 ) = (time_ms, start.elapsed(), error);
             }
+
             counters.missed_evaluations.fetch_add(
                 start.elapsed().as_millis() as u64 / interval_ms as u64,
                 Relaxed,
@@ -281,15 +293,18 @@ impl Leader {
             );
             Ok((output, context.failed_nodes.take()))
         };
+
         let output;
         (output, round.missing_nodes) = self
             .metrics
             .run_query(&self.evaluators, self.metrics.options.query_timeout, read)
             .await?;
+
         let last_evaluation = lock_ignoring_poison(&self.rules)
             .get(key)
             .map(|last| (last.tracked.clone(), last.series.clone()));
         let (mut tracked, mut previous) = last_evaluation.unwrap_or_default();
+
         let mut batch = match (output?, &round.group.group.rules[index].alerting) {
             (RuleOutput::Alerts(alerts), Some(alerting)) => {
                 let logged = self
@@ -325,16 +340,22 @@ impl Leader {
             }
             (RuleOutput::Alerts(_), None) => Batch::default(),
         };
+
         let current = series_keys(&batch);
+
+        // Each series has one sample, so fewer keys than samples means that two series have the
+        // same labels.
         if current.len() < batch.sample_count() {
             return Err(RuleError::Duplicate);
         }
+
         mark_stale(&previous, &current, query_ms, &mut batch);
         {
             let mut rules = lock_ignoring_poison(&self.rules);
             let last_evaluation = rules.entry(key.to_owned()).or_default();
             (last_evaluation.tracked, last_evaluation.series) = (tracked, Arc::new(current));
         }
+
         self.store_samples(batch).await
     }
 }

@@ -89,6 +89,7 @@ impl<'a> ObjectFields<'a> {
                 ));
             }
         };
+
         let mut entries = BTreeMap::new();
         for entry in list {
             // An entry from an earlier line was merged with `<<`, and may be overridden.
@@ -102,6 +103,7 @@ impl<'a> ObjectFields<'a> {
                 ));
             }
         }
+
         Ok(Self {
             line: node.line,
             entries,
@@ -124,6 +126,7 @@ impl<'a> ObjectFields<'a> {
                 ),
             ));
         }
+
         Ok(fields)
     }
 
@@ -170,6 +173,7 @@ impl<'a> ObjectFields<'a> {
         let Some(entry) = self.get(key) else {
             return Ok(BTreeMap::new());
         };
+
         let pairs = Self::new(&entry.node, &format!("`{key}`"))?.entries;
         if pairs.len() > LABELS_MAX {
             return Err(error_at_line(
@@ -177,6 +181,7 @@ impl<'a> ObjectFields<'a> {
                 format_args!("there are more than {LABELS_MAX} {key}"),
             ));
         }
+
         for pair in pairs.values() {
             scalar_text(pair)?;
             if validate_name(&pair.key, pair.line)? == METRIC_NAME && key == "labels" {
@@ -186,6 +191,7 @@ impl<'a> ObjectFields<'a> {
                 ));
             }
         }
+
         Ok(pairs)
     }
 }
@@ -253,6 +259,7 @@ fn parse_rule(
     ];
     let fields = ObjectFields::with_keys(node, "a rule", &keys)?;
     let invalid = |message: &str| error_at_line(fields.line, message);
+
     let (name, is_alerting) = match (fields.get_name("alert")?, fields.get_name("record")?) {
         (Some(name), None) => (name, true),
         (None, Some(name)) if name.contains(['{', '}']) => {
@@ -263,6 +270,7 @@ fn parse_rule(
         (None, Some(name)) => (name, false),
         _ => return Err(invalid("a rule needs exactly one of `alert` and `record`")),
     };
+
     let expr = fields
         .get("expr")
         .ok_or_else(|| invalid("a rule needs `expr`"))?;
@@ -286,6 +294,7 @@ fn parse_rule(
         fields.duration_ms("for")?,
         fields.duration_ms("keep_firing_for")?,
     );
+
     let alerting = if is_alerting {
         Some(AlertingFields {
             for_ms,
@@ -300,6 +309,7 @@ fn parse_rule(
     } else {
         None
     };
+
     let labels = labels
         .values()
         .map(|entry| Ok((entry.key.clone(), scalar_text(entry)?.to_owned())));
@@ -325,6 +335,7 @@ fn parse_group(node: &Node, budget: &mut FileBudget) -> ParseResult<ParsedGroup>
     let name = fields
         .get_name("name")?
         .ok_or_else(|| error_at_line(fields.line, "a group needs a `name`"))?;
+
     let interval_ms = Some(fields.duration_ms("interval")?).filter(|it| *it > 0);
     if let Some(entry) = fields
         .get("interval")
@@ -335,12 +346,14 @@ fn parse_group(node: &Node, budget: &mut FileBudget) -> ParseResult<ParsedGroup>
             format_args!("`interval` must be at least {INTERVAL_MS_MIN}ms"),
         ));
     }
+
     let parse_limit = |entry| {
         scalar_text(entry)?
             .parse()
             .map_err(|_| error_at_line(entry.line, "`limit` must be a non-negative integer"))
     };
     let labels = fields.get_pairs("labels")?;
+
     Ok(ParsedGroup {
         name: name.to_owned(),
         interval_ms,
@@ -359,8 +372,10 @@ pub(super) fn parse_rule_file(text: &str) -> ParseResult<Vec<ParsedGroup>> {
     if text.len() > FILE_BYTES_MAX {
         return Err(error_at_line(1, "the file exceeds 256 KiB: split it"));
     }
+
     let root = diwan_document::parse(&text.replace("\r\n", "\n"), true)
         .map_err(|it| error_at_line(it.line, it.problem))?;
+
     let mut budget = FileBudget {
         rules: RULES_MAX,
         bytes: EXPANDED_BYTES_MAX,
@@ -376,6 +391,7 @@ pub(super) fn parse_rule_file(text: &str) -> ParseResult<Vec<ParsedGroup>> {
         }
         groups.extend(Some(group).filter(|it| !it.rules.is_empty()));
     }
+
     Ok(groups)
 }
 

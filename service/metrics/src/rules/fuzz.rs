@@ -28,6 +28,7 @@ pub fn fuzz_rules(data: &[u8]) {
         let crlf_result = file::check_rule_file(&format!("\u{feff}{}", text.replace('\n', "\r\n")));
         assert_eq!(crlf_result, file::check_rule_file(&text));
     }
+
     let element = VectorElement {
         labels: Labels::from_iter([("job", "a"), ("instance", "h:1")]),
         value: data.len() as f64 / 7.0,
@@ -36,6 +37,7 @@ pub fn fuzz_rules(data: &[u8]) {
         time_ms: 0,
         query: &|_| Ok(vec![element.clone(); 3]),
     };
+
     let rules = groups
         .iter()
         .flatten()

@@ -65,6 +65,7 @@ impl Leader {
         let (mut changes, mut tasks) = (self.metrics.rules.changes.subscribe(), JoinSet::new());
         let mut receivers = BTreeMap::new();
         tasks.spawn(self.clone().probe_nodes());
+
         loop {
             let catalog = self.metrics.rules.catalog(&self.host).await;
             catalog
@@ -72,17 +73,22 @@ impl Leader {
                 .iter()
                 .for_each(|warning| tracing::error!("{warning}"));
             self.update_receivers(&mut receivers, &mut tasks);
+
             let mut groups = JoinSet::new();
             for group in &catalog.groups {
                 groups.spawn(self.clone().run_group(group.clone(), catalog.revision));
             }
+
             let is_current = || self.host.state().lock().revision == catalog.revision;
             while is_current() && self.retire_rules(&catalog).await.is_err() {
                 sleep(RETRY_INTERVAL).await;
             }
+
             while is_current() {
                 let _ = changes.changed().await;
             }
+
+            // The revision has changed, so the groups are restarted with the new catalog.
             groups.shutdown().await;
         }
     }
@@ -100,11 +106,14 @@ impl Leader {
                 .get(name)
                 .is_none_or(|stored| stored.settings != *settings)
         };
+
         for (name, (_, task)) in running.extract_if(.., is_obsolete) {
             task.abort();
             lock_ignoring_poison(&self.deliveries).remove(&name);
         }
+
         while tasks.try_join_next().is_some() {}
+
         for (name, receiver) in configured {
             running.entry(name.clone()).or_insert_with(|| {
                 let task = tasks.spawn(self.clone().run_delivery(name, receiver.settings.clone()));
@@ -122,6 +131,7 @@ impl Leader {
                 .flat_map(|group| group.rules())
                 .map(|(key, _)| key),
         );
+
         let (time_ms, mut batch) = (now_ms(), Batch::default());
         for (_, last_evaluation) in
             lock_ignoring_poison(&self.rules).extract_if(.., |key, _| !keys.contains(&**key))
@@ -129,6 +139,7 @@ impl Leader {
             last_evaluation.mark_all_stale(time_ms, &mut batch);
         }
         let _ = self.store_samples(batch).await;
+
         let mut orphaned_alerts = self.host.state().lock().alerts.clone();
         orphaned_alerts.retain(|key, _| !keys.contains(&**key));
         for (key, alerts) in orphaned_alerts {
@@ -139,6 +150,7 @@ impl Leader {
             )
             .await?;
         }
+
         Ok(())
     }
 
@@ -156,6 +168,7 @@ impl Leader {
             time_ms,
             ..Transition::default()
         };
+
         // Ended alerts are removed first, so that they do not count towards the limit.
         if !ended.is_empty() {
             self.metrics
@@ -166,6 +179,7 @@ impl Leader {
                 }))
                 .await?;
         }
+
         let mut changed = changed.into_iter().peekable();
         while changed.peek().is_some() {
             let (mut transition, mut bytes) = (template.clone(), 0);
@@ -178,6 +192,7 @@ impl Leader {
                 .submit(Command::Alerts(transition))
                 .await?;
         }
+
         Ok(())
     }
 
@@ -197,6 +212,7 @@ impl Leader {
         let mut down_nodes = Vec::new();
         loop {
             sleep(self.intervals.probe).await;
+
             let members = self.metrics.peers.others.borrow().clone();
             let (responses, _) = self
                 .metrics
@@ -212,6 +228,7 @@ impl Leader {
                     .into_iter()
                     .filter(|node| responses.iter().all(|(name, _)| name != node)),
             );
+
             let mut batch = Batch::default();
             for (node, value) in down_nodes
                 .iter()
@@ -224,6 +241,7 @@ impl Leader {
                     value,
                 });
             }
+
             let _ = self.store_samples(batch).await;
         }
     }

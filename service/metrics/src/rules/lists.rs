@@ -37,6 +37,7 @@ pub(super) async fn list_rule_summaries(
         ("state", |it| (it.state as u64).into()),
         ("file", |it| it.file.as_str().into()),
     ];
+
     let (query, report) = (call.list_query()?, metrics.rules_report().await?);
     let (mut summaries, mut list) = (Vec::new(), RuleSummaryList::default());
     for group in report.groups {
@@ -50,14 +51,17 @@ pub(super) async fn list_rule_summaries(
             error: rule.evaluation.and_then(|it| it.error),
         }));
     }
+
     summaries.extend(report.disabled.into_iter().map(|name| RuleSummary {
         file: BUILTIN.to_owned(),
         state: RuleState::Disabled,
         name,
         ..RuleSummary::default()
     }));
+
     summaries.retain(|it| query.matches(&it.name) || query.matches(&it.file));
     summaries.sort_by_key(|it| it.file == BUILTIN);
+
     let page = call.sorted_page(summaries, &FIELDS)?;
     Ok(Json(RuleSummaryList {
         rules: page.items,
@@ -76,15 +80,18 @@ pub(super) async fn list_alerts(metrics: Metrics, call: ApiRequest) -> Reply<Ale
         ("state", |it| it.state().into()),
         ("since", |it| it.active_ms.unsigned_abs().into()),
     ];
+
     let query = call.list_query()?;
     let RulesReport {
         groups, warnings, ..
     } = metrics.rules_report().await?;
+
     let rules = groups.into_iter().flat_map(|it| it.rules);
     let matches = rules.flat_map(|it| it.alerts).filter(|alert| {
         let mut labels = alert.labels.iter();
         labels.any(|(name, value)| query.matches(&format!("{name}={value}")))
     });
+
     let page = call.sorted_page(matches.collect(), &FIELDS)?;
     Ok(Json(AlertList {
         alerts: page.items,

@@ -136,6 +136,7 @@ impl UnopenedLog {
     pub(crate) async fn run(self, metrics: Metrics, node: Node, intervals: RuleIntervals) {
         let Self(state, mut signals) = self;
         node.until_member(LOG_NAME).await;
+
         let (forward, forwarded) = mpsc::unbounded_channel::<Signal<RulesLedger>>();
         let options = Options {
             state,
@@ -144,6 +145,7 @@ impl UnopenedLog {
             barrier: node.cluster.barrier(LOG_NAME),
         };
         let host = diwan_service_host::start(options, |_, _| {}, |()| {});
+
         let (rules, caller) = (
             &metrics.rules,
             node.cluster.caller(REPORT_CLASS, CALL_TIMEOUT),
@@ -153,6 +155,7 @@ impl UnopenedLog {
             caller,
             intervals,
         });
+
         let report_source = metrics.clone();
         node.serve_nodes(REPORT_CLASS, move |_| {
             report::serve_report(report_source.clone())
@@ -188,8 +191,10 @@ impl UnopenedLog {
                 ),
                 Signal::Events(_) => rules.changes.send_replace(()),
             }
+
             let _ = forward.send(signal);
         }
+
         *lock_ignoring_poison(&rules.leadership) = Leadership::Unknown;
     }
 }
@@ -225,6 +230,7 @@ impl Rules {
                 ledger.disabled.clone(),
             )
         };
+
         match tokio::task::spawn_blocking(move || RuleCatalog::new(revision, &files, disabled))
             .await
         {

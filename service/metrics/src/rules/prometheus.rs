@@ -37,9 +37,11 @@ fn rule_json(rule: &RuleStatus, with_alerts: bool) -> Value {
         "evaluationTime": evaluation.map_or(0.0, |it| it.duration_us as f64 / 1e6),
         "lastEvaluation": format_timestamp(evaluation.map(|it| it.time_ms)),
     });
+
     if let Some(error) = evaluation.and_then(|it| it.error.as_deref()) {
         value["lastError"] = error.into();
     }
+
     if rule.kind == RuleKind::Alerting {
         value["state"] = rule.state().into();
         value["duration"] = json!(rule.for_ms as f64 / 1e3);
@@ -52,6 +54,7 @@ fn rule_json(rule: &RuleStatus, with_alerts: bool) -> Value {
             .map(alert_json)
             .collect();
     }
+
     value
 }
 
@@ -108,6 +111,7 @@ impl Metrics {
                 ));
             }
         };
+
         let with_alerts = match parameters
             .get("exclude_alerts")
             .map(str::to_ascii_lowercase)
@@ -122,11 +126,13 @@ impl Metrics {
                 ));
             }
         };
+
         let selectors = parameters.selectors()?;
         let is_listed = |name, value: &str| {
             parameters.get_all(name).next().is_none()
                 || parameters.get_all(name).any(|it| it == value)
         };
+
         let is_included = |rule: &RuleStatus| {
             let matches =
                 |it: &Matcher| it.matches(rule.labels.get(it.name()).map_or("", String::as_str));
@@ -136,17 +142,20 @@ impl Metrics {
                 && kind.is_none_or(|it| it == rule.kind)
                 && is_listed("rule_name[]", &rule.name)
         };
+
         let RulesReport {
             mut groups,
             warnings,
             ..
         } = self.report_or_unavailable().await?;
+
         groups.retain_mut(|it| {
             it.rules.retain(is_included);
             !it.rules.is_empty()
                 && is_listed("file[]", &it.file)
                 && is_listed("rule_group[]", &it.name)
         });
+
         Ok(SuccessResponse::new(
             &json!({ "groups": Vec::from_iter(groups.iter().map(|it| group_json(it, with_alerts))) }),
             warnings,

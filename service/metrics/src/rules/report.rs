@@ -52,8 +52,10 @@ fn rule_status(
             keep_firing_since_ms,
         }
     });
+
     let mut alerts = Vec::from_iter(alerts);
     alerts.sort_by(|left, right| left.labels.cmp(&right.labels));
+
     let alerting = rule.alerting.as_ref();
     let annotations = alerting.into_iter().flat_map(|it| &it.annotations);
     RuleStatus {
@@ -117,6 +119,7 @@ impl Metrics {
             warnings: catalog.warnings.clone(),
             ..RulesReport::default()
         };
+
         let alerts = {
             let ledger = host.state().lock();
             report.disabled = ledger.disabled.iter().cloned().collect();
@@ -131,6 +134,7 @@ impl Metrics {
                 }));
             ledger.alerts.clone()
         };
+
         let leadership = lock_ignoring_poison(&self.rules.leadership).clone();
         let last_evaluations = if let Leadership::Local(leader) = &leadership {
             report.leader = Some(self.peers.own_name.clone());
@@ -145,6 +149,7 @@ impl Metrics {
             report.warnings.push(NO_LEADER_WARNING.to_owned());
             None
         };
+
         let describe_group = |active: &ActiveGroup| RuleGroup {
             file: active.file.clone(),
             name: active.group.name.clone(),
@@ -161,6 +166,7 @@ impl Metrics {
                 })
                 .collect(),
         };
+
         report.groups = catalog.groups.iter().map(|it| describe_group(it)).collect();
         report
     }
@@ -171,6 +177,7 @@ impl Metrics {
             &self.rules.counters,
             lock_ignoring_poison(&self.rules.leadership).clone(),
         );
+
         let (mut pending, mut firing, mut queued, mut failing_rules, mut failing_receivers) =
             (0, 0, 0, 0, 0);
         if let Leadership::Local(leader) = leadership {
@@ -192,6 +199,7 @@ impl Metrics {
                 }) += 1;
             }
         }
+
         let figures = [
             (
                 "alerts_pending",
@@ -230,6 +238,7 @@ impl Metrics {
             ),
         ];
         readings.add_all("diwan_metrics_", figures);
+
         for (result, count) in [
             ("ok", &counters.evaluations),
             ("error", &counters.failed_evaluations),
@@ -242,6 +251,7 @@ impl Metrics {
                 count.load(Relaxed) as f64,
             );
         }
+
         for (result, count) in [
             ("delivered", &counters.delivered_messages),
             ("retried", &counters.retried_messages),

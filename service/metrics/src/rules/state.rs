@@ -195,6 +195,7 @@ impl RulesLedger {
             .min()
             .unwrap_or(end);
         let start = first_needed.max(end.saturating_sub(QUEUE_MAX as u64));
+
         self.queue.drain(..(start - self.queue_start) as usize);
         self.queue_start = start;
         self.receivers
@@ -223,6 +224,7 @@ impl RulesLedger {
             ALERTS_MAX,
             "active alerts",
         )?;
+
         let mut alerts = self.alerts.remove(&rule).unwrap_or_default();
         for alert in ended
             .iter()
@@ -234,6 +236,7 @@ impl RulesLedger {
                 resolved_ms: Some(time_ms),
             });
         }
+
         for (id, alert) in changed {
             let was_firing = alerts
                 .insert(id, alert.clone())
@@ -245,6 +248,7 @@ impl RulesLedger {
                 });
             }
         }
+
         if !alerts.is_empty() {
             self.alerts.insert(rule, alerts);
         }
@@ -256,6 +260,7 @@ impl RulesLedger {
             command,
             Command::File { .. } | Command::Disable { .. } | Command::Receiver { .. }
         );
+
         match command {
             Command::File {
                 name,
@@ -293,11 +298,13 @@ impl RulesLedger {
                     RECEIVERS_MAX,
                     "receivers",
                 )?;
+
                 let position = existing.map_or(self.queue_end(), |it| it.position);
                 // Storing the same settings again must not cause a reminder.
                 let repeated_ms = existing
                     .filter(|it| it.settings == settings)
                     .and_then(|it| it.repeated_ms);
+
                 self.receivers.insert(
                     name,
                     StoredReceiver {
@@ -336,6 +343,7 @@ impl RulesLedger {
             }
             Command::Tick => {}
         }
+
         self.revision += u64::from(changes_settings);
         Ok(())
     }

@@ -30,10 +30,12 @@ impl StaticTarget {
             .filter(|(job, _)| !job.trim().is_empty() && !job.contains("://"));
         let (job, url) =
             parts.ok_or("expected JOB=URL, such as node=http://10.0.0.5:9100/metrics")?;
+
         let mut endpoint = Endpoint::parse(url.trim(), headers)?;
         if endpoint.path.len() <= 1 {
             "/metrics".clone_into(&mut endpoint.path);
         }
+
         Ok(Self {
             job: job.trim().to_owned(),
             endpoint,
@@ -48,6 +50,7 @@ fn target_for_instance(instance: &RegisteredInstance, default_path: &str) -> Opt
     let port = port.and_then(|it| it.parse().ok()).unwrap_or(instance.port);
     let is_secure = metadata_value("prometheus.io/scheme")
         .map_or(metadata_value("secure") == Some("true"), |it| it == "https");
+
     let path = match (
         metadata_value("prometheus.io/path"),
         metadata_value("management.endpoints.web.base-path"),
@@ -56,6 +59,7 @@ fn target_for_instance(instance: &RegisteredInstance, default_path: &str) -> Opt
         (None, Some(base)) => format!("{}/prometheus", base.trim_end_matches('/')),
         (None, None) => default_path.to_owned(),
     };
+
     let host = if instance.host.contains(':') {
         format!("[{}]", instance.host)
     } else {
@@ -67,11 +71,13 @@ fn target_for_instance(instance: &RegisteredInstance, default_path: &str) -> Opt
         "",
     )
     .ok()?;
+
     let address = endpoint.origin.address().to_owned();
     let namespace = Some(&*instance.namespace).filter(|it| !it.is_empty() && *it != "public");
     let job = namespace.map_or(instance.service.clone(), |it| {
         format!("{it}/{}", instance.service)
     });
+
     Some(ScrapeTarget::new(
         ScrapeSource::Http(endpoint),
         &[("instance", &address), ("job", &job)],
@@ -93,6 +99,7 @@ pub(super) async fn discover_targets(
             )
         });
     let mut targets = Vec::from_iter(static_targets);
+
     let uses_registry = !options.services.is_empty() || !options.metadata.is_empty();
     if let Some(registry) = registry.service.get().filter(|_| uses_registry) {
         let is_selected = |instance: &&RegisteredInstance| {
@@ -111,11 +118,13 @@ pub(super) async fn discover_targets(
                     .iter()
                     .any(|(key, value)| metadata.get(key) == Some(value))
         };
+
         let instances = registry.instances().await?;
         let selected = instances.iter().filter(is_selected).take(DISCOVERED_MAX);
         targets
             .extend(selected.filter_map(|instance| target_for_instance(instance, &options.path)));
     }
+
     Some(
         targets
             .into_iter()

@@ -101,6 +101,7 @@ impl Metrics {
                 lock_ignoring_poison(&self.targets)
                     .configured
                     .clone_from(&configured);
+
                 let (nodes, _) = self
                     .gather_from_all_nodes::<BTreeSet<u64>>(PeerRequest::TargetIds)
                     .await;
@@ -110,6 +111,7 @@ impl Metrics {
                         candidates.max_by_key(|(node, _)| stable_hash(&format!("{id} {node}")));
                     owner.is_none_or(|(node, _)| *node == self.peers.own_name)
                 });
+
                 for (id, stop) in running.extract_if(.., |id, _| !targets.contains_key(id)) {
                     let _ = stop.send(if configured.contains(&id) {
                         StopReason::Moved
@@ -117,6 +119,7 @@ impl Metrics {
                         StopReason::Removed
                     });
                 }
+
                 for (id, target) in targets {
                     running.entry(id).or_insert_with(|| {
                         let (stop, stopped) = oneshot::channel();
@@ -126,6 +129,7 @@ impl Metrics {
                     });
                 }
             }
+
             tokio::time::sleep(DISCOVERY_INTERVAL.min(options.interval)).await;
         }
     }

@@ -68,6 +68,8 @@ fn mark_stale(batch: &mut Batch, previous: &[u8], time_ms: i64) -> Vec<u8> {
     let compressed = snap::raw::Encoder::new()
         .compress_vec(keys.as_bytes())
         .unwrap_or_default();
+
+    // If the compressed keys are unchanged, no series has disappeared.
     if compressed != previous {
         let previous = snap::raw::Decoder::new()
             .decompress_vec(previous)
@@ -84,6 +86,7 @@ fn mark_stale(batch: &mut Batch, previous: &[u8], time_ms: i64) -> Vec<u8> {
             });
         }
     }
+
     compressed
 }
 
@@ -98,6 +101,7 @@ impl ScrapeTarget {
             labels: labels.collect(),
             keys: Vec::new(),
         };
+
         target.id = stable_hash(&String::from_iter(
             target
                 .labels
@@ -144,6 +148,7 @@ impl ScrapeTarget {
                 });
             }
         };
+
         let request = endpoint
             .request(Method::GET)
             .header(header::ACCEPT, ACCEPT)
@@ -152,6 +157,7 @@ impl ScrapeTarget {
             "x-prometheus-scrape-timeout-seconds",
             timeout.as_secs_f64().to_string(),
         );
+
         let slot = DOWNLOAD_PERMITS.acquire().await.ok();
         let sending = CLIENT.send(
             &endpoint.origin,
@@ -163,15 +169,18 @@ impl ScrapeTarget {
             .await
             .map_err(|error| error.to_string())?
             .into_parts();
+
         if !head.status.is_success() {
             return Err(format!("server returned HTTP status {}", head.status));
         }
+
         let content_type = head
             .headers
             .get(header::CONTENT_TYPE)
             .map(|value| value.as_bytes().to_ascii_lowercase());
         let is_open_metrics =
             content_type.is_some_and(|value| value.starts_with(b"application/openmetrics-text"));
+
         Ok(ScrapeResponse {
             _slot: slot,
             body,
@@ -197,6 +206,7 @@ impl ScrapeTarget {
                 is_open_metrics: response.is_open_metrics,
                 labels: &labels,
             };
+
             let mut batch = exposition::decode(&body, scrape).map_err(from_decode_error)?;
             let (count, keys) = (
                 batch.sample_count(),
@@ -204,6 +214,7 @@ impl ScrapeTarget {
             );
             Ok((batch, count, keys))
         };
+
         metrics
             .run_decoder(self.source_name(), decode)
             .await
@@ -251,6 +262,7 @@ impl ScrapeTarget {
         let start = Instant::now();
         let response = self.fetch_response(timeout).await;
         report.last_scrape_duration = start.elapsed().as_micros() as f64 / 1e6;
+
         let (batch, count, error) =
             match async { self.decode_response(metrics, response?, time_ms).await }.await {
                 Ok((batch, count, keys)) => {
@@ -259,6 +271,7 @@ impl ScrapeTarget {
                 }
                 Err(error) => (self.mark_all_stale(time_ms), 0, Some(error)),
             };
+
         let summary = self.summary_batch(
             time_ms,
             [
@@ -268,6 +281,7 @@ impl ScrapeTarget {
             ],
         );
         let drop_reason = self.store_scrape(metrics, summary, batch).await;
+
         report.health = if error.is_none() { "up" } else { "down" }.to_owned();
         report.last_error = error.or(drop_reason).unwrap_or_default();
         report.last_scrape = jiff::Timestamp::from_millisecond(time_ms)
@@ -295,6 +309,7 @@ impl ScrapeTarget {
             labels,
             ..TargetReport::default()
         };
+
         // The times depend only on the target. Scrapes are thus spread over the interval, their
         // timestamps compress well, and two nodes that overlap during a move store the same ones.
         let offset_ms = (self.id % interval_ms as u64) as i64;
@@ -303,6 +318,7 @@ impl ScrapeTarget {
             lock_ignoring_poison(&metrics.targets)
                 .reports
                 .insert(self.id, report.clone());
+
             let now_ms = now_ms();
             // A timer can fire just before the wall clock reaches its time.
             let after_ms = if time_ms - now_ms < interval_ms {
@@ -310,6 +326,7 @@ impl ScrapeTarget {
             } else {
                 now_ms
             };
+
             // A node that has just started should soon have something to show.
             let wait_ms_max = if time_ms == 0 && matches!(self.source, ScrapeSource::Own(_)) {
                 FIRST_OWN_SCRAPE_MS
@@ -318,6 +335,7 @@ impl ScrapeTarget {
             };
             time_ms = after_ms
                 + wait_ms_max.min(interval_ms - (after_ms - offset_ms).rem_euclid(interval_ms));
+
             tokio::select! {
                 stop_reason = &mut stop_reason => break stop_reason,
                 () = tokio::time::sleep(Duration::from_millis((time_ms - now_ms) as u64)) => {}
@@ -325,6 +343,7 @@ impl ScrapeTarget {
             self.scrape_once(&metrics, (time_ms, timeout), &mut report)
                 .await;
         };
+
         lock_ignoring_poison(&metrics.targets)
             .reports
             .remove(&self.id);

@@ -134,6 +134,7 @@ impl Users {
             };
             Ok((name, definition))
         });
+
         keys.collect()
     }
 
@@ -192,6 +193,7 @@ impl Users {
         let key = self
             .find_key(name)
             .filter(|key| key.verify_signature(parts, signature));
+
         key.ok_or_else(|| {
             AuthError::InvalidToken.counted();
             AccessError::Signature(name.chars().take(100).collect())
@@ -212,6 +214,7 @@ impl Users {
         let ((_, name), (_, signature)) = value_of("AccessKey")
             .zip(value_of("Signature"))
             .ok_or(AccessError::Nobody)?;
+
         let mut decoded = [0; 32];
         let length = STANDARD.decode_slice(signature, &mut decoded).unwrap_or(0);
         let signed = fields.iter().filter(|(name, _)| *name != "Signature");
@@ -228,6 +231,7 @@ impl Users {
         now: Timestamp,
     ) -> Result<Arc<QueueKey>, AccessError> {
         let parts = authorization.split_once(' ').map_or("", |(_, parts)| parts);
+
         let parameter = |name: &str| {
             let mut parts = parts
                 .split(',')
@@ -236,6 +240,7 @@ impl Users {
                 .find(|(part_name, _)| *part_name == name)
                 .map(|(_, value)| value)
         };
+
         let (name, signature) = parameter("Credential")
             .zip(parameter("Signature"))
             .ok_or(AccessError::Nobody)?;
@@ -243,11 +248,13 @@ impl Users {
         let name = name.split('/').next().unwrap_or_default();
         // A malformed signature is rejected and counted like a wrong one.
         let signature = hex::decode(signature).unwrap_or_default();
+
         let key = self.verify_signature(name, [date_time.as_bytes()], &signature)?;
         if !signed_date::is_recent(date_time, now, self.client_time_zone.as_ref()) {
             AuthError::ExpiredToken.counted();
             return Err(AccessError::Expired(date_time.chars().take(40).collect()));
         }
+
         Ok(key)
     }
 }
@@ -300,13 +307,16 @@ mod tests {
                 ("AccessKey", "ann"),
             ]
         };
+
         users
             .authenticate_command(fields(&signature).into_iter(), b"body")
             .unwrap();
+
         let error = users
             .authenticate_command(fields(&signature).into_iter(), b"other")
             .unwrap_err();
         assert_eq!(error, AccessError::Signature("ann".into()));
+
         assert_eq!(
             users.authenticate_command([].into_iter(), b"").unwrap_err(),
             AccessError::Nobody

@@ -33,6 +33,7 @@ impl MessageLog {
         let topic_messages = api
             .get(messages::tail_topic)
             .merge(api.post(messages::send_message));
+
         Router::new()
             .route("/mq/v1/topics", api.get(list_topics))
             .route("/mq/v1/topics/{topic}", topic_handlers)
@@ -74,6 +75,7 @@ impl From<ChangeError> for ApiError {
             ChangeError::Read(_) => ErrorCode::Internal,
         };
         let response = Self::new(code, &error);
+
         match error {
             ChangeError::Refused(Rejection::NoTopic(name)) => {
                 response.with_missing_object("topic", name)
@@ -107,6 +109,7 @@ async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList>
 
     let (query, topic_query) = (call.list_query()?, call.query::<TopicQuery>()?);
     let order = SortOrder::parse(&topic_query.sort, &SORT_FIELDS)?;
+
     list_from_all_logs(&messages, move |states| {
         let matching_topics = states.iter().flat_map(Broker::topics);
         let matching_topics = matching_topics.filter(|(name, topic)| {
@@ -115,6 +118,7 @@ async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList>
                 && !system_topics::is_unused(topic)
                 && query.matches(name)
         });
+
         let mut rows: Vec<Row<'_>> = matching_topics
             .map(|(_, topic)| {
                 let stored = topic
@@ -123,6 +127,8 @@ async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList>
                 (&topic.config, topic.config.write_queues, stored.sum())
             })
             .collect();
+
+        // A topic appears once in each log, so its rows are merged.
         if states.len() > 1 {
             rows.sort_by_key(|row| &row.0.name);
             rows.dedup_by(|next, sum| {
@@ -133,6 +139,7 @@ async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList>
                 is_same
             });
         }
+
         let page = order.page(&query, rows, |left, right| {
             let by_field = match order.field {
                 "queues" => left.1.cmp(&right.1),
@@ -142,6 +149,7 @@ async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList>
             };
             by_field.then_with(|| left.0.name.cmp(&right.0.name))
         });
+
         let topics = page
             .items
             .into_iter()
@@ -164,6 +172,7 @@ async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList>
 async fn get_topic(messages: MessageLog, call: ApiRequest) -> Reply<TopicDetails> {
     let name = call.path_parameter("topic");
     let (mut config, mut queues) = (None, Vec::new());
+
     for log in messages.all_logs() {
         let state = log.frozen_state();
         let Some(topic) = state.topic(name) else {
@@ -177,6 +186,7 @@ async fn get_topic(messages: MessageLog, call: ApiRequest) -> Reply<TopicDetails
         }));
         config.get_or_insert_with(|| topic.config.clone());
     }
+
     let config = config.ok_or_else(|| ApiError::missing("topic", name))?;
     let policy = messages.retention_policy();
     let default_keep_ms = policy.map_or(messages.settings().keep.as_millis() as u64, |policy| {
@@ -203,6 +213,7 @@ async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
     let name = call.path_parameter("topic");
     check_topic(name).map_err(|error| ApiError::invalid_name("topic", error))?;
     let request: PutTopic = call.json_or_default()?;
+
     let existing = {
         let state = messages.state().lock();
         state.topic(name).map(|topic| topic.config.clone())
@@ -213,6 +224,7 @@ async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
         // Queues that are no longer written stay readable, because they may have messages.
         (config.read_queues, config.write_queues) = (queues.max(config.read_queues), queues);
     }
+
     config.perm = request.perm.unwrap_or(config.perm);
     config.attributes.remove(system_topics::SYSTEM_ATTRIBUTE);
     if let Some(kind) = request.kind {
@@ -223,6 +235,7 @@ async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
         }
         config.attributes.insert("message.type".to_owned(), kind);
     }
+
     if let Some(durability) = request.durability {
         if !["quorum", "async"].contains(&&*durability) {
             return Err(ApiError::invalid(format!(
@@ -233,6 +246,7 @@ async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
             .attributes
             .insert("durability".to_owned(), durability);
     }
+
     match request.keep_hours {
         Some(0) => drop(config.attributes.remove(RETENTION_ATTRIBUTE)),
         Some(hours) => {
@@ -250,6 +264,7 @@ async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
         }
         None => {}
     }
+
     for log in messages.all_logs() {
         log.submit(Command::Topic(config.clone())).await?;
     }

@@ -111,10 +111,12 @@ impl RemotingClients {
             None => &mut registry.producers,
         };
         let members = groups.entry(group.clone()).or_default();
+
         let topics = |member: &GroupMember| {
             let consumer = member.consumer.as_ref();
             consumer.map(|consumer| consumer.subscriptions.keys().cloned().collect::<Vec<_>>())
         };
+
         let current = (member.link.id, topics(&member));
         let previous = members.insert(client.to_owned(), member);
         previous.is_none_or(|previous| (previous.link.id, topics(&previous)) != current)
@@ -129,6 +131,7 @@ impl RemotingClients {
         } else {
             &mut registry.producers
         };
+
         let Some(members) = groups.get_mut(group) else {
             return false;
         };
@@ -147,6 +150,9 @@ impl RemotingClients {
             consumers,
             producers,
         } = &mut *registry;
+
+        // The consumers come last and the list is cleared on each pass, so that only consumer
+        // groups are returned.
         for groups in [producers, consumers] {
             changed.clear();
             groups.retain(|group, members| {
@@ -158,6 +164,7 @@ impl RemotingClients {
                 !members.is_empty()
             });
         }
+
         changed
     }
 

@@ -60,6 +60,7 @@ impl FromStr for DelayLevels {
         if !(1..=LEVELS_MAX).contains(&count) {
             return Err(DelayLevelsError::Count(count));
         }
+
         let delays = (1..).zip(text.split_whitespace()).map(|(level, text)| {
             let delay_ms = UNITS.iter().find_map(|(unit, unit_ms)| {
                 let number: u32 = text.strip_suffix(*unit)?.parse().ok()?;
@@ -70,6 +71,7 @@ impl FromStr for DelayLevels {
                 text: text.to_owned(),
             })
         });
+
         let delays_ms = delays.collect::<Result<_, _>>()?;
         Ok(Self { delays_ms })
     }
@@ -174,10 +176,12 @@ mod tests {
     #[test]
     fn custom_levels_are_parsed_or_rejected_with_the_reason() {
         assert_eq!(parse_levels(DEFAULT).to_string(), DEFAULT);
+
         let custom = parse_levels(" 90s  2d ");
         let delays = [0, 1, 2, 3].map(|level| custom.delay_ms(level));
         assert_eq!(delays, [0, 90_000, 172_800_000, 172_800_000]);
         assert_eq!(custom.backoffs_ms(&GroupConfig::new("g")), [172_800_000]);
+
         for (text, message) in [
             ("", "but found 0"),
             (&*"1s ".repeat(LEVELS_MAX + 1), "but found 1001"),

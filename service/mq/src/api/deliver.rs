@@ -56,12 +56,14 @@ impl DeliveredMessage {
     pub(super) fn write_remoting(&self, store_host: SocketAddr, out: &mut Vec<u8>) {
         let is_committed = self.sys_flag & sys_flag::TRANSACTION == sys_flag::COMMIT;
         let mut properties = self.properties.write();
+
         // Java consumers record a trace only for a message that has a region.
         let region = [key::REGION, "\u{1}", REGION, "\u{2}"];
         let bytes = properties.len() + region.iter().map(|part| part.len()).sum::<usize>();
         if bytes <= PROPERTIES_BYTES_MAX && self.properties.get(key::REGION).is_none() {
             properties.extend(region);
         }
+
         let message = Message {
             topic: &self.topic,
             queue_id: self.queue as i32,
@@ -98,6 +100,7 @@ impl MessageLog {
         if let Some(entry) = inner.cache.get(&index) {
             return Ok(Some(entry));
         }
+
         for _ in 0..READ_ATTEMPTS_MAX {
             let log = inner.log.clone();
             if let Some((time, entry)) = inner.readers.disk.run(move || log.read(index)).await?? {
@@ -107,6 +110,7 @@ impl MessageLog {
             }
             sleep(READ_RETRY_INTERVAL).await;
         }
+
         Ok(None)
     }
 
@@ -138,11 +142,13 @@ impl MessageLog {
                     self.read_from_store(read).await?
                 }
             };
+
             // The message may have moved to a segment or to the tier since it was located.
             if matches!(result, Ok(Some(_))) || locate() == Some(location) {
                 return result.map_err(|error| self.count_failed_read(error));
             }
         }
+
         Ok(None)
     }
 
@@ -187,6 +193,7 @@ impl MessageLog {
         let Some((stored_ms, message)) = self.read_stored_message(source_position).await? else {
             return Ok(None);
         };
+
         let mut properties = Properties::read(&message.properties);
         let mut flags = message.sys_flag;
         if flags & sys_flag::TRANSACTION == sys_flag::PREPARED {
@@ -195,6 +202,7 @@ impl MessageLog {
             flags = flags & !sys_flag::TRANSACTION | sys_flag::COMMIT;
             properties.remove(key::TRANSACTION);
         }
+
         let due_ms = match message.due {
             DeliveryTime::Now => None,
             DeliveryTime::After(ms) => Some(stored_ms.saturating_add(ms)),
@@ -203,14 +211,17 @@ impl MessageLog {
         if let Some(due_ms) = due_ms {
             delay::mark_delivered(&mut properties, due_ms);
         }
+
         if properties.get(key::REPLY_TO_CLIENT).is_some() {
             // The consumer derives the name of the reply topic from this cluster name.
             properties.set(key::CLUSTER, &*self.settings().cluster);
         }
+
         if **topic == *UNDECIDED_TOPIC {
             properties.set(key::REAL_TOPIC, &*message.topic);
             properties.set(key::REAL_QUEUE, message.queue.to_string());
         }
+
         let mut reconsume_times = message.reconsume_times;
         if let Some(copied) = &copied {
             let id = OffsetId {
@@ -218,6 +229,7 @@ impl MessageLog {
                 offset: copied.of.offset(),
             };
             reconsume_times = reconsume_times.saturating_add(copied.times);
+
             // A message that a consumer sent to its group's retry topic itself already names its
             // source topic.
             let declared_topic = properties
@@ -226,6 +238,7 @@ impl MessageLog {
             let origin = declared_topic.unwrap_or(&message.topic).to_owned();
             properties.set(key::RETRY_TOPIC, &*origin);
             properties.set(key::ORIGIN_MESSAGE_ID, id.to_string());
+
             if copied.is_dead {
                 // A dead letter that is forwarded to its topic must not wait for its level again.
                 properties.remove(key::DELAY_LEVEL);
@@ -233,6 +246,7 @@ impl MessageLog {
                 properties.set(key::DEAD_MESSAGE_ID, id.to_string());
             }
         }
+
         Ok(Some(DeliveredMessage {
             topic: topic.clone(),
             queue,
@@ -267,15 +281,18 @@ impl MessageLog {
         let PositionTarget::Entry { index, .. } = source_position.target() else {
             return Ok(None);
         };
+
         // Reject an invalid index here, so that a made-up message ID does not wait for an entry
         // that does not exist.
         let newest = self.state().lock().last_applied_index();
         if index > newest || index == 0 {
             return Ok(None);
         }
+
         let Some((_, message)) = self.read_stored_message(source_position).await? else {
             return Ok(None);
         };
+
         let topic = match self.copy_record(position) {
             Some(copied) if copied.is_dead => crate::state::dead_letter_topic(&copied.group),
             Some(copied) => crate::state::retry_topic(&copied.group),
@@ -297,6 +314,7 @@ impl MessageLog {
                     .await;
             }
         }
+
         Ok(None)
     }
 }

@@ -52,6 +52,7 @@ impl MessageLog {
         if !is_locally_low && state.low_disk_nodes().is_empty() {
             return false;
         }
+
         let members = settings.members.borrow();
         // Use this node's own measurement, which is fresher than its replicated status, and ignore
         // the status of nodes that have left the cluster.
@@ -71,6 +72,7 @@ impl MessageLog {
             let Some((free, _)) = free_and_total_bytes(directory) else {
                 continue;
             };
+
             let was_short = self.0.is_low_on_disk.load(Relaxed);
             let is_short = is_below_reserve(free, settings.reserve_bytes, was_short);
             if is_short != was_short {
@@ -90,6 +92,7 @@ impl MessageLog {
                     );
                 }
             }
+
             let is_replicated_as_short = self
                 .state()
                 .lock()
@@ -101,6 +104,7 @@ impl MessageLog {
                 // matches.
                 let _ = self.0.host.submit(Command::Room { node, is_short }).await;
             }
+
             // The deletion applies to all nodes, so one full disk of three must not cause it.
             if is_short
                 && self.is_majority_low_on_disk()
@@ -124,6 +128,7 @@ impl MessageLog {
             if !self.catch_up().await {
                 continue;
             }
+
             let Some(RetentionPolicy { rule, disk_percent }) = self.retention_policy() else {
                 tracing::warn!(
                     "this node deletes no messages until all members have reported their retention; \
@@ -137,6 +142,7 @@ impl MessageLog {
             self.delete_expired(rule, None).await;
             // Wait until this node has applied the deletions, so that its totals include them.
             self.catch_up().await;
+
             let lost = totals().lost.saturating_sub(before.lost);
             if lost > 0 {
                 tracing::warn!(
@@ -144,6 +150,7 @@ impl MessageLog {
                     "retention deleted messages that a consumer group had not consumed"
                 );
             }
+
             let unread = totals().unread.saturating_sub(before.unread);
             if unread > 0 {
                 tracing::warn!(
@@ -152,6 +159,7 @@ impl MessageLog {
                      mq.keep_unread to keep them"
                 );
             }
+
             let used_percent = free_and_total_bytes(&self.settings().data)
                 .and_then(|(free, total)| (100 * total.saturating_sub(free)).checked_div(total));
             match used_percent {
@@ -212,6 +220,7 @@ impl MessageLog {
             let _ = host.submit(expire).await;
             return;
         }
+
         let batch = |from| Command::ExpireBatch {
             rule,
             horizon_ms,
@@ -234,6 +243,7 @@ impl MessageLog {
             // operator has set `mq.drop_unconsumed`.
             keeps_unread: configured.keeps_unread || !configured.even_unconsumed,
         };
+
         self.delete_expired(rule, Some(keep_ms)).await;
         // Disk space is freed only when a snapshot lets the log be truncated. From log version 4
         // on, sealing requests that snapshot.

@@ -27,11 +27,13 @@ impl MessageLog {
             Err(SegmentError::NotCached) => {}
             result => return Ok(result),
         }
+
         let (lookup, readers) = (Arc::new(lookup), &self.0.readers);
         let lookup_with = |access| {
             let (store, lookup) = (self.0.store.clone(), lookup.clone());
             move || lookup(&store, access)
         };
+
         let result = match readers.disk.run(lookup_with(Access::Local)).await? {
             Err(SegmentError::NotCached) => {
                 let read = readers
@@ -83,6 +85,7 @@ impl MessageLog {
                 })
             })
         };
+
         match attempt().await? {
             // The messages may have expired since the state was frozen.
             Err(SegmentError::Missing(_) | SegmentError::Corrupt(..)) => attempt().await?,
@@ -107,6 +110,7 @@ impl MessageLog {
                     access: Access::Blocking,
                 })
             });
+
             let error = match attempt.await? {
                 Ok(result) => return Ok(result),
                 Err(error) => error,
@@ -134,6 +138,7 @@ impl MessageLog {
         {
             return Ok(records);
         }
+
         let topic = Name::from(topic);
         self.look_up_index(move |reader| reader.records(&topic, queue, from, count))
             .await
@@ -192,11 +197,13 @@ impl MessageLog {
                 let is_written = reader.state.first_unwritten().is_none();
                 is_written.then(|| scan(reader)).transpose()
             });
+
             if let Some(result) = attempt.await? {
                 return Ok(result);
             }
             sleep(POLL_INTERVAL).await;
         }
+
         Err(io::Error::other(
             "the index of keys is being written; retry later",
         ))

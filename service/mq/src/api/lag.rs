@@ -46,10 +46,12 @@ impl MessageLog {
                 let (queue, Some(offset)) = (backlog.queue, backlog.offset) else {
                     continue;
                 };
+
                 let key = (name.clone(), backlog.topic.clone());
                 let lag = lags.entry(key.clone()).or_default();
                 lag.messages += backlog.lag();
                 lag.in_flight += backlog.in_flight() as u64;
+
                 let undelivered_offset = backlog
                     .progress
                     .and_then(ConsumerProgress::first_undelivered)
@@ -63,6 +65,7 @@ impl MessageLog {
             }
         }
         drop(state);
+
         let add_times = async {
             for (key, is_undelivered, queue, offset) in oldest.into_iter().take(TIME_READS_MAX) {
                 // A message that cannot be read does not contribute.
@@ -81,6 +84,7 @@ impl MessageLog {
                 }
             }
         };
+
         let _ = tokio::time::timeout(TIME_READS_TIMEOUT, add_times).await;
         lags
     }

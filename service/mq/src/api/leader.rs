@@ -16,6 +16,7 @@ pub(super) fn track_leader(
 ) -> Options<Broker> {
     let (forward, signals) = mpsc::unbounded_channel();
     let mut log_signals = options.signals;
+
     tokio::spawn(async move {
         while let Some(signal) = log_signals.recv().await {
             let new_leader = match &signal {
@@ -26,10 +27,12 @@ pub(super) fn track_leader(
             if new_leader.is_some() {
                 *leader.lock().unwrap_or_else(PoisonError::into_inner) = new_leader;
             }
+
             if forward.send(signal).is_err() {
                 return;
             }
         }
     });
+
     Options { signals, ..options }
 }

@@ -195,21 +195,25 @@ impl MessageLog {
     fn check_deliverable(&self, pop: &Pop, retries: &Name) -> Result<Result<(), u64>, ChangeError> {
         let state = self.state().lock();
         let now_ms = state.timeout_ms(self.now_ms());
+
         let topic = state
             .topic(&pop.topic)
             .ok_or_else(|| Rejection::NoTopic(pop.topic.clone()))?;
         if topic.config.perm & READABLE == 0 {
             return Err(Rejection::NotReadable(pop.topic.clone()).into());
         }
+
         let Some(group) = state.group(&pop.group) else {
             return Ok(Ok(()));
         };
         group.check_enabled()?;
+
         let retry_queue = state
             .topic(retries)
             .filter(|_| state.pops_retries(&pop.group));
         let retry_queue = retry_queue.and_then(|topic| topic.queue(0));
         let retry_queue = retry_queue.map(|queue| (retries, 0, queue));
+
         let queues = topic
             .queues()
             .filter(|(number, _)| {
@@ -219,6 +223,7 @@ impl MessageLog {
                     })
             })
             .map(|(number, queue)| (&pop.topic, number, queue));
+
         let mut next_ms = u64::MAX;
         for (topic, number, queue) in retry_queue.into_iter().chain(queues) {
             if group.is_repeated_by(pop, topic, number) {
@@ -229,6 +234,7 @@ impl MessageLog {
                 Err(due_ms) => next_ms = next_ms.min(due_ms),
             }
         }
+
         Ok(Err(next_ms.saturating_sub(now_ms)))
     }
 }

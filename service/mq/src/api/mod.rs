@@ -190,6 +190,7 @@ fn fail_on_rejection(
         }
         error => ChangeError::Log(error),
     })?;
+
     let results = results.into_iter().map(|result| match result {
         CommandResult::Refused(rejection) => Err(rejection.into()),
         result => Ok(result),
@@ -248,6 +249,7 @@ impl MessageLog {
         let waiters = Arc::new(ArrivalNotifiers::default());
         let leader = Arc::new(Mutex::new(None));
         let options = leader::track_leader(options, settings.node.clone(), leader.clone());
+
         let (checks, due_checks) = tokio::sync::mpsc::unbounded_channel();
         let event_waiters = waiters.clone();
         let host = diwan_service_host::start(
@@ -259,6 +261,7 @@ impl MessageLog {
                 Event::Reset(_) => event_waiters.notify_all(),
             },
         );
+
         let advertised = settings.advertised.broker.parse();
         let messages = Self(Arc::new(MessageLogState {
             host,
@@ -287,6 +290,7 @@ impl MessageLog {
             leader,
             servers: Mutex::default(),
         }));
+
         tokio::spawn(messages.clone().keep_node_registered());
         tokio::spawn(messages.clone().maintain_system_topics());
         tokio::spawn(messages.clone().sample_statistics());
@@ -300,6 +304,7 @@ impl MessageLog {
             messages.clone(),
             due_checks,
         ));
+
         messages
     }
 
@@ -328,6 +333,7 @@ impl MessageLog {
         let mut options = ServerOptions::default();
         options.limits.idle_timeout = IDLE_TIMEOUT;
         options.admission = Some(Admission::CLIENT);
+
         let settings = &self.0.settings;
         let remoting = || remoting::remoting_protocol(self.clone());
         let name_server = settings
@@ -341,9 +347,11 @@ impl MessageLog {
                 policies.grpc,
             ),
         ];
+
         options.tls = settings.tls.clone();
         // TLS is optional for clients.
         options.without_tls = WithoutTls::Serve;
+
         let serve = |(addr, protocol, policy)| {
             let options = ServerOptions {
                 policy,
@@ -354,6 +362,7 @@ impl MessageLog {
             self.servers().push(server);
             Ok(())
         };
+
         Ok(name_server.into_iter().chain(ports).map(serve).collect())
     }
 
@@ -455,6 +464,7 @@ impl MessageLog {
         if self.state().lock().topic(name).is_some() {
             return Ok(());
         }
+
         let is_group_topic = name.starts_with("%RETRY%") || name.starts_with("%DLQ%");
         if !self.0.settings.creates_topics && !is_group_topic {
             return Err(Rejection::NoTopic(name.clone()).into());
@@ -464,9 +474,11 @@ impl MessageLog {
         } else {
             queues.clamp(1, route::AUTO_QUEUES)
         };
+
         let config = crate::state::TopicConfig::new(name, queues);
         self.submit(Command::NewTopic(config.clone())).await?;
         self.catch_up().await;
+
         if !is_group_topic {
             for log in self.all_logs() {
                 if log.state().lock().topic(name).is_none() {
@@ -490,6 +502,7 @@ impl MessageLog {
                 let is_registered = state.nodes().get(&settings.node) == Some(&settings.advertised);
                 (is_registered, state.check_schedule() == settings.checks)
             };
+
             let mut commands = Vec::new();
             if !is_registered {
                 commands.push(Command::Node {
@@ -505,6 +518,7 @@ impl MessageLog {
                     tracing::debug!(%error, "cannot register this node in the queue's log yet; will retry");
                 }
             }
+
             sleep(if is_registered {
                 EXPIRY_INTERVAL
             } else {

@@ -16,10 +16,12 @@ pub(super) async fn offset_at_time(
         let queue = state.topic(topic).and_then(|topic| topic.queue(queue_id));
         queue.map_or((0, 0), |queue| (queue.first_offset(), queue.next_offset()))
     };
+
     let (mut low, mut high) = bounds();
     let Ok(from_ms) = u64::try_from(from_ms) else {
         return Ok(high);
     };
+
     // Delayed and transactional messages enter the queue later than they were stored. Limit the
     // search to the first one that entered at or after `from_ms`. Earlier ones were stored before
     // `from_ms`, so they do not mislead the binary search.
@@ -28,6 +30,7 @@ pub(super) async fn offset_at_time(
         .lock()
         .first_late_since(&topic.into(), queue_id, from_ms);
     high = first_late.map_or(high, |first_late| first_late.clamp(low, high));
+
     while low < high {
         let middle = low + (high - low) / 2;
         match messages.stored_ms_at(topic, queue_id, middle).await? {
@@ -35,6 +38,7 @@ pub(super) async fn offset_at_time(
             _ => low = (middle + 1).max(bounds().0.min(high)),
         }
     }
+
     Ok(low)
 }
 
@@ -77,6 +81,7 @@ pub(super) async fn plan_reset(
             .map(|topic| topic.queues().count() as u32)
     };
     let queues = queues.ok_or_else(|| Rejection::NoTopic(topic.clone()))?;
+
     let mut offsets = Vec::new();
     for queue in
         (0..queues).filter(|queue| only_queue.is_none_or(|only_queue| only_queue == *queue))

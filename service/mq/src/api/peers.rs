@@ -41,6 +41,7 @@ impl MessageLog {
             .into_iter()
             .filter(|(node, _)| is_other(node))
             .collect();
+
         let unreachable = self.0.unreachable_peers.0.lock();
         let unreachable = unreachable.unwrap_or_else(PoisonError::into_inner);
         nodes.sort_by_key(|(_, addresses)| unreachable.contains(&addresses.broker));
@@ -81,6 +82,7 @@ impl MessageLog {
                 let host = self.0.store_host.lock();
                 *host.unwrap_or_else(PoisonError::into_inner) = first;
             }
+
             let others = self.other_members();
             for (_, addresses) in &others {
                 let is_reachable = accepts_clients(&addresses.broker).await;
@@ -92,6 +94,7 @@ impl MessageLog {
                     unreachable.insert(addresses.broker.clone())
                 };
             }
+
             let is_alone = self.settings().members.borrow().len() < 2;
             sleep(if is_alone {
                 PROBE_INTERVAL * 10

@@ -102,6 +102,7 @@ impl MessageLog {
         } else {
             self.store_messages(&topic, messages, log).await
         };
+
         match &result {
             Ok(_) => self.count_received(&topic, count, bytes, started),
             Err(ChangeError::Refused(Rejection::DiskFull)) => {
@@ -119,6 +120,7 @@ impl MessageLog {
         let config = &topic
             .ok_or_else(|| Rejection::NoTopic(name.clone()))?
             .config;
+
         Ok(TopicWriteSettings {
             write_queues: config.write_queues,
             open_queues: if state.has_version_4() {
@@ -143,6 +145,7 @@ impl MessageLog {
         if destination.write_queues == 0 {
             return Err(Rejection::NotWritable(name.clone()));
         }
+
         for queue in messages
             .iter_mut()
             .filter_map(|message| message.queue.as_mut())
@@ -201,6 +204,7 @@ impl MessageLog {
             .into_iter()
             .map(|put| Command::Put(Arc::new(put)))
             .collect();
+
         let results = if is_early {
             match self.0.host.submit_early(commands, SUBMIT_TIMEOUT).await {
                 Ok(EarlyResult::Accepted(outcome)) => {
@@ -217,6 +221,7 @@ impl MessageLog {
         } else {
             log.submit_all(commands).await?
         };
+
         let results = results.into_iter().map(|result| match result {
             CommandResult::Stored(stored) => Ok(SendResult {
                 queue: stored.queue,

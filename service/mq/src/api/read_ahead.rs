@@ -52,6 +52,7 @@ impl MessageLog {
         else {
             return false;
         };
+
         let group = state.group(&pop.group);
         rotated_queues(&state, pop).any(|number| {
             let progress = group.and_then(|group| group.progress(&pop.topic, number));
@@ -163,6 +164,7 @@ impl MessageLog {
             let progress = state.group(&pop.group)?.progress(topic, number)?;
             Some(progress.upcoming_positions(queue, now_ms))
         });
+
         let is_sealed = |position: &Position| {
             matches!(state.locate(*position), Some(MessageLocation::Segment(..)))
         };

@@ -68,6 +68,7 @@ impl MessageLog {
             .filter(|(_, node_addresses)| self.is_reachable(node_addresses))
             .count()
             + 1;
+
         let brokers = (1..=self.settings().retry_brokers).map(|number| Broker {
             name: format!("{}-{number}", self.settings().broker_name),
             cluster: self.settings().cluster.clone(),
@@ -107,11 +108,13 @@ impl MessageLog {
             let Some(queues) = log.own_queues(name).await else {
                 continue;
             };
+
             let broker = log.broker_entry();
             let is_writable = queues.perm & WRITABLE != 0
                 && queues.write > 0
                 && !self.federation().read_only_brokers().contains(&broker.name);
             route.add(broker, queues);
+
             if is_shared {
                 let nodes = log
                     .other_members()
@@ -122,6 +125,7 @@ impl MessageLog {
                     nodes.map(|node_addresses| (node_addresses.broker, node_addresses.grpc)),
                 );
             }
+
             if is_writable && !is_shared && !name.starts_with('%') {
                 // Each name has all queues, so that they stay evenly used. It also lists the read
                 // queues, because a producer that creates the topic uses their number.
@@ -134,18 +138,21 @@ impl MessageLog {
                 }
             }
         }
+
         let read_only = self.federation().read_only_brokers();
         for (broker, _, _, perm) in &mut route.queues {
             if read_only.contains(broker) {
                 *perm &= !WRITABLE;
             }
         }
+
         if is_shared {
             route.queues.sort();
             route
                 .brokers
                 .sort_by(|left, right| left.name.cmp(&right.name));
         }
+
         (!route.queues.is_empty()).then_some(route)
     }
 
@@ -185,6 +192,7 @@ impl MessageLog {
         if let Some(topic) = state.topic(name) {
             return Some(topic.config.clone());
         }
+
         // Report a route for a retry topic that does not exist yet. A client queries it before its
         // heartbeat has created the group, and does not query again for 30 s.
         let is_retry = name.starts_with("%RETRY%");

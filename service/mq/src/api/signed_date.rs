@@ -39,6 +39,7 @@ mod tests {
     fn signed_dates_are_checked_for_recency_in_every_format() {
         let now = "2026-07-01T12:00:00Z".parse().unwrap();
         let berlin = TimeZone::get("Europe/Berlin").unwrap();
+
         for (date, in_any_zone, in_berlin) in [
             ("20260701T120000Z", true, true),
             ("20260701T114500Z", true, true),

@@ -25,6 +25,7 @@ pub(super) fn parse_federation_settings(table: &Config) -> Result<Federation, Co
         0,
         86_400_000,
     )?;
+
     let mut register_with = table.register_with.clone();
     register_with.sort();
     register_with.dedup();
@@ -33,12 +34,14 @@ pub(super) fn parse_federation_settings(table: &Config) -> Result<Federation, Co
             "mq.register_with: invalid address {address:?}; write each name server as HOST:PORT"
         )));
     }
+
     let keys = read_password_file("mq.register_key_file", table.register_key_file.as_deref())?;
     if keys.0.len() > 1 {
         let message =
             "mq.register_key_file: the file must have one line, with a key and its secret";
         return Err(ConfigError(message.to_owned()));
     }
+
     let accept_from = AllowList::parse(&table.accept_brokers_from)
         .map_err(|error| ConfigError(format!("mq.accept_brokers_from: {error}")))?;
     let has_keys = table.login || table.users_file.is_some();
@@ -48,6 +51,7 @@ pub(super) fn parse_federation_settings(table: &Config) -> Result<Federation, Co
                    give them an admin access key";
         return Err(ConfigError(message.to_owned()));
     }
+
     Ok(Federation {
         register_with,
         access_key: keys.0.into_iter().next(),
@@ -78,6 +82,7 @@ pub(super) fn collect_federation_metrics(logs: &[MessageLog], readings: &Reading
     let Some(federation) = logs.first().map(MessageLog::federation) else {
         return;
     };
+
     let gauges = [
         (
             "diwan_mq_registered_brokers",
@@ -91,6 +96,7 @@ pub(super) fn collect_federation_metrics(logs: &[MessageLog], readings: &Reading
         ),
     ];
     readings.add_all("", gauges);
+
     for (reason, count) in federation.rejection_counts() {
         readings.add(
             "diwan_mq_registrations_rejected_total",
@@ -99,6 +105,7 @@ pub(super) fn collect_federation_metrics(logs: &[MessageLog], readings: &Reading
             count as f64,
         );
     }
+
     for (reason, count) in federation.failure_counts() {
         readings.add(
             "diwan_mq_registration_failures_total",

@@ -22,6 +22,7 @@ pub(crate) async fn collect_readings(logs: &[MessageLog], readings: &Readings) {
     let total = |value_of: fn(&Totals) -> u64| sum(&|log| value_of(log.state().lock().totals()));
     let traffic = |kind: usize| sum(&|log| log.traffic_totals()[kind]);
     let clients = |kind: usize| sum(&|log| log.client_counts()[kind] as u64);
+
     let figures = [
         (
             "rocketmq_messages_in_total",
@@ -204,6 +205,7 @@ pub(crate) async fn collect_readings(logs: &[MessageLog], readings: &Readings) {
         ),
     ];
     readings.add_all("", figures);
+
     let mut errors = BTreeMap::<&str, u64>::new();
     for (kind, count) in logs
         .iter()
@@ -220,7 +222,9 @@ pub(crate) async fn collect_readings(logs: &[MessageLog], readings: &Readings) {
             count as f64,
         );
     }
+
     collect_topic_readings(logs, readings);
+
     let mut lags = BTreeMap::<(Name, Name), Lag>::new();
     for log in logs {
         for (key, lag) in log.lags().await {
@@ -231,6 +235,7 @@ pub(crate) async fn collect_readings(logs: &[MessageLog], readings: &Readings) {
             sum.queueing_ms = sum.queueing_ms.max(lag.queueing_ms);
         }
     }
+
     let gauges: [(&str, &str, LagExtractor); 5] = [
         (
             "rocketmq_consumer_lag_messages",
@@ -258,6 +263,7 @@ pub(crate) async fn collect_readings(logs: &[MessageLog], readings: &Readings) {
             |lag| lag.queueing_ms,
         ),
     ];
+
     for (name, help, value_of) in gauges {
         for ((group, topic), lag) in &lags {
             let labels = [("consumer_group", &**group), ("topic", &**topic)];
@@ -278,6 +284,7 @@ fn collect_topic_readings(logs: &[MessageLog], readings: &Readings) {
             }
         }
     }
+
     let mut totals = Vec::from_iter(totals);
     totals.sort_by_key(|(_, messages)| std::cmp::Reverse(*messages));
     for (topic, messages) in totals.iter().take(TOPICS_MAX) {

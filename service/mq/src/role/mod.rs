@@ -169,6 +169,7 @@ fn read_role(text: &str) -> Result<Box<dyn Role>, ConfigError> {
             )));
         }
     }
+
     check_in_range("mq.logs", table.logs.into(), 1, LOG_NAMES.len() as u64)?;
     check_in_range("mq.retry_brokers", table.retry_brokers.into(), 0, 8)?;
     check_in_range("mq.keep_hours", table.keep_hours, 1, 24 * 36_500)?;
@@ -192,6 +193,7 @@ fn read_role(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     for (key, ms) in checks {
         check_in_range(key, ms, 100, 86_400_000)?;
     }
+
     let users = read_password_file("mq.users_file", table.users_file.as_deref())?;
     let users =
         Users::new(users.0).map_err(|error| ConfigError(format!("mq.users_file: {error}")))?;
@@ -206,11 +208,14 @@ fn read_role(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     } else {
         users
     };
+
     let delay_levels = table.delay_levels.parse();
     let delay_levels =
         delay_levels.map_err(|error| ConfigError(format!("mq.delay_levels: {error}")))?;
+
     let tier = table.tier.as_deref().map(str::parse).transpose();
     let tier = tier.map_err(|error| ConfigError(format!("mq.tier: {error}")))?;
+
     Ok(Box::new(QueueRole {
         federation: federation::parse_federation_settings(&table)?,
         tier,
@@ -238,6 +243,7 @@ impl Role for QueueRole {
         let names = LOG_NAMES[..self.table.logs.into()].iter();
         let logs = names.map(|name| storage.log(name, Broker::default()));
         let (specs, logs): (_, Vec<_>) = logs.collect::<Result<_, _>>()?;
+
         Ok(Prepared::new(specs, async move |node| {
             let unserved = LOG_NAMES.get(usize::from(self.table.logs));
             if let Some(log) = unserved.filter(|log| node.cluster.has_stored(log)) {
@@ -247,15 +253,18 @@ impl Role for QueueRole {
                 );
                 return Err(ConfigError(message).into());
             }
+
             if self.table.login {
                 tokio::spawn(sync_access_keys(node.users.clone(), self.users.clone()));
             }
+
             let mut started_logs = Vec::new();
             for (number, log) in (0..).zip(logs) {
                 let group = log.name;
                 let options = log.open(&node).await?;
                 started_logs.push(self.start_log(&node, (number, group), options).await?);
             }
+
             MessageLog::link_logs(&started_logs);
             self.listen(&node, &started_logs)?;
             started_logs
@@ -308,11 +317,13 @@ impl QueueRole {
             .entries(group)
             .await
             .ok_or_else(log_not_found)?;
+
         let advertise = |addr| {
             let first = node.advertised("mq", addr, table.advertise.as_deref());
             advertised_address_of_log(first, number)
         };
         let members = node.watch_members(group).await;
+
         let settings = Settings {
             number,
             name_server: (number == 0).then_some(table.name_server),
@@ -350,6 +361,7 @@ impl QueueRole {
             },
             users: self.users.clone(),
         };
+
         let tier = self
             .tier
             .as_ref()
@@ -358,6 +370,7 @@ impl QueueRole {
             .transpose()
             .map_err(RoleError::io("cannot use mq.tier"))?;
         let tier = tier.map(|bucket| Arc::new(bucket) as Arc<dyn Tier>);
+
         let messages = MessageLog::start(options, settings, log, tier);
         messages.set_change_callback(
             node.ports
@@ -373,15 +386,18 @@ impl QueueRole {
             broker: node.ports.policy("mq.broker"),
             grpc: node.ports.policy("mq.grpc"),
         };
+
         let listen = |log: &MessageLog| {
             log.listen_with(policies.clone()).map_err(RoleError::io(
                 "cannot start the message queue's worker threads",
             ))
         };
+
         let results: Vec<_> = logs.iter().map(listen).collect::<Result<_, _>>()?;
         for (port, results) in table.ports().into_iter().zip(results.into_iter().flatten()) {
             node.ports.served("message queue", port, results)?;
         }
+
         tracing::info!(name_server = %table.name_server, broker = %table.broker, grpc = %table.grpc, "message queue listening");
         Ok(())
     }
@@ -410,6 +426,7 @@ fn self_signed_tls() -> Result<ServerTls, RoleError> {
             error.to_string(),
         ))
     };
+
     let generated = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]);
     let generated = generated.map_err(|error| tls_error(&error))?;
     let pem = Pem {

@@ -75,6 +75,7 @@ impl FileSource {
             }
             Self::Tiered(tier, object) => tier.read(object, range)?,
         };
+
         if bytes.len() == length {
             Ok(bytes)
         } else {
@@ -235,9 +236,11 @@ impl SegmentFile {
         access: Access,
     ) -> Result<Vec<R>, SegmentError> {
         let mut found = Vec::new();
+
         for number in (0..table.first_keys.partition_point(|first| *first <= key)).rev() {
             let page = self.load_chunk(table.page_extent::<R>(number as u32), access)?;
             let row = |index: usize| R::read(&page[index * R::BYTES..][..R::BYTES]);
+
             let (mut low, mut high) = (0, page.len() / R::BYTES);
             while low < high {
                 let middle = low.midpoint(high);
@@ -247,6 +250,7 @@ impl SegmentFile {
                     high = middle;
                 }
             }
+
             let equal_rows = (0..low)
                 .rev()
                 .map(row)
@@ -256,6 +260,7 @@ impl SegmentFile {
                 break;
             }
         }
+
         Ok(found)
     }
 
@@ -276,6 +281,7 @@ impl SegmentFile {
             };
             Some(row(offsets.start)?..row(offsets.end)?)
         });
+
         let rows = rows.ok_or_else(|| self.corruption_error("it lacks records of a queue"))?;
         self.read_rows(&self.directory.records, rows, access)
     }

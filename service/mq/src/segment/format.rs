@@ -211,12 +211,15 @@ pub(crate) fn fuzz_file(data: &[u8]) {
             assert_eq!(encoded, bytes);
         }
     }
+
     assert_row_round_trips::<IndexRecord>(data);
     assert_row_round_trips::<Placement>(data);
     assert_row_round_trips::<KeyRow>(data);
+
     let footer = &data[data.len().saturating_sub(FOOTER_BYTES as usize)..];
     let directory = directory_extent(data.len() as u64, footer);
     assert!(directory.is_none_or(|(offset, bytes)| offset + u64::from(bytes) < data.len() as u64));
+
     if let Ok(directory) = serde_json::from_slice::<Directory>(data) {
         for number in [0, 1, PAGE_ROWS, NONE] {
             let _ = directory.run_and_offset_of_row(number);

@@ -203,6 +203,7 @@ impl SegmentFile {
                 }),
             }
         }
+
         Ok(requests)
     }
 

@@ -47,6 +47,7 @@ impl SegmentStore {
             let Some(placement) = stored_placement(file, origin, access)? else {
                 return Ok(None);
             };
+
             let block = file.read_block(&placement, access)?;
             let message = StoredMessage::read(&block, placement.offset_in_block as usize);
             let message = message.ok_or_else(|| file.corruption_error("invalid message"))?;
@@ -109,6 +110,7 @@ impl IndexReader<'_> {
         let Some(PositionTarget::Entry { index, .. }) = origin else {
             return Ok(None);
         };
+
         let is_wanted = |it: &QueuedMessage| topic.is_none_or(|name| name == &*it.topic);
         let origin_segment = self
             .state
@@ -119,6 +121,7 @@ impl IndexReader<'_> {
         {
             return Ok(Some(found).filter(is_wanted));
         }
+
         let mut later_segments = BTreeSet::new();
         for topic in selected_topics(self.state, topic) {
             for (number, queue) in topic.queues() {
@@ -130,6 +133,7 @@ impl IndexReader<'_> {
                         position,
                     }));
                 }
+
                 let runs = origin_segment.into_iter().flat_map(|origin_segment| {
                     let runs = queue
                         .runs()
@@ -143,6 +147,7 @@ impl IndexReader<'_> {
                 later_segments.extend(runs.map(|run| run.segment));
             }
         }
+
         for segment in later_segments
             .into_iter()
             .filter_map(|it| self.state.segment_containing(it))
@@ -151,6 +156,7 @@ impl IndexReader<'_> {
                 return Ok(Some(found).filter(is_wanted));
             }
         }
+
         Ok(None)
     }
 
@@ -171,6 +177,7 @@ impl IndexReader<'_> {
                 Ok(run.map(|(run, offset)| (run.topic.clone(), run.queue, offset)))
             })?,
         };
+
         Ok(found.and_then(|(topic, queue, offset)| {
             let run = self.state.topic(&topic)?.queue(queue)?.run_at(offset)?;
             (run.segment == segment.last).then_some(QueuedMessage {

@@ -56,6 +56,7 @@ impl IndexReader<'_> {
             }
             candidates.extend(page);
         }
+
         candidates.truncate(count);
         Ok(candidates)
     }

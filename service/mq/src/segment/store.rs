@@ -117,6 +117,7 @@ impl SegmentStore {
                 } else if is_local == [false; 2] || self.delete_copy(segment).is_err() {
                     return Err(error);
                 }
+
                 tracing::warn!(%error, "deleted the local copy; reading from object storage");
                 self.errors.add(&error);
                 attempt()
@@ -139,6 +140,7 @@ impl SegmentStore {
         } else if access == Access::Cached {
             return Err(SegmentError::NotCached);
         }
+
         let name = segment.name();
         let io_error = |error| SegmentError::from_io(&name, error);
         let rename_lock = self
@@ -149,6 +151,7 @@ impl SegmentStore {
             io::ErrorKind::NotFound => File::open(self.file_path(TIERED_PREFIX, segment)),
             _ => Err(error),
         });
+
         let (source, bytes, _names) = match (local, segment.object) {
             (Ok(file), _) => {
                 let bytes = file.metadata().map_err(io_error)?.len();
@@ -163,6 +166,7 @@ impl SegmentStore {
                 (source, object.bytes, None)
             }
         };
+
         let file = Arc::new(SegmentFile::open(name, source, bytes, self.chunks.clone())?);
         let bytes = file.memory_bytes().max(FILE_BYTES_MIN);
         self.files.add(cache_key(segment), file.clone(), bytes);
@@ -222,6 +226,7 @@ impl SegmentStore {
         if self.has_file(segment) {
             return File::open(&self.directory)?.sync_all();
         }
+
         let write = |file| {
             let mut writer =
                 SegmentWriter::new(segment.name(), RetainedSelection::new(runs, retained), file);
@@ -237,6 +242,7 @@ impl SegmentStore {
             }
             writer.finish(segment.first)
         };
+
         // The file may have arrived with a snapshot in the meantime, and that one must stay.
         self.create_durably(".sealing", write, |path| {
             if self.has_file(segment) {
@@ -270,6 +276,7 @@ impl SegmentStore {
         bytes_max: u64,
     ) -> io::Result<bool> {
         let old_file = self.open_segment(segment, Access::Blocking)?;
+
         let selection = RetainedSelection::new(&old_file.all_records()?, retained);
         let mut placements = old_file.all_placements()?;
         placements.retain(|placement| {
@@ -279,9 +286,11 @@ impl SegmentStore {
             .iter()
             .map(|placement| u64::from(placement.bytes))
             .sum();
+
         if !old_file.is_local() || bytes > bytes_max || bytes >= old_file.directory.message_bytes {
             return Ok(false);
         }
+
         let write = |file| {
             let mut writer = SegmentWriter::new(segment.name(), selection, file);
             for placement in placements {
@@ -292,6 +301,7 @@ impl SegmentStore {
             }
             writer.finish(segment.first)
         };
+
         let replace = |path: &Path| fs::rename(path, self.file_path("", segment));
         self.create_durably(".rewriting", write, |path| {
             self.modify_files(cache_key(segment), || replace(path))
@@ -347,6 +357,7 @@ impl SegmentStore {
         if !self.directory.exists() {
             return Ok(sizes);
         }
+
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
             let Some(key) = entry.file_name().to_str().and_then(parse_file_name) else {
@@ -359,6 +370,7 @@ impl SegmentStore {
                 self.modify_files(key, || ignore_missing(fs::remove_file(entry.path())))?;
             }
         }
+
         Ok(sizes)
     }
 }

@@ -43,10 +43,12 @@ impl<'a> RetainedSelection<'a> {
             let first = retained.queues.get(&(run.topic.clone(), run.queue));
             let first = first.map_or(end, |first| (*first).clamp(run.start, end));
             let (deleted, kept) = run.records.split_at((first - run.start) as usize);
+
             let row = records.len() as u32;
             rows.extend(deleted.iter().map(|record| (record.place, NONE)));
             rows.extend(kept.iter().map(|record| record.place).zip(row..));
             records.extend_from_slice(kept);
+
             if !kept.is_empty() {
                 runs.push(StoredRun {
                     topic: run.topic.clone(),
@@ -56,6 +58,7 @@ impl<'a> RetainedSelection<'a> {
                 });
             }
         }
+
         rows.sort();
         Self {
             retained,
@@ -109,6 +112,7 @@ impl<W: Write> ChecksummedOutput<W> {
             rows: rows.len() as u32,
             first_keys: Vec::new(),
         };
+
         let mut bytes = Vec::new();
         for page in rows.chunks(PAGE_ROWS as usize) {
             table.first_keys.extend(page[0].sort_key());
@@ -163,6 +167,7 @@ impl<'a, W: Write> SegmentWriter<'a, W> {
         let Some(record) = self.selection.row_if_kept(position) else {
             return Ok(());
         };
+
         let checksums = part_checksums(part).filter(|checksum| *checksum != 0);
         self.keys
             .extend(checksums.map(|checksum| KeyRow(checksum, position)));
@@ -174,6 +179,7 @@ impl<'a, W: Write> SegmentWriter<'a, W> {
             offset_in_block: 0,
             bytes: part.len() as u32,
         };
+
         if self.window_bytes.len() + part.len() > WINDOW_BYTES {
             self.write_window()?;
         }
@@ -198,6 +204,7 @@ impl<'a, W: Write> SegmentWriter<'a, W> {
                 block.clear();
             }
         }
+
         self.directory.message_bytes += self.window_bytes.len() as u64;
         self.window_bytes.clear();
         Ok(())
@@ -207,6 +214,7 @@ impl<'a, W: Write> SegmentWriter<'a, W> {
     /// a message of a run was not added, because the file would then lose it.
     pub(super) fn finish(mut self, first_entry: u64) -> io::Result<W> {
         self.write_window()?;
+
         let start = Position::entry(first_entry, 0);
         for (record, row) in self.selection.records.iter().zip(0..) {
             if record.place < start {
@@ -220,6 +228,7 @@ impl<'a, W: Write> SegmentWriter<'a, W> {
                 });
             }
         }
+
         let placed = self
             .placements
             .iter()
@@ -230,6 +239,7 @@ impl<'a, W: Write> SegmentWriter<'a, W> {
                 "{missing} of its messages are not in the log"
             )));
         }
+
         self.placements
             .sort_unstable_by_key(|placement| placement.position);
         self.keys.sort_unstable();
@@ -241,6 +251,7 @@ impl<'a, W: Write> SegmentWriter<'a, W> {
             keys: self.out.write_table(&self.keys)?,
             ..self.directory
         })?;
+
         let (_, bytes) = self.out.write_chunk(&directory)?;
         self.out.write_raw(&bytes.to_le_bytes())?;
         self.out.write_raw(&MAGIC)?;

@@ -51,6 +51,7 @@ impl Broker {
                     progress: Some(progress),
                 })
             });
+
         let retries = self
             .topic(&retry_topic(&group.config.name))
             .and_then(|topic| {
@@ -65,6 +66,7 @@ impl Broker {
                     progress: None,
                 })
             });
+
         with_progress.chain(retries)
     }
 }

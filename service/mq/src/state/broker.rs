@@ -403,6 +403,7 @@ impl Service for Broker {
             Command::Clock { epoch, wall_ms } if epoch == context.epoch => Some(wall_ms),
             _ => None,
         };
+
         let now_ms = self.update_clock(context, reported_ms);
         let now = self.dual_clock_time(now_ms);
         self.record_time_mark(context.index, now_ms);
@@ -429,9 +430,11 @@ impl Service for Broker {
                 let Some(progress) = self.group_mut(&group) else {
                     return too_many_groups();
                 };
+
                 for (topic, queue, offset) in offsets {
                     progress.progress_mut(&topic, queue).reset(offset);
                 }
+
                 output.event(Event::Reset(group));
                 CommandResult::Done
             }
@@ -457,6 +460,7 @@ impl Service for Broker {
                 let Some(group) = self.group_mut(&group) else {
                     return too_many_groups();
                 };
+
                 queues.retain(|(topic, queue)| {
                     group
                         .progress_mut(topic, *queue)
@@ -500,6 +504,7 @@ impl Service for Broker {
                 self.head.receipts += 1;
                 let next = self.head.receipts;
                 let until = now.after(ms);
+
                 let Some(group) = self.groups.get_mut(&receipt.group) else {
                     return CommandResult::Refused(Rejection::NoGroup(receipt.group));
                 };
@@ -524,11 +529,13 @@ impl Service for Broker {
                 // from the log's, so search a window around it.
                 let from = due_ms.saturating_sub(RECALL_WINDOW_MS);
                 let to = due_ms.saturating_add(RECALL_WINDOW_MS);
+
                 let recalled_key = timed
                     .iter_from((from, Position(0)))
                     .take_while(|((due_ms, _), _)| *due_ms < to)
                     .find(|(_, waiter)| waiter.topic == topic && waiter.id == id)
                     .map(|(key, _)| *key);
+
                 match recalled_key {
                     Some(key) => {
                         timed.remove(&key);

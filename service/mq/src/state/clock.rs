@@ -71,13 +71,16 @@ impl Broker {
         // in the state.
         let last_mark_ms = self.head.marks.back().map_or(0, |(ms, _)| *ms);
         let latest_ms = self.head.clock.last_ms.max(last_mark_ms);
+
         self.head.clock.update(context, reported_ms);
         let now_ms = self.head.clock.offset.wall_ms(context.now);
+
         if self.has_version_4() {
             // The stored deadlines stay valid, because the clock continues from the latest time.
             let start = WallOffset::between(context.now, latest_ms.max(now_ms));
             self.head.clock.timeout_offset.get_or_insert(start);
         }
+
         if context.wall.is_some() && latest_ms > now_ms + STEP_MS_MIN {
             self.handle_clock_set_back(context.index, now_ms, latest_ms - now_ms);
         }
@@ -112,10 +115,12 @@ impl Broker {
         let marks = &mut self.head.marks;
         let past_count = marks.partition_point(|(ms, _)| *ms <= now_ms);
         let first_suspect = past_count.checked_sub(1).map_or(0, |last| marks[last].1);
+
         marks.truncate(past_count + 1);
         if let Some((ms, _)) = marks.get_mut(past_count) {
             *ms = now_ms;
         }
+
         self.head.late.clamp_to_now(now_ms);
         self.head.timer_corrections.push_back(TimerCorrection {
             next: (0, Position(0)),
@@ -133,6 +138,7 @@ impl Broker {
         let Some(correction) = self.head.timer_corrections.front_mut() else {
             return;
         };
+
         let timed = &mut self.waiting.timed;
         let mut remaining = timed.iter_from(correction.next);
         let batch = remaining.by_ref().take(CORRECTION_BATCH);
@@ -141,12 +147,14 @@ impl Broker {
             .map(|(key, _)| (*key, correction.error_ms(key.1)))
             .filter(|(_, error_ms)| *error_ms > STEP_MS_MIN)
             .collect();
+
         if let Some((next, _)) = remaining.next() {
             correction.next = *next;
         } else {
             self.head.timer_corrections.pop_front();
         }
         drop(remaining);
+
         for ((due_ms, position), error_ms) in moves {
             if let Some(waiter) = timed.remove(&(due_ms, position)) {
                 timed.insert((due_ms.saturating_sub(error_ms), position), waiter);

@@ -29,12 +29,14 @@ impl Broker {
         if config.read_queues.max(config.write_queues) > QUEUES_MAX {
             return CommandResult::Refused(Rejection::TooMany("queues".into()));
         }
+
         let is_full = self.topics.len() >= TOPICS_OR_GROUPS_MAX;
         match self.topics.get_mut(&config.name) {
             Some(topic) if replace => {
                 let topic = Arc::make_mut(topic);
                 let (name, previous_read_queues) = (config.name.clone(), topic.config.read_queues);
                 let previous_queue_count = topic.queues.len();
+
                 topic.config = config;
                 topic.add_missing_queues();
                 if topic.config.read_queues > previous_read_queues
@@ -52,6 +54,7 @@ impl Broker {
                 self.topics.insert(name, Arc::new(Topic::new(config)));
             }
         }
+
         CommandResult::Done
     }
 
@@ -98,6 +101,7 @@ impl Broker {
                 self.groups.insert(name, Arc::new(group));
             }
         }
+
         CommandResult::Done
     }
 
@@ -156,6 +160,7 @@ impl Broker {
         let Some(topic) = self.topics.remove(name) else {
             return CommandResult::Refused(Rejection::NoTopic(name.clone()));
         };
+
         self.head.late.drop_topic(name);
         self.drop_offsets_of_deleted_groups(name);
         let copies = &mut self.copies;
@@ -163,11 +168,13 @@ impl Broker {
             let mut queue = queue.clone();
             queue.trim(u64::MAX, |number| drop(copies.remove(&number)));
         }
+
         if let Some(ends) = &mut self.head.restored_ends {
             for (number, _) in topic.queues() {
                 ends.remove(&(name.clone(), number));
             }
         }
+
         for group in
             self.matching_group_names(|group| group.all_progress().any(|(topic, ..)| topic == name))
         {
@@ -175,6 +182,7 @@ impl Broker {
                 group.progress.retain(|(topic, _), _| topic != name);
             }
         }
+
         CommandResult::Done
     }
 

@@ -31,12 +31,14 @@ impl Broker {
                 }
             }
         }
+
         let Some(group) = self.group_mut(name) else {
             return too_many_groups();
         };
         for (topic, queue, offset) in &offsets {
             group.progress_mut(topic, *queue).commit_offset(*offset);
         }
+
         // Only the owning group reads a retry topic, so consumed retries can be deleted
         // immediately.
         for (topic, queue, offset) in offsets {
@@ -72,27 +74,32 @@ impl Broker {
         let Some(topic) = self.topics.get(&pop.topic).cloned() else {
             return CommandResult::Refused(Rejection::NoTopic(pop.topic.clone()));
         };
+
         let retries = retry_topic(&pop.group);
         let retry_source = self
             .topics
             .get(&retries)
             .filter(|_| self.pops_retries(&pop.group))
             .cloned();
+
         let queue_count = topic.config.read_queues.max(1);
         let copies = self.copies.clone();
         let retry_count = |position: Position| match position.target() {
             PositionTarget::Copy(number) => copies.get(&number).map_or(0, |copy| copy.times),
             PositionTarget::Entry { .. } => 0,
         };
+
         let (now, has_version_3) = (self.dual_clock_time(now_ms), self.has_version_3());
         let mut popped = PopAccumulator {
             receipts: self.head.receipts,
             ..PopAccumulator::default()
         };
+
         let Some(group) = self.group_mut(&pop.group) else {
             return too_many_groups();
         };
         group.popped_ms = now.timeout_ms;
+
         if let Some(queue) = retry_source.as_ref().and_then(|topic| topic.queue(0))
             && pop.topic != retries
         {
@@ -108,6 +115,7 @@ impl Broker {
                 .iter_mut()
                 .for_each(|delivery| delivery.is_retry = true);
         }
+
         let queues = match pop.queue {
             Some(queue) => queue..queue.saturating_add(1),
             // Rotate the starting queue, so that no queue is starved.
@@ -116,6 +124,7 @@ impl Broker {
                 start..start + queue_count
             }
         };
+
         for number in queues {
             let number = if pop.queue.is_some() {
                 number
@@ -125,6 +134,7 @@ impl Broker {
             let Some(queue) = topic.queue(number) else {
                 continue;
             };
+
             // Even when the batch is full, visit queues that are new to the group to record a start
             // offset. Otherwise the group would skip messages that arrive while it is offline.
             let is_new =
@@ -132,15 +142,18 @@ impl Broker {
             if popped.deliveries.len() >= pop.count as usize && !is_new() {
                 continue;
             }
+
             let source = PopSource::new(number, queue, selections);
             group.pop_from_queue(pop, source, &retry_count, now, has_version_3, &mut popped);
         }
+
         self.head.receipts = popped.receipts;
         // Drop the shared clone first. Otherwise the writes below would trigger a copy-on-write.
         drop(copies);
         for record in popped.dead {
             self.move_to_dead_letters(&pop.group, record, now_ms, output);
         }
+
         self.trim_retries(&pop.group);
         CommandResult::Popped(popped.deliveries)
     }
@@ -193,6 +206,7 @@ impl Broker {
             bytes: record.bytes,
             from: None,
         };
+
         self.create_retry_or_dead_letter(back, 1, now_ms, output);
     }
 
@@ -206,6 +220,7 @@ impl Broker {
             .iter()
             .map(|receipt| self.acknowledge_one(receipt, may_repeat));
         let outcomes: Vec<Result<(), Rejection>> = results.collect();
+
         for receipt in receipts {
             if self
                 .groups
@@ -218,6 +233,7 @@ impl Broker {
                 self.trim_retries(&receipt.group);
             }
         }
+
         CommandResult::Each(outcomes)
     }
 
@@ -241,12 +257,14 @@ impl Broker {
         let group = self.groups.get(&receipt.group);
         let progress = group.and_then(|group| group.progress(&receipt.topic, receipt.queue));
         let record = progress.and_then(|progress| progress.record_at(queue?, receipt.offset));
+
         if let Err(rejection) = self.acknowledge_one(&receipt, false) {
             return CommandResult::Refused(rejection);
         }
         if let Some(record) = record {
             self.move_to_dead_letters(&receipt.group, record, now_ms, output);
         }
+
         self.trim_retries(&receipt.group);
         output.event(Event::Arrived(receipt.topic, receipt.queue));
         CommandResult::Done
@@ -267,14 +285,17 @@ impl Broker {
         let Some(queue) = source.as_ref().and_then(|topic| topic.queue(number)) else {
             return CommandResult::Refused(Rejection::NoTopic(topic.clone()));
         };
+
         let timeout_ms = self.timeout_ms(now_ms);
         let Some(group) = self.group_mut(name) else {
             return too_many_groups();
         };
+
         let retries_max = group.config.retries_max;
         let Some(claimed) = group.claim((topic, number, queue), timeout_ms, ms) else {
             return CommandResult::Refused(Rejection::InUse);
         };
+
         drop(source);
         for (record, attempts, until_ms) in claimed.unacknowledged {
             let back = SendBack {
@@ -289,6 +310,7 @@ impl Broker {
             };
             self.create_retry_or_dead_letter(back, attempts, now_ms, output);
         }
+
         self.trim_retries(name);
         CommandResult::Claimed(claimed.from)
     }

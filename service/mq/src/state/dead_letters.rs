@@ -32,6 +32,7 @@ impl Broker {
         let Some(queue) = self.topic(&name).and_then(|topic| topic.queue(0)) else {
             return CommandResult::Each(Vec::new());
         };
+
         let (first, mut moved_count) = (queue.first_offset(), 0);
         for (_, record) in queue.unsealed_from(0).take(SELECTABLE_MAX) {
             if selected.is_empty() {
@@ -43,7 +44,10 @@ impl Broker {
                 kept.push((record, self.origin_entry_index(record.place)));
             }
         }
+
+        // Only the letters before the last removed one have to move.
         kept.truncate(moved_count);
+
         for record in removed.iter().filter(|_| resends) {
             let copy = match record.place.target() {
                 PositionTarget::Copy(number) => self.copy_by_number(number),
@@ -61,6 +65,7 @@ impl Broker {
             };
             self.create_retry_or_dead_letter(back, 1, now_ms, output);
         }
+
         // Gather the removed letters at the start of the queue, where trimming releases them.
         let reordered = removed.iter().map(|record| (*record, u64::MAX)).chain(kept);
         if let Some(topic) = self.topics.get_mut(&name) {
@@ -69,6 +74,7 @@ impl Broker {
                 queue.replace(offset, record, oldest);
             }
         }
+
         self.trim_queue(&name, 0, first + removed.len() as u64);
         CommandResult::Each(vec![Ok(()); removed.len()])
     }

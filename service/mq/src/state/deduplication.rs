@@ -131,11 +131,13 @@ impl DeduplicationWindow {
             offset: stored.offset,
             position: stored.place,
         });
+
         while let Some((number, oldest)) = self.ring.oldest() {
             let is_expired = oldest.since_ms + WINDOW_MS < now_ms;
             if !is_expired && self.len() <= WINDOW_MESSAGES_MAX {
                 break;
             }
+
             self.evicted_early += u64::from(!is_expired);
             let hash = self.hasher.hash_one(oldest.id);
             if let Ok(entry) = self
@@ -207,6 +209,7 @@ impl DeduplicationWindow {
             };
             let u64_at =
                 |offset: usize| u64::from(u32_at(offset)) | u64::from(u32_at(offset + 4)) << 32;
+
             let mut id = [0; 16];
             id.copy_from_slice(&encoded[8..24]);
             recent.insert(DeduplicationEntry {
@@ -256,6 +259,7 @@ mod tests {
             id: u128::from(id).to_le_bytes(),
             body_crc: 1,
         };
+
         let mut model = VecDeque::<(u64, u64, u64)>::new();
         for offset in 0..5_000_u64 {
             let (id, now_ms) = (offset * offset % 2_003, offset * 700);
@@ -267,6 +271,7 @@ mod tests {
                 None => model.push_back((now_ms, id, offset)),
             }
             model.retain(|(since_ms, ..)| since_ms + WINDOW_MS >= now_ms);
+
             let stored = StoredLocation {
                 queue: 0,
                 offset,
@@ -275,6 +280,7 @@ mod tests {
             };
             recent.add(&topic, &unique(id), stored, now_ms);
             assert_eq!(recent.len(), model.len());
+
             if offset == 4_000 {
                 let mut bytes = Vec::new();
                 recent.write(&mut bytes).unwrap();

@@ -93,6 +93,7 @@ pub(super) fn encode_commands(commands: &[Command]) -> Vec<u8> {
     for command in commands {
         let start = out.len();
         out.extend([0; PART_HEADER_BYTES]);
+
         out[start] = match command {
             Command::Put(put) => {
                 write_put(put, &mut out);
@@ -104,10 +105,12 @@ pub(super) fn encode_commands(commands: &[Command]) -> Vec<u8> {
                 KIND_JSON
             }
         };
+
         let part_bytes = (out.len() - start - PART_HEADER_BYTES) as u32;
         out[start + 4..start + 8].copy_from_slice(&part_bytes.to_le_bytes());
         out.resize(out.len().next_multiple_of(ALIGNMENT), 0);
     }
+
     out
 }
 
@@ -136,6 +139,7 @@ fn write_put(put: &Put, out: &mut Vec<u8>) {
     let MessageContent::New(message) = &put.content else {
         return;
     };
+
     let (mut flags, due_ms) = match put.due {
         DeliveryTime::Now => (0, 0),
         DeliveryTime::At(ms) => (0, ms),
@@ -143,6 +147,7 @@ fn write_put(put: &Put, out: &mut Vec<u8>) {
     };
     flags |= if put.is_half { FLAG_HALF } else { 0 };
     flags |= if put.unique.is_some() { FLAG_UNIQUE } else { 0 };
+
     out.extend([MESSAGE_FORMAT_VERSION, flags]);
     out.extend((put.topic.len() as u16).to_le_bytes());
     out.extend(put.queue.to_le_bytes());
@@ -155,6 +160,7 @@ fn write_put(put: &Put, out: &mut Vec<u8>) {
     out.extend(message.reconsume_times.to_le_bytes());
     out.extend((put.keys.len() as u16).to_le_bytes());
     out.extend((message.properties.len() as u16).to_le_bytes());
+
     let ip = match message.born_host.ip() {
         IpAddr::V4(ip) => ip.to_ipv6_mapped(),
         IpAddr::V6(ip) => ip,
@@ -162,10 +168,12 @@ fn write_put(put: &Put, out: &mut Vec<u8>) {
     out.extend(ip.octets());
     out.extend(u32::from(message.born_host.port()).to_le_bytes());
     out.extend((message.body.len() as u32).to_le_bytes());
+
     let unique = put.unique.unwrap_or_default();
     out.extend(unique.id);
     out.extend(unique.body_crc.to_le_bytes());
     out.extend(put.check_after_s.to_le_bytes());
+
     out.extend(put.keys.iter().flat_map(|key| key.to_le_bytes()));
     out.extend(put.topic.as_bytes());
     out.extend(message.properties.as_bytes());
@@ -183,10 +191,12 @@ fn message_layout(part: &[u8]) -> Option<MessageLayout> {
     if part.len() < MESSAGE_HEADER_BYTES || part[0] != MESSAGE_FORMAT_VERSION {
         return None;
     }
+
     let keys = usize::from(u16_at(part, 44));
     let topic = MESSAGE_HEADER_BYTES + 4 * keys;
     let properties = topic + usize::from(u16_at(part, 2));
     let body = properties + usize::from(u16_at(part, 46));
+
     let is_whole = body + u32_at(part, 68) as usize == part.len();
     is_whole.then_some(MessageLayout {
         topic,
@@ -210,6 +220,7 @@ fn read_put(part: &[u8], at: usize) -> Option<Command> {
         id: part[72..88].try_into().ok()?,
         body_crc: u32_at(part, 88),
     };
+
     Some(Command::Put(Arc::new(Put {
         topic: std::str::from_utf8(&part[layout.topic..layout.properties])
             .ok()?
@@ -248,6 +259,7 @@ impl StoredMessage {
         let text = |from, to| std::str::from_utf8(&part[from..to]).ok();
         let ip: [u8; 16] = part[48..64].try_into().ok()?;
         let ip = Ipv6Addr::from(ip).to_canonical();
+
         Some(Self {
             topic: text(layout.topic, layout.properties)?.into(),
             queue: u32_at(part, 4),

@@ -156,6 +156,7 @@ impl ConsumerProgress {
         if offset < self.claimed_from {
             return;
         }
+
         self.claimed_from = 0;
         if self.reset.is_none() {
             self.offset = Some(offset);

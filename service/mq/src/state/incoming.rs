@@ -58,6 +58,7 @@ impl Broker {
             self.ensure_group_topic(&waiter.topic, false);
             return self.append_to_queue(waiter, position, now_ms, output);
         };
+
         let topic = Arc::make_mut(topic);
         let queue = if (waiter.queue as usize) < topic.queues.len() {
             waiter.queue
@@ -70,17 +71,20 @@ impl Broker {
             id: waiter.id,
             bytes: waiter.bytes,
         };
+
         let queue_index = &mut topic.queues[queue as usize];
         if queue_index.next_offset() == 0 {
             queue_index.since_ms = now_ms;
         }
         let offset = queue_index.push(record, waiter.oldest);
+
         if waiter.oldest < self.head.index && self.has_version_3() {
             let may_thin = self.has_version_5();
             self.head
                 .late
                 .add(&waiter.topic, queue, offset, now_ms, may_thin);
         }
+
         output.event_once(Event::Arrived(waiter.topic.clone(), queue));
         StoredLocation {
             queue,
@@ -105,12 +109,14 @@ impl Broker {
         else {
             return Err(Rejection::NoTopic(put.topic));
         };
+
         let Some(topic) = self.topics.get(&put.topic) else {
             return Err(Rejection::NoTopic(put.topic));
         };
         if topic.config.perm & WRITABLE == 0 {
             return Err(Rejection::NotWritable(put.topic));
         }
+
         if self.has_version_4() && topic.config.write_queues > 0 {
             // The number of queues may have been lowered since the node chose this one.
             if put.queue >= topic.config.queue_count() {
@@ -124,6 +130,8 @@ impl Broker {
                 queues,
             });
         }
+
+        // A message that was rolled back or recalled may be sent again, so it is not a duplicate.
         if let Some(unique) = &put.unique
             && let Some(stored) = self.recent.find(&put.topic, unique)
             && !self.head.withdrawn.contains(stored.place)
@@ -131,10 +139,12 @@ impl Broker {
             self.head.totals.repeated += 1;
             return Ok(stored);
         }
+
         let pending = self.waiting.timed.len() + self.waiting.halves.len();
         if pending >= PENDING_MESSAGES_MAX && (put.is_half || put.due != DeliveryTime::Now) {
             return Err(Rejection::TooMany("delayed and half messages".into()));
         }
+
         self.head.totals.messages += 1;
         let position = Position::entry(index, entry_offset);
         for key in &put.keys {
@@ -146,6 +156,7 @@ impl Broker {
             };
             self.keys.push(record, u64::MAX);
         }
+
         let waiter = PendingMessage {
             topic: put.topic,
             queue: put.queue,
@@ -162,11 +173,13 @@ impl Broker {
             is_repeated: false,
         };
         let topic = waiter.topic.clone();
+
         let due_ms = match put.due {
             DeliveryTime::Now => 0,
             DeliveryTime::At(ms) => ms,
             DeliveryTime::After(ms) => now_ms.saturating_add(ms),
         };
+
         let stored = if put.is_half {
             self.head.halves += 1;
             let offset = self.head.halves - 1;
@@ -185,6 +198,7 @@ impl Broker {
         } else {
             self.append_to_queue(&waiter, position, now_ms, output)
         };
+
         if let Some(unique) = &put.unique {
             let since_ms = self.deduplication_ms(now_ms);
             self.recent.add(&topic, unique, stored, since_ms);
@@ -233,6 +247,7 @@ impl Broker {
         if self.copies.len() >= COPIES_MAX && !self.has_version_3() {
             return too_many_copies();
         }
+
         let (source, earlier_retries) = match back.place.target() {
             PositionTarget::Entry { .. } => (back.place, 0),
             PositionTarget::Copy(number) => match self.copies.get(&number) {
@@ -240,10 +255,12 @@ impl Broker {
                 None => return CommandResult::Refused(Rejection::OldReceipt),
             },
         };
+
         let times = earlier_retries.saturating_add(new_attempts);
         let after_ms = back.after_ms.filter(|_| times <= back.times_max);
         let is_dead = after_ms.is_none();
         let oldest = self.origin_entry_index(source);
+
         self.head.copies += 1;
         let number = self.head.copies;
         let copy = MessageCopy {
@@ -253,6 +270,7 @@ impl Broker {
             is_dead,
         };
         self.copies.insert(number, copy);
+
         let topic = if is_dead {
             dead_letter_topic(&back.group)
         } else {
@@ -268,6 +286,7 @@ impl Broker {
             bytes: self.recorded_size(back.bytes),
             has_fixed_time: false,
         };
+
         let position = Position::copy(number);
         match after_ms {
             Some(ms) if ms > 0 => {
@@ -281,6 +300,7 @@ impl Broker {
                 self.append_to_queue(&waiter, position, now_ms, output);
             }
         }
+
         CommandResult::Done
     }
 }

@@ -107,6 +107,7 @@ impl Group {
         let (now_ms, until) = (now.timeout_ms, now.after(pop.hide_ms));
         let is_ordered = self.config.is_ordered || pop.is_ordered;
         let retries_max = self.config.retries_max;
+
         let progress = self.progress_mut(&pop.topic, number);
         if progress.claimed_until_ms > now_ms {
             return;
@@ -115,11 +116,13 @@ impl Group {
             progress.offset = Some(reset);
             progress.handed = None;
         }
+
         let start = match progress.offset {
             Some(offset) => offset,
             None if pop.from_first && has_version_3 => queue.first_offset(),
             None => initial_offset(&pop.topic, queue, now.wall_ms),
         };
+
         let pop_state = progress.handed.get_or_insert_with(|| PopState {
             next: start,
             ..PopState::default()
@@ -130,6 +133,7 @@ impl Group {
         pop_state.is_ordered = pop.is_ordered;
         pop_state.forget_before(queue.first_offset());
         source.drop_stale_selection(pop_state);
+
         // The records are taken out while the messages in flight are modified.
         let sealed = std::mem::take(&mut pop_state.sealed);
         let record_at = |offset| {
@@ -138,6 +142,7 @@ impl Group {
                 .or(sealed.get(&offset).copied())
         };
         let capacity = (pop.count as usize).saturating_sub(popped.deliveries.len());
+
         let mut assign = |in_flight: &mut InFlightMessage, offset: u64| {
             let Some(record) = record_at(offset) else {
                 return;
@@ -153,6 +158,7 @@ impl Group {
             } else {
                 0
             };
+
             popped.deliveries.push(Delivery {
                 queue: number,
                 offset,
@@ -163,6 +169,7 @@ impl Group {
                 is_retry: false,
             });
         };
+
         if is_ordered && pop_state.is_repeated_by(pop) {
             // The consumer repeats its attempt because the response was lost, so return the same
             // messages.
@@ -173,6 +180,7 @@ impl Group {
             pop_state.sealed = sealed;
             return;
         }
+
         let due = pop_state.due.range(..(now_ms.saturating_add(1), 0));
         let awaits_report = |offset: &u64| {
             let in_flight = pop_state.flying.get(offset);
@@ -184,6 +192,7 @@ impl Group {
             pop_state.sealed = sealed;
             return;
         }
+
         if is_ordered && has_version_3 {
             let is_retried = |(offset, first): (&u64, &InFlightMessage)| {
                 let earlier_retries =
@@ -195,6 +204,7 @@ impl Group {
             }
             due.sort_unstable();
         }
+
         let mut assigned_count = 0;
         for (index, offset) in due.into_iter().enumerate() {
             if assigned_count == capacity {
@@ -203,6 +213,7 @@ impl Group {
             let Some(in_flight) = pop_state.flying.get_mut(&offset) else {
                 continue;
             };
+
             pop_state.due.remove(&(in_flight.hidden_until_ms, offset));
             let earlier_retries =
                 record_at(offset).map_or(0, |record| earlier_retries_of(record.place));
@@ -217,11 +228,13 @@ impl Group {
                 popped.dead.extend(record_at(offset));
                 continue;
             }
+
             in_flight.attempts += u32::from(was_tried);
             assign(in_flight, offset);
             pop_state.due.insert((in_flight.hidden_until_ms, offset));
             assigned_count += 1;
         }
+
         let accepts_new = !is_ordered || pop_state.first_unacknowledged() == pop_state.next;
         while accepts_new && assigned_count < capacity && pop_state.flying.len() < IN_FLIGHT_MAX {
             let Some(matches) = source.matches(pop_state.next) else {
@@ -241,6 +254,7 @@ impl Group {
             }
             pop_state.next += 1;
         }
+
         pop_state.sealed = sealed;
         if assigned_count > 0 {
             pop_state.attempt = pop.attempt;
@@ -265,6 +279,7 @@ impl Group {
         if progress.claimed_until_ms > now_ms {
             return Err(progress.claimed_until_ms);
         }
+
         let due = match &progress.handed {
             Some(pop_state) => {
                 let due = pop_state.due.first().map(|(ms, _)| *ms);
@@ -286,6 +301,7 @@ impl Group {
                 .is_none_or(|start| start < queue.next_offset())
                 .then_some(0),
         };
+
         match due.unwrap_or(u64::MAX) {
             due if due <= now_ms || progress.reset.is_some() => Ok(()),
             due => Err(due),
@@ -347,6 +363,7 @@ impl Group {
             .in_flight_message_mut(receipt)
             .ok_or(Rejection::OldReceipt)?;
         let until = in_flight.hidden_until_ms;
+
         let progress = self.progress_mut(&receipt.topic, receipt.queue);
         if let Some(pop_state) = &mut progress.handed {
             pop_state.flying.remove(&receipt.offset);
@@ -355,6 +372,7 @@ impl Group {
                 pop_state.acked_early.insert(receipt.offset);
             }
         }
+
         progress.advance_committed_offset();
         Ok(())
     }
@@ -369,6 +387,7 @@ impl Group {
         let in_flight = self
             .in_flight_message_mut(receipt)
             .ok_or(Rejection::OldReceipt)?;
+
         let previous_deadline_ms = in_flight.hidden_until_ms;
         in_flight.hide(until);
         in_flight.receipt = receipt_number;
@@ -376,6 +395,7 @@ impl Group {
         // Stop auto-renewal: the consumer has either released the message or now manages its
         // invisible time itself.
         in_flight.renewed_until_ms = 0;
+
         if let Some(pop_state) = &mut self.progress_mut(&receipt.topic, receipt.queue).handed {
             pop_state
                 .due
@@ -399,6 +419,7 @@ impl Group {
             from: 0,
             unacknowledged: Vec::new(),
         };
+
         if let Some(pop_state) = &progress.handed {
             if is_ordered && pop_state.due.last().is_some_and(|(ms, _)| *ms > now_ms) {
                 return None;
@@ -419,10 +440,12 @@ impl Group {
                 });
                 claimed.unacknowledged = unacknowledged.collect();
             }
+
             progress.offset = Some(claimed.from);
             progress.claimed_from = claimed.from;
             progress.handed = None;
         }
+
         progress.claimed_until_ms = now_ms.saturating_add(ms);
         Some(claimed)
     }
@@ -461,6 +484,7 @@ impl Group {
                 .flying
                 .values_mut()
                 .filter(|message| message.client == client);
+
             let mut changed = false;
             // A message that the consumer may not have received must become visible again.
             for in_flight in client_messages
@@ -469,6 +493,7 @@ impl Group {
                 in_flight.hidden_until_ms = (now_ms + ms).min(in_flight.renewed_until_ms);
                 changed = true;
             }
+
             if changed {
                 pop_state.rebuild_due_order();
             }

@@ -184,6 +184,7 @@ impl Queue {
             chunk.push(record);
             self.chunks.insert(offset / CHUNK_RECORDS, Arc::new(chunk));
         }
+
         self.next += 1;
         offset
     }
@@ -194,6 +195,7 @@ impl Queue {
         let Some(chunk) = self.chunks.get_mut(&(offset / CHUNK_RECORDS)) else {
             return;
         };
+
         let (chunk, slot) = (Arc::make_mut(chunk), (offset % CHUNK_RECORDS) as usize);
         chunk.records[slot] = (record.place, record.tag, record.id);
         if record.bytes > 0 && chunk.sizes.len() <= slot {
@@ -202,6 +204,7 @@ impl Queue {
         if let Some(size) = chunk.sizes.get_mut(slot) {
             *size = record.bytes;
         }
+
         chunk.oldest = chunk.oldest.min(oldest);
         chunk.highest = chunk.highest.max(record.place);
     }
@@ -228,6 +231,7 @@ impl Queue {
 
     fn drop_records(&mut self, first: u64, mut on_copy_removed: impl FnMut(u64)) {
         let first = first.clamp(self.unsealed, self.next);
+
         let chunks = self
             .chunks
             .iter()
@@ -241,6 +245,7 @@ impl Queue {
                 }
             }
         }
+
         if first == self.next {
             self.chunks = SharedMap::default();
         } else {
@@ -248,6 +253,7 @@ impl Queue {
                 self.chunks.remove(&number);
             }
         }
+
         self.unsealed = first;
     }
 
@@ -308,6 +314,7 @@ impl Queue {
         for number in [self.unsealed, self.next, self.since_ms] {
             out.extend(number.to_le_bytes());
         }
+
         for chunk in self.chunks.values() {
             out.extend(chunk.oldest.to_le_bytes());
             out.extend((chunk.records.len() as u32).to_le_bytes());
@@ -330,12 +337,14 @@ impl Queue {
             since_ms: take_u64(&mut bytes)?,
             chunks: SharedMap::default(),
         };
+
         while !bytes.is_empty() {
             let oldest = take_u64(&mut bytes)?;
             let (count, rest) = bytes.split_first_chunk::<4>()?;
             let count = u32::from_le_bytes(*count) as usize;
             let records = rest.get(..count.checked_mul(RECORD_BYTES)?)?;
             bytes = &rest[records.len()..];
+
             let records = records.chunks_exact(RECORD_BYTES).map(|mut record| {
                 let position = take_u64(&mut record).unwrap_or_default();
                 let checksums = take_u64(&mut record).unwrap_or_default();
@@ -347,6 +356,7 @@ impl Queue {
             });
             let records: Vec<_> = records.collect();
             let highest = records.iter().map(|(position, ..)| *position).max();
+
             let chunk = Chunk {
                 records,
                 sizes: Vec::new(),
@@ -379,9 +389,11 @@ mod tests {
             id: 7,
             bytes: number.saturating_sub(600) as u32,
         };
+
         for number in 0..2_000 {
             assert_eq!(queue.push(record(number), number + 1), number);
         }
+
         for first in [0, 1, 511, 512, 700, 1_024, 1_999, 2_000] {
             queue.trim(first, |_| {});
             let mut bytes = Vec::new();
@@ -390,6 +402,7 @@ mod tests {
             let mut sizes = Vec::new();
             queue.write_sizes(&mut sizes);
             restored.read_sizes(&sizes).unwrap();
+
             for queue in [&queue, &restored] {
                 assert_eq!((queue.first_offset(), queue.next_offset()), (first, 2_000));
                 assert_eq!(queue.unsealed_record(first.wrapping_sub(1)), None);
@@ -406,6 +419,7 @@ mod tests {
                         .all(|(offset, found)| found == record(offset))
                 );
             }
+
             assert_eq!(restored.push(record(9), 3), 2_000);
             assert_eq!(restored.unsealed_record(2_000), Some(record(9)));
             assert_eq!(

@@ -24,6 +24,7 @@ impl Group {
             let (Ok(run_index), Some(pop_state)) = (run_index, &mut progress.handed) else {
                 continue;
             };
+
             let run = &runs[run_index];
             let outstanding = pop_state
                 .flying

@@ -36,12 +36,14 @@ impl Broker {
         let queues = self.topics.values().flat_map(|topic| &topic.queues);
         let queued = queues.flat_map(|queue| queue.unsealed_from(0));
         let queued = queued.map(|(_, record)| (record.place, record.bytes));
+
         for (position, bytes) in timed.chain(halves).chain(queued) {
             if let Some(origin) = self.origin_of(position) {
                 let index = self.origin_entry_index(origin);
                 visit(index, Reference::Message(origin), bytes.into());
             }
         }
+
         for (name, topic) in self.topics() {
             for (number, queue) in topic.queues() {
                 for run in queue.runs() {
@@ -75,6 +77,7 @@ impl Broker {
         let Some(segment) = self.segment_containing(segment) else {
             return retained;
         };
+
         self.for_each_reference(|index, reference, _| match reference {
             _ if !(segment.first..=segment.last).contains(&index) => {}
             Reference::Run(topic, queue, first) => {

@@ -25,6 +25,7 @@ impl Broker {
         });
         self.head.restored_ends = Some(queues.collect());
         self.head.receipts += RECEIPT_GAP;
+
         for (name, group) in self.groups.clone().iter() {
             let mut group = Arc::clone(group);
             for ((topic, number), progress) in &mut Arc::make_mut(&mut group).progress {
@@ -36,6 +37,7 @@ impl Broker {
             self.groups.insert(name.clone(), group);
             output.event(Event::Reset(name.clone()));
         }
+
         CommandResult::Done
     }
 

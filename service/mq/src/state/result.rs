@@ -23,6 +23,7 @@ pub(super) fn encode_results(results: &[CommandResult]) -> Vec<u8> {
             out.extend(stored.place.0.to_le_bytes());
             continue;
         }
+
         let start = out.len();
         out.extend([KIND_JSON, 0, 0, 0, 0]);
         // Writing to a `Vec` cannot fail, and results are always serialisable.
@@ -30,6 +31,7 @@ pub(super) fn encode_results(results: &[CommandResult]) -> Vec<u8> {
         let bytes = (out.len() - start - 5) as u32;
         out[start + 1..start + 5].copy_from_slice(&bytes.to_le_bytes());
     }
+
     out
 }
 
@@ -43,9 +45,11 @@ pub(super) fn decode_results(mut content: &[u8]) -> Vec<CommandResult> {
         let Some((result, bytes)) = result else {
             break;
         };
+
         results.push(result);
         content = &rest[bytes..];
     }
+
     results
 }
 

@@ -71,6 +71,7 @@ impl Broker {
         let default_cutoff = self.cutoff_for(now_ms, rule.keep_ms);
         let keep_ms_max = batch.as_ref().and_then(|batch| batch.keep_ms_max);
         let mut budget = batch.as_ref().map_or(u64::MAX, |_| BATCH_VISITS);
+
         self.forget_old_times(now_ms, rule, batch.as_ref());
         let from = batch.and_then(|batch| batch.from);
         let (first_topic, first_queue) = from.unwrap_or_else(|| ("".into(), 0));
@@ -118,12 +119,14 @@ impl Broker {
                     }
                     visits += first - queue.first_offset() + self.groups.len() as u64;
                 }
+
                 budget = budget.saturating_sub(visits);
                 if budget == 0 {
                     return CommandResult::Resume(name.clone(), number + 1);
                 }
             }
         }
+
         CommandResult::Done
     }
 
@@ -272,6 +275,7 @@ impl Broker {
                 return end;
             }
         }
+
         let mut records = queue.unsealed_from(0);
         let first_unexpired = records.find(|(offset, record)| {
             *offset >= end || self.origin_entry_index(record.place) >= before

@@ -203,6 +203,7 @@ impl Broker {
         let Some(queue) = self.topic(topic).and_then(|topic| topic.queue(number)) else {
             return RecordLookup::InMemory(Vec::new());
         };
+
         let from = from.max(queue.first_offset());
         let run = queue.run_at(from);
         let Some((run, segment)) =
@@ -210,6 +211,7 @@ impl Broker {
         else {
             return RecordLookup::InMemory(queue.unsealed_from(from).take(count).collect());
         };
+
         let offsets = from..run.end.min(from.saturating_add(count as u64));
         let unwritten = self.unwritten_runs(run.segment).and_then(|runs| {
             let run_index = runs.binary_search_by(|candidate| {
@@ -231,6 +233,7 @@ impl Broker {
         if !(first..self.head.index).contains(&through) {
             return CommandResult::Done;
         }
+
         let runs = self.sealable_runs(through);
         for (name, group) in self.groups.clone().iter() {
             if group
@@ -242,17 +245,20 @@ impl Broker {
                 self.groups.insert(name.clone(), group);
             }
         }
+
         for records in &runs {
             let run = self.summarize_run(records, first..through + 1);
             if let Some(topic) = self.topics.get_mut(&records.topic) {
                 Arc::make_mut(topic).queues[records.queue as usize].seal(run);
             }
         }
+
         // A segment file has its own index of keys.
         let end = Position::entry(through + 1, 0);
         let unsealed = self.keys.unsealed_from(0).find(|(_, key)| key.place >= end);
         let unsealed = unsealed.map_or(u64::MAX, |(offset, _)| offset);
         self.keys.trim(unsealed, |_| {});
+
         let segment = Segment {
             first,
             last: through,
@@ -300,6 +306,7 @@ impl Broker {
                 *late.entry(segment.last).or_default() += u64::from(record.bytes);
             }
         }
+
         SealedRun {
             start: sealed.start,
             end: sealed.start + sealed.records.len() as u64,
@@ -368,6 +375,7 @@ impl Broker {
         let PositionTarget::Entry { index, .. } = position.target() else {
             return true;
         };
+
         let is_queued = |(topic, number, offset): &(Name, u32, u64)| {
             let queue = self.topic(topic).and_then(|topic| topic.queue(*number));
             queue.is_some_and(|queue| match queue.unsealed_record(*offset) {
@@ -377,6 +385,7 @@ impl Broker {
                     .is_some_and(|run| (run.oldest..=run.newest).contains(&index)),
             })
         };
+
         index > self.head.sealed || from.is_some_and(is_queued)
     }
 }

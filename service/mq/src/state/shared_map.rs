@@ -86,12 +86,14 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
             }
             Err(position) => position,
         };
+
         self.len += 1;
         // Ascending keys fill each leaf completely, which a split would not do.
         if self.leaves.is_empty() || (position == LEAF_MAX && leaf + 1 == self.leaves.len()) {
             Arc::make_mut(&mut self.leaves).push_back(Arc::new(vec![(key, value)]));
             return;
         }
+
         let entries = self.leaf_mut(leaf);
         entries.insert(position, (key, value));
         if entries.len() > LEAF_MAX {

@@ -34,6 +34,7 @@ const UNWRITTEN: u8 = 13;
 
 pub(crate) fn write(state: &Broker, out: &mut dyn Write) -> io::Result<()> {
     write_json_part(HEAD, &state.head, out)?;
+
     let mut bytes = Vec::new();
     let mut write_queue = |kind, write_queue: &Queue, out: &mut dyn Write| {
         bytes.clear();
@@ -46,16 +47,19 @@ pub(crate) fn write(state: &Broker, out: &mut dyn Write) -> io::Result<()> {
             .sealed_part()
             .map_or(Ok(()), |runs| write_json_part(RUNS, &runs, out))
     };
+
     for topic in state.topics.values() {
         write_json_part(TOPIC, &topic.config, out)?;
         for topic_queue in &topic.queues {
             write_queue(QUEUE, topic_queue, out)?;
         }
     }
+
     write_queue(KEYS, &state.keys, out)?;
     for group in state.groups.values() {
         write_json_part(GROUP, &**group, out)?;
     }
+
     write_json_part(WAITING, &state.waiting, out)?;
     write_json_part(COPIES, &state.copies, out)?;
     if !state.segments.is_empty() {
@@ -64,6 +68,7 @@ pub(crate) fn write(state: &Broker, out: &mut dyn Write) -> io::Result<()> {
     for (segment, runs) in state.unwritten.iter() {
         write_part(UNWRITTEN, &write_unwritten(*segment, runs), out)?;
     }
+
     write_part_header(RECENT, state.recent.snapshot_bytes(), out)?;
     state.recent.write(out)?;
     write_part(END, &[], out)
@@ -93,6 +98,7 @@ fn read_unwritten(mut bytes: &[u8]) -> Option<(u64, Vec<RunRecords>)> {
         let (name, rest) = bytes.split_at_checked(name)?;
         let (records, rest) = rest.split_at_checked(count.checked_mul(IndexRecord::BYTES)?)?;
         bytes = rest;
+
         runs.push(RunRecords {
             topic: std::str::from_utf8(name).ok()?.into(),
             queue,
@@ -136,14 +142,18 @@ pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
         input.read_exact(&mut head)?;
         let (kind, length) = head.split_at(1);
         let length = u64::from_le_bytes(length.try_into().map_err(io::Error::other)?);
+
         let mut bytes = Vec::new();
         if input.take(length).read_to_end(&mut bytes)? as u64 != length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         let queue = || {
             Queue::read_snapshot(&bytes)
                 .ok_or_else(|| invalid_data("corrupt snapshot: invalid queue index"))
         };
+
+        // A topic is complete when a part follows that does not belong to its queues.
         if !matches!(kind[0], QUEUE | SIZES | RUNS)
             && let Some(topic) = topic.take()
         {
@@ -151,6 +161,7 @@ pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
                 .topics
                 .insert(topic.config.name.clone(), Arc::new(topic));
         }
+
         match kind[0] {
             HEAD => state.head = parse_json(&bytes)?,
             TOPIC => {

@@ -44,6 +44,7 @@ impl StoreTimes {
         (self.version, self.epoch) = (context.version, context.epoch);
         self.last_ms = context.wall.map_or(self.last_ms, |wall| wall.ms);
         self.offset.update(context, reported_ms);
+
         if is_new_leader && let Some(timeout_offset) = &mut self.timeout_offset {
             // A new leader continues from the log's time of the last entry. Without this, an idle
             // log would restart every timeout at each change of leader.
@@ -51,6 +52,7 @@ impl StoreTimes {
             timeout_offset.0 = timeout_offset.0.saturating_add(missed_ms);
             self.missed_ms = self.missed_ms.saturating_add(missed_ms.unsigned_abs());
         }
+
         if self.offset_at(u64::MAX).0.abs_diff(self.offset.0) >= PRECISION_MS {
             self.history.push_back((context.index, self.offset));
         }
@@ -117,6 +119,7 @@ mod tests {
             epoch: 1,
             version: 2,
         };
+
         let mut clock = StoreTimes::default();
         assert_eq!(clock.offset.wall_ms(LogTime(5_000_000)), 5_000);
         clock.update(context_at(10, 6_000), Some(6_000 + HOUR_MS));
@@ -124,6 +127,7 @@ mod tests {
         clock.update(context_at(20, 7_050), Some(7_000 + HOUR_MS));
         clock.update(context_at(30, 8_300), Some(8_000 + HOUR_MS));
         assert_eq!(clock.history.len(), 2);
+
         for (index, log_ms, wall_ms) in [
             (9, 5_900, 5_900),
             (10, 6_000, 6_000 + HOUR_MS),
@@ -132,8 +136,10 @@ mod tests {
         ] {
             assert_eq!(clock.store_time_ms(index, log_ms), wall_ms, "{index}");
         }
+
         let due_ms = 9_000 + HOUR_MS;
         assert_eq!(clock.offset.wall_ms(clock.offset.log_time(due_ms)), due_ms);
+
         clock.forget_before(25);
         assert_eq!(clock.history.len(), 2);
         clock.forget_before(30);

@@ -66,12 +66,14 @@ impl TraceService {
                 },
             )
         });
+
         let mut services = BTreeMap::<String, ServiceSize>::new();
         for operation in self.store.operations() {
             let sum = services.entry(operation.service).or_default();
             sum.spans += operation.spans;
             sum.bytes += operation.bytes;
         }
+
         let count = |counter: &AtomicU64| counter.load(Relaxed);
         let dropped = [
             ("invalid", &counters.invalid),
@@ -87,6 +89,7 @@ impl TraceService {
                 },
             )
         });
+
         ObserveStatus {
             kept: StoreSize {
                 spans: size.spans,
@@ -120,6 +123,7 @@ async fn list_service_calls(observe: TraceService, call: ApiRequest) -> Result<R
     let (mut active, gaps) = observe.recent_activity().await;
     active.retain(|activity| query.matches(&activity.service));
     active.sort_by_key(|activity| std::cmp::Reverse(activity.calls));
+
     let services = active.iter().map(|activity| ServiceCalls {
         service: activity.service.clone(),
         calls: activity.calls,
@@ -141,6 +145,7 @@ async fn list_operations(observe: TraceService, call: ApiRequest) -> Result<Resp
     let (mut matching, gaps) = observe.operations().await;
     let services = BTreeSet::from_iter(matching.iter().map(|operation| &operation.service));
     let services = services.into_iter().cloned().collect();
+
     matching.retain(|operation| {
         service
             .as_ref()
@@ -154,6 +159,7 @@ async fn list_operations(observe: TraceService, call: ApiRequest) -> Result<Resp
         kind: kind_name(operation.kind).to_owned(),
         spans: operation.spans,
     });
+
     let list = OperationList {
         operations: operations.collect(),
         more: page.more,
@@ -195,6 +201,7 @@ async fn list_operation_statistics(
             .filter(|operation| query.matches(&operation.name))
             .collect(),
     );
+
     let list = OperationStatisticsList {
         operations: page.items,
         more: page.more,
@@ -222,6 +229,7 @@ fn parse_trace_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
     let (mut query, now) = (SpanQuery::default(), unix_ns());
     // Exclude spans with future timestamps, which would otherwise always be listed first.
     query.start.max = now + CLOCK_SKEW_NS_MAX;
+
     for (key, value) in pairs {
         let number = || {
             value
@@ -257,6 +265,7 @@ fn parse_trace_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
             }
         }
     }
+
     query.limit = query.limit.clamp(1, LIMIT_MAX);
     Ok(query)
 }
@@ -265,15 +274,18 @@ async fn find_traces(observe: TraceService, call: ApiRequest) -> Result<Response
     let mut query = parse_trace_query(&call.query::<Vec<_>>()?).map_err(|reason| {
         ApiError::invalid(&reason).with_reason(Reason::InvalidQuery, &[("detail", &reason)])
     })?;
+
     let mut paging = call.list_query()?;
     paging.limit = Some(query.limit);
     // Only the newest `LIMIT_MAX` matches can be listed or counted.
     let scan_limit = paging.scan_limit().min(LIMIT_MAX + 1);
     query.limit = scan_limit;
+
     let (mut ids, mut gaps) = observe.find_trace_ids(query).await;
     let is_truncated = ids.len() == scan_limit;
     ids.truncate(LIMIT_MAX);
     let page = paging.page_of_prefix(ids, is_truncated);
+
     let (traces, more_gaps) = observe.load_traces_with_losses(page.items).await;
     gaps.merge(more_gaps);
     let traces: Vec<_> = traces
@@ -302,13 +314,16 @@ impl TraceService {
                 is_recent && buffering_nodes > 0 && !self.kept.is_kept(&id)
             }
         };
+
         if !may_have_more_spans {
             return (traces, gaps.with_lost_spans(&status));
         }
+
         self.kept.mark_kept([id]);
         if buffering_nodes > u64::from(self.kept.has_buffering_application()) {
             tokio::time::sleep(NODE_PROPAGATION_DELAY).await;
         }
+
         let requested_at = tokio::time::Instant::now();
         while requested_at.elapsed() < APPLICATION_EXPORT_TIMEOUT {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -318,6 +333,7 @@ impl TraceService {
                 break;
             }
         }
+
         self.load_traces_with_losses(vec![id]).await
     }
 }
@@ -378,6 +394,7 @@ fn describe_span(node: &TraceNode, resource: usize) -> Span {
         span: to_hex(&link.span_id),
     });
     let message = span.status.as_ref().map(|status| status.message.clone());
+
     Span {
         span: to_hex(&span.span_id),
         depth: node.depth,
@@ -401,11 +418,13 @@ async fn get_trace(observe: TraceService, call: ApiRequest) -> Result<Response, 
     let invalid = || ApiError::invalid("invalid trace ID: expected up to 32 hexadecimal digits");
     let id = from_hex::<16>(call.path_parameter("id")).ok_or_else(invalid)?;
     let (traces, gaps) = observe.load_awaiting_buffered_spans(id).await;
+
     let Some((id, nodes)) = traces.first() else {
         let error =
             ApiError::not_found("trace not found").with_missing_object("trace", to_hex(&id));
         return Ok(gaps.add_header(error.into_response()));
     };
+
     let (summary, (spans, resources)) = (describe_trace(id, nodes), describe_spans(nodes));
     let trace = Trace {
         trace: summary.trace,

@@ -73,6 +73,7 @@ impl TraceService {
                 protocol,
             )
         };
+
         self.forwarders = Some(Arc::new(Forwarders {
             traces: start(&TRACES, "/v1/traces")?,
             logs: start(&LOGS, "/v1/logs")?,

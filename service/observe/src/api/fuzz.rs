@@ -16,6 +16,7 @@ pub fn fuzz_api_parsers(data: &[u8]) {
         let _ = metrics.apply_body(body, "");
         let _ = metrics.to_prometheus_text();
     }
+
     fuzz_batches(data);
     let _ = serde_json::from_slice::<KeptRequest>(data);
     let _ = serde_json::from_slice::<KeptResponse>(data).map(|response| response.ids().count());

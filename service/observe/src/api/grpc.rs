@@ -46,6 +46,7 @@ async fn handle_unary<T: Message>(
     let (head, body) = request.into_parts();
     let mut reader = GrpcReader::new(body, REQUEST_BYTES_MAX, &CLIENT_MEMORY);
     let malformed = |reason: String| (Err(IngestError::Malformed(reason)), None);
+
     let (payload, _reservation) = match reader.next().await {
         Ok(Some(message)) if message.is_compressed => {
             let encoding = head.headers.get("grpc-encoding");
@@ -63,6 +64,7 @@ async fn handle_unary<T: Message>(
             return Status::new(code, error.to_string()).into_http();
         }
     };
+
     match handle(payload).await {
         Ok(response) => success_response(&response.encode_to_vec()),
         Err(error) => error_response(&error),

@@ -37,6 +37,7 @@ impl TraceService {
         let wrong_method = async |headers: HeaderMap| {
             otlp_error(&headers, StatusCode::METHOD_NOT_ALLOWED, "use POST")
         };
+
         Router::new()
             .route("/v1/traces", post(export_traces))
             .route("/v1/metrics", post(export_metrics))
@@ -123,6 +124,7 @@ impl TraceService {
             diwan_otlp::count_log_records(&bytes, encoding).map(|count| (count, bytes))
         };
         let (records, request) = read_repaired(request, (encoding, MessageType::Plain), count)?;
+
         let mut partial_success = None;
         match &self.forwarders {
             _ if records == 0 => {}
@@ -137,6 +139,7 @@ impl TraceService {
                 });
             }
         }
+
         Ok(ExportLogsServiceResponse { partial_success })
     }
 
@@ -245,10 +248,12 @@ async fn ingest_zipkin_spans(
         Encoding::Protobuf => diwan_otlp::read_zipkin_protobuf(request),
         Encoding::Json => diwan_otlp::read_zipkin_json(&request),
     };
+
     let spans = decompressed_body(&headers, body)
         .and_then(|request| read_repaired(request, (encoding, MessageType::ZipkinSpans), read));
     let batch = spans.map(SpanBatch::new);
     let is_empty = batch.as_ref().is_ok_and(SpanBatch::is_empty);
+
     match observe.ingest_spans(IngestProtocol::Zipkin, batch).await {
         // Zipkin has no partial success, so the client learns only of a complete failure.
         Ok(rejections) if is_empty && rejections.spans > 0 => {

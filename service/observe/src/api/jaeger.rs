@@ -126,10 +126,12 @@ fn parse_search_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
             .map(Some)
             .map_err(|error| format!("unable to parse param '{key}': {error}")),
     };
+
     let end = number("end")?.map_or_else(unix_ns, |us| us.saturating_mul(1_000));
     let start = number("start")?.map_or(end.saturating_sub(LOOKBACK_NS), |us| {
         us.saturating_mul(1_000)
     });
+
     let mut tags: Vec<(String, String)> = Vec::new();
     for (key, value) in pairs {
         match key.as_str() {
@@ -149,6 +151,7 @@ fn parse_search_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
             _ => {}
         }
     }
+
     let mut query = SpanQuery {
         service: first_parameter(pairs, "service").map(str::to_owned),
         operation: first_parameter(pairs, "operation").map(str::to_owned),
@@ -210,6 +213,7 @@ pub(super) fn add_tag_conditions(
             }
             _ => None,
         };
+
         let comparison = Comparison::Equal;
         let attribute = Condition {
             key,
@@ -234,6 +238,7 @@ async fn find_traces(
         .filter(|(key, _)| key == "traceID")
         .map(|(_, id)| id.as_str())
         .collect();
+
     let (traces, gaps) = if requested_ids.is_empty() {
         match parse_search_query(&pairs) {
             Ok(query) if query.service.is_some() => observe.search_traces(query).await,
@@ -252,6 +257,7 @@ async fn find_traces(
             None => return error_response(StatusCode::BAD_REQUEST, INVALID_ID_MESSAGE),
         }
     };
+
     traces_response(&traces, &gaps)
 }
 
@@ -284,6 +290,7 @@ async fn list_dependencies(
         first_parameter(&pairs, key)
             .map(|text| text.parse::<u64>().map(|ms| ms.saturating_mul(1_000_000)))
     };
+
     let (end, lookback) = match (ms("endTs").transpose(), ms("lookback").transpose()) {
         (Ok(end), Ok(lookback)) => (
             end.unwrap_or_else(unix_ns),
@@ -296,12 +303,14 @@ async fn list_dependencies(
             );
         }
     };
+
     let range = NanosecondRange {
         min: end.saturating_sub(lookback),
         max: end,
     };
     let (links, gaps) = observe.dependencies(range, false).await;
     let links = links.into_iter().map(|it| (it.caller, it.callee, it.calls));
+
     let service = first_parameter(&pairs, "service");
     let involves_service = |(parent, child, _): &(String, String, _)| {
         service.is_none_or(|it| it == parent || it == child)
@@ -309,6 +318,7 @@ async fn list_dependencies(
     let links = links.filter(involves_service).map(
         |(parent, child, calls)| json!({ "parent": parent, "child": child, "callCount": calls }),
     );
+
     success_response(links.collect(), &gaps)
 }
 
@@ -335,12 +345,14 @@ fn trace_to_json(id: &TraceId, nodes: &[TraceNode], gaps: &ResultGaps) -> Json_ 
             });
         span_to_json(&trace, node, process)
     });
+
     let spans: Vec<Json_> = spans.collect();
     json!({ "traceID": trace, "spans": spans, "processes": processes, "warnings": gaps.description().map(|text| [text]) })
 }
 
 fn span_to_json(trace: &str, node: &TraceNode, process: &str) -> Json_ {
     let span = &node.entry.span;
+
     let reference = |kind: &str, trace: &str, span: &[u8]| json!({ "refType": kind, "traceID": trace, "spanID": to_hex(span) });
     let mut references = Vec::new();
     if !span.parent_span_id.is_empty() {
@@ -351,11 +363,13 @@ fn span_to_json(trace: &str, node: &TraceNode, process: &str) -> Json_ {
             .iter()
             .map(|link| reference("FOLLOWS_FROM", &to_hex(&link.trace_id), &link.span_id)),
     );
+
     let logs = span.events.iter().map(|event| {
         let name = (!event.name.is_empty()).then(|| KeyValue::text("event", event.name.as_str()));
         let fields: Vec<Json_> = name.iter().chain(&event.attributes).map(to_tag).collect();
         json!({ "timestamp": event.time_unix_nano / 1_000, "fields": fields })
     });
+
     let warnings = node
         .is_orphan
         .then_some(["the parent span is missing, or the parent references form a cycle"]);
@@ -379,6 +393,7 @@ fn span_tags(node: &TraceNode, span: &Span) -> Vec<Json_> {
     let mut tags: Vec<Json_> = span.attributes.iter().map(to_tag).collect();
     let mut add = |attribute: KeyValue| tags.push(to_tag(&attribute));
     add(KeyValue::text("span.kind", kind_name(span.kind)));
+
     let scope = &node.entry.scope;
     for (key, value) in [
         ("otel.scope.name", &scope.name),
@@ -389,6 +404,7 @@ fn span_tags(node: &TraceNode, span: &Span) -> Vec<Json_> {
         }
     }
     scope.attributes.iter().cloned().for_each(&mut add);
+
     if span.is_error() {
         add(KeyValue::new("error", Value::Bool(true)));
         add(KeyValue::text("otel.status_code", "ERROR"));
@@ -399,6 +415,7 @@ fn span_tags(node: &TraceNode, span: &Span) -> Vec<Json_> {
     {
         add(KeyValue::text("otel.status_code", "OK"));
     }
+
     if let Some(status) = span
         .status
         .as_ref()
@@ -409,6 +426,7 @@ fn span_tags(node: &TraceNode, span: &Span) -> Vec<Json_> {
             status.message.as_str(),
         ));
     }
+
     if !span.trace_state.is_empty() {
         add(KeyValue::text("w3c.tracestate", span.trace_state.as_str()));
     }

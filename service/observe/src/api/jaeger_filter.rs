@@ -98,6 +98,7 @@ fn add_filter(filter: SpanFilter, query: &mut SpanQuery) {
     let narrow = |range: &mut NanosecondRange, bounds: NanosecondRange| {
         (range.min, range.max) = (range.min.max(bounds.min), range.max.min(bounds.max));
     };
+
     match filter {
         SpanFilter::All(parts) => parts.into_iter().for_each(|part| add_filter(part, query)),
         SpanFilter::Start(range) => narrow(&mut query.start, range),
@@ -139,6 +140,7 @@ fn parse_predicate(
             "it nests calls more than {DEPTH_MAX} deep"
         )));
     }
+
     if let "and" | "or" | "not" = op.as_str() {
         let count = args.len();
         match op.as_str() {
@@ -150,6 +152,7 @@ fn parse_predicate(
             }
             _ => {}
         }
+
         let mut operands = Vec::new();
         for arg in args {
             match arg {
@@ -162,12 +165,14 @@ fn parse_predicate(
                 }
             }
         }
+
         return Ok(match op.as_str() {
             "and" => SpanFilter::All(operands),
             "or" => SpanFilter::Any(operands),
             _ => SpanFilter::Not(Box::new(SpanFilter::All(operands))),
         });
     }
+
     let mut reserve = |count: usize| {
         *comparisons_left = comparisons_left.checked_sub(count).ok_or_else(|| {
             unsupported_filter(format_args!(
@@ -177,6 +182,7 @@ fn parse_predicate(
         Ok::<(), String>(())
     };
     reserve(1)?;
+
     let count = args.len();
     let mut args = args.into_iter();
     match (op.as_str(), args.next(), args.next(), args.next()) {
@@ -195,6 +201,7 @@ fn parse_predicate(
                 let reason = format_args!("operator {op:?} takes a list with at least one element");
                 return Err(invalid_filter(reason));
             }
+
             reserve(list.values.len())?;
             let operand = parse_reference(operand, &op)?;
             let equals_value = |value| operand.ordering_filter(Comparison::Equal, value, list.kind);
@@ -295,6 +302,7 @@ fn parse_reference(operand: Expression, op: &str) -> Result<SpanProperty, String
                     )));
                 }
             };
+
             if key.is_empty() {
                 Err(invalid_filter("attribute reference has no key"))
             } else {
@@ -373,6 +381,7 @@ impl SpanProperty {
         let cannot_compare = |reason: String| {
             invalid_filter(format_args!("cannot compare against {value:?}: {reason}"))
         };
+
         match (self, kind) {
             (Self::Duration, _) => {
                 let ns = parse_duration_ns(&value).map_err(cannot_compare)?;
@@ -439,6 +448,7 @@ mod tests {
                 {"call":{"op":"gt","args":[{"field":{"name":"duration","level":"span"}},{"scalar":{"value":"2s"}}]}},
                 {"call":{"op":"lt","args":[{"scalar":{"value":"500"}},{"attr":{"key":"amount"}}]}}]}},
             {"call":{"op":"eq","args":[{"field":{"name":"status","level":"span"}},{"scalar":{"value":"error"}}]}}]}"#;
+
         let expected = SpanQuery {
             service: Some("shop".into()),
             duration: NanosecondRange {
@@ -449,6 +459,7 @@ mod tests {
             is_error: Some(true),
             ..SpanQuery::default()
         };
+
         assert_eq!(parse_to_query(filter), Ok(expected));
     }
 
@@ -463,6 +474,7 @@ mod tests {
             r#""list":{{"type":"int","values":[{}"1"]}}"#,
             r#""1","#.repeat(200)
         );
+
         for (filter, reason) in [
             (
                 r#"{"op":"eq","#.to_owned(),
@@ -560,6 +572,7 @@ mod tests {
             bytes_max: 1 << 30,
         };
         let store = SpanStore::open(directory.to_owned(), retention).unwrap();
+
         let span = |number: u8, attributes: Vec<KeyValue>| Span {
             trace_id: vec![number; 16].into(),
             span_id: vec![number; 8].into(),
@@ -580,6 +593,7 @@ mod tests {
                 spans,
             )
         };
+
         let first = vec![
             span(1, vec![amount(5)]),
             span(2, vec![KeyValue::text("amount", "5")]),
@@ -588,6 +602,7 @@ mod tests {
             span(3, vec![KeyValue::text("zone", "b")]),
             span(4, vec![amount(70)]),
         ];
+
         store
             .add(vec![spans_of("shop", first), spans_of("bank", second)])
             .await
@@ -599,12 +614,14 @@ mod tests {
     async fn each_operator_matches_the_same_spans_as_jaeger() {
         let directory = tempfile::tempdir().unwrap();
         let store = store_with_sample_spans(directory.path()).await;
+
         let (amount, zone) = (r#""attr":{"key":"amount"}"#, r#""attr":{"key":"zone"}"#);
         let own_zone = r#""attr":{"key":"zone","level":"span"}"#;
         let name = r#""field":{"name":"name","level":"span"}"#;
         let kind = r#""field":{"name":"kind","level":"span"}"#;
         let service = r#""field":{"name":"service","level":"resource"}"#;
         let duration = r#""field":{"name":"duration","level":"span"}"#;
+
         let scalar = |value: &str| format!(r#""scalar":{{"value":"{value}"}}"#);
         let list =
             |kind: &str, values: &str| format!(r#""list":{{"type":"{kind}","values":[{values}]}}"#);
@@ -617,6 +634,7 @@ mod tests {
         };
         let exists = |operand: &str| format!(r#"{{"op":"exists","args":[{{{operand}}}]}}"#);
         let five = comparison_json("eq", amount, &scalar("5"));
+
         for (filter, expected) in [
             (five.clone(), &[1, 2][..]),
             (combine("not", std::slice::from_ref(&five)), &[3, 4]),
@@ -666,6 +684,7 @@ mod tests {
             (comparison_json("gt", name, &scalar("call 2")), &[3, 4]),
         ] {
             let query = parse_to_query(&filter).unwrap();
+
             // Serialize the query, as when it is sent to another node.
             let query = serde_json::from_slice(&serde_json::to_vec(&query).unwrap()).unwrap();
             let mut found: Vec<u8> = store

@@ -44,6 +44,7 @@ fn first_parameter<'a>(pairs: &'a [(String, String)], key: &str) -> Option<&'a s
         }
         snake_case_key.push(char.to_ascii_lowercase());
     }
+
     let value = |wanted_key: &str| {
         pairs
             .iter()
@@ -67,6 +68,7 @@ async fn list_operations(
         first_parameter(&pairs, "service").unwrap_or(""),
         first_parameter(&pairs, "spanKind"),
     );
+
     let (operations, gaps) = observe.operations().await;
     let matching = operations.into_iter().filter(|operation| {
         operation.service == service && kind.is_none_or(|kind| kind == kind_name(operation.kind))
@@ -87,12 +89,14 @@ fn parse_search_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
         None => Ok(unset),
         Some(text) => parse_duration_ns(text).map_err(|reason| malformed(key, reason)),
     };
+
     let limit =
         first_parameter(pairs, "query.searchDepth").or(first_parameter(pairs, "query.numTraces"));
     let limit = limit.map_or(Ok(0), str::parse::<usize>);
     let attributes = first_parameter(pairs, "query.attributes").unwrap_or("{}");
     let attributes: HashMap<String, String> = serde_json::from_str(attributes)
         .map_err(|error| malformed("query.attributes", error.to_string()))?;
+
     let mut query = SpanQuery {
         service: first_parameter(pairs, "query.serviceName").map(str::to_owned),
         operation: first_parameter(pairs, "query.operationName").map(str::to_owned),
@@ -109,9 +113,11 @@ fn parse_search_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
             .map_err(|error| malformed("query.searchDepth", error.to_string()))?,
         ..SpanQuery::default()
     };
+
     if query.start.min >= query.start.max {
         return Err("query.startTimeMin must be before query.startTimeMax".to_owned());
     }
+
     if let Some(filter) = first_parameter(pairs, "query.filter") {
         let conflicting = [
             "serviceName",
@@ -128,6 +134,7 @@ fn parse_search_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
         }
         jaeger_filter::parse_filter(filter, &mut query)?;
     }
+
     add_tag_conditions(&mut query, attributes);
     Ok(query)
 }
@@ -146,6 +153,7 @@ fn traces_response((traces, gaps): (Vec<(TraceId, Vec<TraceNode>)>, ResultGaps))
     if traces.is_empty() {
         return gaps.add_header(error_response(StatusCode::NOT_FOUND, "No traces found"));
     }
+
     let mut resource_spans: Vec<ResourceSpans> = Vec::new();
     for (_, nodes) in traces {
         let mut indexes = HashMap::new();
@@ -169,6 +177,7 @@ fn traces_response((traces, gaps): (Vec<(TraceId, Vec<TraceNode>)>, ResultGaps))
             resource_spans[index].scope_spans[0].spans.push(entry.span);
         }
     }
+
     let result = json!({ "result": ExportTraceServiceRequest { resource_spans } });
     gaps.add_header(Json(result).into_response())
 }
@@ -201,6 +210,7 @@ async fn list_trace_summaries(
         Ok(result) => result,
         Err(response) => return *response,
     };
+
     let summaries = traces.iter().map(|(id, nodes)| {
         let summary = summarize_trace(nodes);
         let services = summary.services.iter();
@@ -217,6 +227,7 @@ async fn list_trace_summaries(
             "services": services.collect::<Vec<_>>(),
         })
     });
+
     let summaries = json!({ "summaries": summaries.collect::<Vec<_>>() });
     gaps.add_header(Json(summaries).into_response())
 }

@@ -119,6 +119,7 @@ pub(super) async fn handle_kept_exchange(
         observe.activity.add(&report.application, calls, times);
         observe.kept.count_report(report);
     }
+
     Json(observe.kept.exchange_ids(&request))
 }
 
@@ -169,12 +170,14 @@ impl KeptTraces {
         } else {
             "other".to_owned()
         };
+
         let counts = applications.entry(name).or_default();
         counts.sent = counts.sent.saturating_add(report.sent);
         for (reason, spans) in report.dropped.into_iter().take(10) {
             let count = counts.dropped.entry(reason).or_default();
             *count = count.saturating_add(spans);
         }
+
         while counts.dropped.len() > 10 {
             counts.dropped.pop_last();
         }
@@ -247,6 +250,7 @@ impl KeptTracesState {
         } else {
             0
         };
+
         let new_count = (self.last - after).min(self.ids.len() as u64) as usize;
         let ids = self.ids.iter().skip(self.ids.len() - new_count);
         let ids = ids.filter(|(_, is_local)| *is_local || !only_local);
@@ -291,6 +295,7 @@ mod tests {
     fn applications_receive_the_trace_ids_that_others_keep() {
         let kept = KeptTraces::default();
         let own_epoch = kept.lock().epoch;
+
         let summarize = |response: KeptResponse| {
             let ids: Vec<String> = response.kept.iter().map(|id| id[30..].to_owned()).collect();
             (ids.join(" "), response.last)
@@ -304,10 +309,12 @@ mod tests {
                 report: None,
             }))
         };
+
         assert_eq!(poll(&["01", "02"], 0, 0), (String::new(), 2));
         assert_eq!(poll(&["03", "no id"], 0, own_epoch), ("01 02".into(), 3));
         assert_eq!(poll(&[], 2, own_epoch), ("03".into(), 3));
         assert_eq!(poll(&[], 3, own_epoch), (String::new(), 3));
+
         // The client's position belongs to another epoch.
         assert_eq!(poll(&[], 2, 7), ("01 02 03".into(), 3));
         kept.add_remote_ids([[4; 16]]);

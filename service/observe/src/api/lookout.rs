@@ -90,12 +90,14 @@ async fn ingest_metrics(
         let wait = [("wait-minutes", WAIT_MINUTES)];
         return (StatusCode::FORBIDDEN, wait, "the App header is required\n").into_response();
     }
+
     let protocol_index = IngestProtocol::Lookout as usize;
     observe.received.requests[protocol_index].fetch_add(1, Relaxed);
     let instance = headers
         .get("client-ip")
         .and_then(|value| value.to_str().ok());
     let instance = instance.unwrap_or_default().to_owned();
+
     let add = move |metrics: &LookoutMetrics| {
         let body = decompress(content_encoding(&headers), body)?;
         metrics
@@ -110,6 +112,7 @@ async fn ingest_metrics(
         }
         Ok::<(), IngestError>(())
     };
+
     match store.await {
         Ok(()) => StatusCode::OK.into_response(),
         Err(error @ IngestError::Unavailable(_)) => error.into_text_response(),
@@ -141,6 +144,7 @@ fn map_field(metric: &str, field: &str, value: f64) -> (String, bool, f64) {
         Some((prefix, last)) => (format!("{metric}.{prefix}"), last),
         None => (metric.to_owned(), field),
     };
+
     let (suffix, is_counter) = match last {
         "value" => ("", false),
         "count" => (".total", true),
@@ -206,12 +210,14 @@ fn add_samples(
     let time = step_timestamp(object)
         .parse()
         .unwrap_or_else(|_| jiff::Timestamp::now());
+
     let labels = object_labels(object);
     let labels = labels.iter().take(diwan_samples::key::LABELS_MAX);
     let mut labels = Vec::from_iter(labels.map(|(name, value)| (&**name, &**value)));
     if labels.iter().all(|(name, _)| *name != "instance") {
         labels.push(("instance", instance));
     }
+
     for (metric, field, value) in numeric_fields(object) {
         let (name, is_counter, value) = map_field(
             &metric[..metric.floor_char_boundary(SERIES_BYTES_MAX)],
@@ -227,6 +233,7 @@ fn add_samples(
         });
         batch.check_size().map_err(|error| error.to_string())?;
     }
+
     Ok(())
 }
 
@@ -258,9 +265,11 @@ impl LookoutMetrics {
                     .map_err(|error| format!("invalid JSON object number {}: {error}", index + 1))
             })
         };
+
         // Objects are decoded twice, because keeping them all would take 70 times their size.
         let mut batch = Batch::default();
         objects().try_for_each(|object| add_samples(&object?, instance, &mut batch))?;
+
         let mut families = self.families.lock().unwrap_or_else(PoisonError::into_inner);
         for object in objects() {
             families.apply_object(&object?);
@@ -271,6 +280,7 @@ impl LookoutMetrics {
     pub(super) fn to_prometheus_text(&self) -> String {
         let mut families = self.families.lock().unwrap_or_else(PoisonError::into_inner);
         families.remove_idle_series();
+
         let mut text = Text::default();
         for (name, family) in &families.by_name {
             let kind = if family.is_counter {
@@ -288,6 +298,7 @@ impl LookoutMetrics {
                 series,
             );
         }
+
         text.one(
             "diwan_observe_lookout_refused_total",
             "counter",
@@ -305,6 +316,7 @@ impl MetricFamilies {
             .iter()
             .map(|(key, value)| size_of::<(String, String)>() + key.len() + value.len());
         let shared_bytes = label_bytes.sum::<usize>() + step.len();
+
         for (metric, field, value) in numeric_fields(object) {
             if shared_bytes + metric.len() + field.len() > SERIES_BYTES_MAX {
                 self.dropped_samples += 1;
@@ -321,6 +333,7 @@ impl MetricFamilies {
         step: &str,
     ) {
         let name = sanitize_name(&name);
+
         let existing = self.by_name.get(&name);
         if existing.is_none_or(|family| !family.series.contains_key(labels)) {
             if self.is_full(&name) {
@@ -332,6 +345,7 @@ impl MetricFamilies {
             }
             self.series += 1;
         }
+
         let family = self.by_name.entry(name).or_insert_with(|| MetricFamily {
             is_counter,
             series: BTreeMap::new(),
@@ -344,6 +358,7 @@ impl MetricFamilies {
                 step: String::new(),
                 updated_at: Instant::now(),
             });
+
         sample.updated_at = Instant::now();
         if !family.is_counter {
             sample.value = value
@@ -370,6 +385,7 @@ impl MetricFamilies {
         {
             return;
         }
+
         self.last_sweep = Some(Instant::now());
         self.by_name.retain(|_, family| {
             family
@@ -407,6 +423,7 @@ mod tests {
         metrics.apply_body(CAPTURED_BODY.as_bytes(), "").unwrap();
         let next = CAPTURED_BODY.replace("05:37:38", "05:37:40");
         metrics.apply_body(next.as_bytes(), "").unwrap();
+
         let text = metrics.to_prometheus_text();
         for line in [
             "shop_stock{app=\"shop\",region=\"north\"} 42",
@@ -421,6 +438,7 @@ mod tests {
                 "{line}: {text}"
             );
         }
+
         let error = metrics.apply_body(b"{}\t{\"a\":", "").unwrap_err();
         assert!(
             error.starts_with("invalid JSON object number 2: "),

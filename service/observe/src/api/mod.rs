@@ -130,15 +130,18 @@ impl TraceService {
                 let request =
                     Some(std::mem::take(&mut batch.request)).filter(|_| !batch.is_empty());
                 let forwarded = self.forwarders.as_ref().zip(request);
+
                 let senders = batch
                     .calls_by_resource()
                     .map(|(resource, spans)| SenderStatistics::new(resource, &spans));
                 let senders: Vec<SenderStatistics> = senders.collect();
+
                 let rejections = self.store.add_batch(batch).await?;
                 for statistics in senders {
                     self.activity.count_sender(&statistics);
                     self.kept.mark_kept(statistics.failed);
                 }
+
                 if let Some((forwarders, request)) = forwarded {
                     forward::enqueue_request(&forwarders.traces, request).await;
                 }

@@ -115,6 +115,7 @@ impl ResultGaps {
         if !self.lost.is_empty() {
             parts.push(format!("spans were lost: {}", self.lost.join(", ")));
         }
+
         if !self.nodes.is_empty() {
             let nodes = self.nodes.iter().map(|(name, error)| {
                 if error.starts_with(name) {
@@ -128,6 +129,7 @@ impl ResultGaps {
                 "spans may be missing because some nodes did not respond: {nodes}"
             ));
         }
+
         let to_printable = |char: char| if matches!(char, ' '..='~') { char } else { '?' };
         (!parts.is_empty()).then(|| parts.join("; ").chars().map(to_printable).collect())
     }
@@ -146,6 +148,7 @@ impl ResultGaps {
                 (format!("{name}, {reason}"), count)
             })
         });
+
         let stores = ["busy", "disk"].map(|reason| {
             let count = status.dropped.get(reason).copied().unwrap_or(0);
             (
@@ -153,6 +156,7 @@ impl ResultGaps {
                 count,
             )
         });
+
         let corrupt = [("corrupt blocks on disk,".to_owned(), status.damaged)];
         let lost = applications.chain(stores).chain(corrupt);
         let lost = lost.filter(|(_, count)| *count > 0);
@@ -211,6 +215,7 @@ impl TraceService {
                 serde_json::to_vec(&self.kept.local_ids_since(after, epoch))
             }
         };
+
         response.ok().map(Bytes::from)
     }
 
@@ -224,6 +229,7 @@ impl TraceService {
         let Some(nodes) = &self.nodes else {
             return (responses, gaps);
         };
+
         let request_body = Bytes::from(serde_json::to_vec(request_body).unwrap_or_default());
         let others = nodes.others.borrow().clone();
         let probe = || Bytes::from(serde_json::to_vec(&PeerRequest::Activity).unwrap_or_default());
@@ -232,6 +238,7 @@ impl TraceService {
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
         };
+
         let mut calls = JoinSet::new();
         for name in others {
             let call = nodes.caller.request(&name, request_body.clone());
@@ -246,6 +253,7 @@ impl TraceService {
                 (name, response.and_then(|response| read(&response)))
             });
         }
+
         for (name, response) in calls.join_all().await {
             match response {
                 Ok(response) => {
@@ -258,6 +266,7 @@ impl TraceService {
                 }
             }
         }
+
         (responses, gaps)
     }
 
@@ -272,8 +281,10 @@ impl TraceService {
         else {
             return;
         };
+
         let others = nodes.others.borrow().clone();
         positions.retain(|name, _| others.contains(name));
+
         let mut calls = JoinSet::new();
         for name in others {
             let position = positions.entry(name.clone()).or_default();
@@ -285,6 +296,7 @@ impl TraceService {
                 .request(&name, request_body.unwrap_or_default().into());
             calls.spawn(async move { (name, call.await) });
         }
+
         for (name, response) in calls.join_all().await {
             if let Ok(Ok(response)) = response.map(|response| parse_json::<KeptResponse>(&response))
             {
@@ -306,6 +318,7 @@ impl TraceService {
                 positions.insert(name, position);
             }
         }
+
         // Stop waiting for a node after the limit, because it may never return.
         let mut positions = positions.values();
         let is_partial = positions
@@ -321,14 +334,17 @@ impl TraceService {
         } else {
             PeerRequest::Filter(query.clone())
         };
+
         let local = self.query_store(move |store| store.find_traces(&query));
         let (local, (others, gaps)) = tokio::join!(
             local,
             self.query_other_nodes::<Vec<(String, u64)>>(&request, parse_json)
         );
+
         let mut found = local.unwrap_or_default();
         let others = others.into_iter().flatten();
         found.extend(others.filter_map(|(id, start)| Some((from_hex(&id)?, start))));
+
         // If several nodes hold parts of a trace, sort it by its newest span.
         found.sort_by_key(|(id, start)| (std::cmp::Reverse(*start), *id));
         let mut seen = BTreeSet::new();
@@ -354,8 +370,10 @@ impl TraceService {
         if ids.is_empty() {
             return Default::default();
         }
+
         let request = PeerRequest::Load(ids.iter().map(|id| to_hex(id)).collect());
         let (others, mut gaps) = self.query_other_nodes(&request, read_entries).await;
+
         let traces = self.query_store(move |store| {
             let mut spans = store.load_traces(&ids);
             for (trace, entry) in others.into_iter().flatten() {
@@ -367,6 +385,7 @@ impl TraceService {
                 .filter_map(|id| Some((id, arrange_as_tree(spans.remove(&id)?))));
             (found.collect(), count >= LOADED_SPANS_MAX)
         });
+
         let (traces, has_more) = traces.await.unwrap_or_default();
         gaps.has_more |= has_more;
         (traces, gaps)
@@ -388,6 +407,7 @@ impl TraceService {
         let (others, gaps) = self
             .query_other_nodes::<Vec<Operation>>(&PeerRequest::Operations, parse_json)
             .await;
+
         let mut merged: Vec<Operation> = self.store.operations();
         if !others.is_empty() {
             merged.extend(others.into_iter().flatten());
@@ -428,6 +448,7 @@ impl TraceService {
         } else {
             PeerRequest::Links(range)
         };
+
         let (others, gaps) = self.query_other_nodes(&request, ServiceLinks::decode).await;
         let links = self.query_store(move |store| {
             let mut links = store.links(range);

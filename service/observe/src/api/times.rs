@@ -12,11 +12,13 @@ pub(super) fn parse_duration_ns(text: &str) -> Result<u64, String> {
         ("h", 3600e9),
         ("d", 86_400e9),
     ];
+
     let invalid =
         || format!("invalid duration {text:?}: expected a value such as 1.5s, 20ms or 1h30m");
     if text == "0" {
         return Ok(0);
     }
+
     let (mut rest, mut ns) = (text, 0.0);
     while !rest.is_empty() {
         let digits = rest
@@ -27,6 +29,7 @@ pub(super) fn parse_duration_ns(text: &str) -> Result<u64, String> {
             .find(|char: char| char.is_ascii_digit())
             .unwrap_or(remainder.len());
         let (name, remainder) = remainder.split_at(unit);
+
         let (_, unit) = UNITS
             .iter()
             .find(|(unit_name, _)| *unit_name == name)
@@ -34,6 +37,7 @@ pub(super) fn parse_duration_ns(text: &str) -> Result<u64, String> {
         ns += number.parse::<f64>().map_err(|_| invalid())? * unit;
         rest = remainder;
     }
+
     if text.is_empty() {
         Err(invalid())
     } else {

@@ -73,9 +73,11 @@ async fn check_access(State(access): State<PortAccess>, request: Request, next: 
             .admit(Role::Viewer, json_rejection, request, next)
             .await;
     }
+
     let Err(error) = access.check_writer(request.headers()) else {
         return next.run(request).await;
     };
+
     let message =
         format!("{error}: send the header Authorization: Bearer TOKEN (observe.write_token_file)");
     let content_type = request.headers().get(header::CONTENT_TYPE);
@@ -87,6 +89,7 @@ async fn check_access(State(access): State<PortAccess>, request: Request, next: 
         ];
         return (headers, ()).into_response();
     }
+
     let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
     let rejection = if request.uri().path().starts_with("/v1/") {
         otlp_error(request.headers(), StatusCode::UNAUTHORIZED, message)

@@ -43,6 +43,7 @@ async fn handle_cors(
         CORS_PATHS.contains(&request.uri().path())
             && origins.iter().any(|it| matches_origin(it, origin))
     };
+
     let Some(origin) = request
         .headers()
         .get(header::ORIGIN)
@@ -51,6 +52,7 @@ async fn handle_cors(
     else {
         return next.run(request).await;
     };
+
     let mut response = if request.method() == Method::OPTIONS {
         let requested = request
             .headers()
@@ -67,6 +69,7 @@ async fn handle_cors(
     } else {
         next.run(request).await
     };
+
     let headers = response.headers_mut();
     // `navigator.sendBeacon` always includes credentials, and a browser then rejects the origin
     // `*`. These routes ignore cookies.
@@ -98,6 +101,7 @@ mod tests {
             &origins,
             Router::new().fallback(async || StatusCode::UNAUTHORIZED),
         );
+
         for (method, path, origin, status, is_allowed) in [
             (
                 "OPTIONS",
@@ -123,6 +127,7 @@ mod tests {
             let request = request.header("access-control-request-headers", "authorization");
             let response = router.clone().oneshot(request.body(Body::empty()).unwrap());
             let response = response.await.unwrap();
+
             let get = |name| response.headers().get(name).map(|it| it.to_str().unwrap());
             assert_eq!(response.status(), status, "{origin}");
             assert_eq!(

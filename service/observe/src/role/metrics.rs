@@ -8,6 +8,7 @@ use crate::api::{IngestProtocol, TraceService};
 
 pub(crate) fn collect_readings(observe: &TraceService, readings: &Readings) {
     let (counters, size) = (observe.store().counters(), observe.store().size());
+
     for (protocol, name) in IngestProtocol::ALL {
         let (requests, malformed) = observe.request_counters().counts_for(protocol);
         let labels = [("protocol", name)];
@@ -24,6 +25,7 @@ pub(crate) fn collect_readings(observe: &TraceService, readings: &Readings) {
             malformed as f64,
         );
     }
+
     let count = |counter: &AtomicU64| counter.load(Relaxed);
     for (reason, counter) in [
         ("invalid", &counters.invalid),
@@ -37,6 +39,7 @@ pub(crate) fn collect_readings(observe: &TraceService, readings: &Readings) {
             count(counter) as f64,
         );
     }
+
     let figures = [
         (
             "spans_stored_total",
@@ -71,6 +74,7 @@ pub(crate) fn collect_readings(observe: &TraceService, readings: &Readings) {
         ),
     ];
     readings.add_all("diwan_observe_", figures);
+
     observe
         .forwarders()
         .for_each(|forwarder| forwarder.read_metrics(readings));

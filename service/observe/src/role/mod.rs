@@ -130,6 +130,7 @@ fn read_role(text: &str) -> Result<Box<dyn Role>, ConfigError> {
         1 << 20,
         1 << 50,
     )?;
+
     access::write_token(&table)?;
     table.forward_endpoint()?;
     Ok(Box::new(table))
@@ -178,12 +179,14 @@ impl Config {
             keep: Duration::from_secs(self.keep_hours * 3_600),
             bytes_max: self.bytes_max,
         };
+
         let description = format!("trace store in {}", directory.display());
         let opening = tokio::task::spawn_blocking(move || SpanStore::open(directory, retention));
         let store = opening.await.map_err(io::Error::other).flatten();
         let observe = TraceService::new(store.map_err(RoleError::io(description))?);
         let observe = observe.with_metrics(node.metrics.clone());
         let observe = connect_to_peers(self.enable_forwarding(observe, &node)?, &node);
+
         let access = PortAccess::new(&self, &node)?;
         let serve_http = |key, addr, router| {
             node.serve_http(
@@ -192,6 +195,7 @@ impl Config {
                 cors::with_cors(&self.cors_origins, access.guard(router)),
             )
         };
+
         let ports = [
             (
                 "observe.otlp_grpc",
@@ -228,9 +232,11 @@ impl Config {
                 serve_http("observe.lookout", self.lookout, observe.lookout_routes()).await,
             ),
         ];
+
         for (key, addr, result) in ports {
             node.ports.served("trace store", (key, addr), result)?;
         }
+
         if node.ports.requires_tls("observe.otlp_http") {
             // The node's own exporter has no TLS, so it gets a separate port on loopback.
             let router = access.guard(observe.otlp_http_routes());
@@ -242,6 +248,7 @@ impl Config {
         } else if !node.ports.is_in_use("observe.otlp_http") {
             node.traces.connect(self.otlp_http);
         }
+
         tracing::info!(otlp_grpc = %self.otlp_grpc, otlp_http = %self.otlp_http, zipkin = %self.zipkin, jaeger = %self.jaeger, lookout = %self.lookout, "trace store listening");
         Ok(observe)
     }
@@ -253,6 +260,7 @@ fn connect_to_peers(observe: TraceService, node: &Node) -> TraceService {
         others: node.watch_other_nodes(),
         caller: node.cluster.caller(NODES_CLASS, CALL_TIMEOUT),
     });
+
     let fetcher = observe.clone();
     tokio::spawn(async move {
         let mut positions = HashMap::new();
@@ -261,11 +269,13 @@ fn connect_to_peers(observe: TraceService, node: &Node) -> TraceService {
             fetcher.fetch_kept_ids_from_peers(&mut positions).await;
         }
     });
+
     let peer_handler = observe.clone();
     node.serve_nodes(NODES_CLASS, move |request| {
         let peer_handler = peer_handler.clone();
         async move { peer_handler.handle_peer_request(&request).await }
     });
+
     observe
 }
 

@@ -121,6 +121,7 @@ impl SpanBatch {
             let length = rest.partition_point(|span| resource_of(span) == resource);
             let (resource_spans, remaining) = rest.split_at(length);
             rest = remaining;
+
             let calls = resource_spans.iter().map(|span| CallSpan {
                 trace: &span.trace,
                 kind: span.kind,
@@ -179,6 +180,7 @@ impl<'b> FastDecoder<'b> {
             let (1, Field::Bytes(spans)) = field? else {
                 return None;
             };
+
             self.budget.count_span().ok()?;
             let (resource, scopes, schema_url) = read_container(spans, &mut self.budget)?;
             self.budget
@@ -188,6 +190,7 @@ impl<'b> FastDecoder<'b> {
             schema_url.clone_into(&mut resource.stored_schema_url);
             self.batch.shortened += shorten_resource(&mut resource);
             self.batch.resources.push(resource);
+
             for spans in scopes {
                 let (scope, spans, schema_url) = read_container(spans, &mut self.budget)?;
                 self.budget.count_message(MessageType::Scope, scope).ok()?;
@@ -202,6 +205,7 @@ impl<'b> FastDecoder<'b> {
                     .try_for_each(|span| self.decode_span(span))?;
             }
         }
+
         Some(self.batch)
     }
 
@@ -222,6 +226,7 @@ impl<'b> FastDecoder<'b> {
             attributes: 0,
             rest: None,
         };
+
         let (first, mut has_status, mut has_rest) = (self.batch.attributes.len(), false, false);
         let mut truncation_count = 0;
         for field in Fields(bytes) {
@@ -258,10 +263,12 @@ impl<'b> FastDecoder<'b> {
                 _ => {}
             }
         }
+
         let count = self.batch.attributes.len() - first;
         self.batch.attributes.truncate(first + ATTRIBUTES_MAX);
         let dropped_count =
             (count.saturating_sub(ATTRIBUTES_MAX) + truncation_count as usize) as u32;
+
         if has_rest || dropped_count > 0 {
             self.budget.count_message(MessageType::Span, bytes).ok()?;
             let mut full_span = Span::decode(bytes).ok()?;
@@ -274,6 +281,7 @@ impl<'b> FastDecoder<'b> {
             self.batch.shortened += u64::from(dropped_count);
             span.rest = uncommon_fields(full_span);
         }
+
         span.name = self.intern_name(name)?;
         match invalid_id_reason(trace, id) {
             None => {
@@ -295,6 +303,7 @@ impl<'b> FastDecoder<'b> {
                 rejections.spans += 1;
             }
         }
+
         Some(())
     }
 
@@ -350,6 +359,7 @@ pub(crate) fn fuzz_batches(data: &[u8]) {
     let Some(batch) = FastDecoder::default().decode_request(data) else {
         return;
     };
+
     if let Ok(request) = ExportTraceServiceRequest::decode(data) {
         let scopes = request
             .resource_spans
@@ -384,11 +394,13 @@ mod tests {
             ],
             ..Span::default()
         };
+
         let mut spans: Vec<Span> = (0..5).map(span).collect();
         spans[4].events.push(Event::default());
         let request = ExportTraceServiceRequest {
             resource_spans: vec![ResourceSpans::new(Resource::default(), spans)],
         };
+
         let bytes = request.encode_to_vec();
         let batch = SpanBatch::from_protobuf(&bytes.clone().into()).unwrap();
         assert_eq!((batch.spans.len(), batch.rejections.spans), (4, 1));
@@ -396,6 +408,7 @@ mod tests {
         assert_eq!(batch.attributes, [0, 2, 0, 3, 0, 4, 0, 5]);
         let events = batch.spans[3].rest.as_ref().map(|rest| rest.events.len());
         assert_eq!(events, Some(1));
+
         // A message split into two parts is merged, and an unknown field is skipped.
         let resource = Resource::new(vec![KeyValue::text("service.name", "shop")]);
         let part = ResourceSpans {
@@ -408,6 +421,7 @@ mod tests {
         unusual.extend(parts);
         assert!(FastDecoder::default().decode_request(&unusual).is_none());
         assert!(SpanBatch::from_protobuf(&unusual.into()).is_ok());
+
         for end in 0..bytes.len() {
             let truncated_request = Bytes::copy_from_slice(&bytes[..end]);
             let is_valid = diwan_otlp::read_protobuf(truncated_request.clone()).is_ok();

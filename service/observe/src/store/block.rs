@@ -99,6 +99,7 @@ impl BlockColumns {
     pub(super) fn from_compressed_bytes(bytes: &[u8]) -> Result<Self, String> {
         let bytes = decompress_block(bytes)?;
         let columns = Self::decode(&*bytes).map_err(|error| error.to_string())?;
+
         let spans = columns.duration.len();
         let lengths = [
             columns.trace.len(),
@@ -113,6 +114,7 @@ impl BlockColumns {
             columns.scope.len(),
             columns.attributes.len(),
         ];
+
         if lengths.iter().all(|length| *length == spans) {
             Ok(columns)
         } else {
@@ -187,9 +189,11 @@ impl BlockColumns {
             .chunks_exact(16)
             .map(|id| id.try_into().ok().filter(&is_wanted))
             .collect();
+
         if traces.iter().all(Option::is_none) {
             return Vec::new();
         }
+
         let resources: Vec<Arc<Resource>> = self.resources.iter().cloned().map(Arc::new).collect();
         let scopes: Vec<Arc<InstrumentationScope>> =
             self.scopes.iter().cloned().map(Arc::new).collect();
@@ -198,6 +202,7 @@ impl BlockColumns {
             .iter()
             .filter_map(|rest| Some((rest.place, rest.span.as_ref()?)))
             .collect();
+
         let mut entries = Vec::new();
         for (index, ((start, attributes), parent)) in self
             .start_times()
@@ -208,6 +213,7 @@ impl BlockColumns {
             let Some(Some(trace)) = traces.get(self.trace[index] as usize) else {
                 continue;
             };
+
             let rest = rest
                 .get(&(index as u32))
                 .copied()
@@ -233,6 +239,7 @@ impl BlockColumns {
                 })),
                 ..rest
             };
+
             let to_usize = |index: u32| index as usize;
             entries.push((
                 *trace,
@@ -249,6 +256,7 @@ impl BlockColumns {
                 },
             ));
         }
+
         entries
     }
 
@@ -257,6 +265,7 @@ impl BlockColumns {
         let conditions = query.conditions.iter().cloned().map(SpanFilter::from);
         let filters = conditions.chain(query.filters.iter().cloned());
         let filters: Vec<PreparedFilter> = filters.map(|filter| filter.prepare(self)).collect();
+
         let mut matching = Vec::new();
         for (index, (start, attributes)) in self
             .start_times()
@@ -273,6 +282,7 @@ impl BlockColumns {
                 status: self.status[index],
                 attributes,
             };
+
             let is_error = row.status == status::ERROR;
             let (name, service) = (&query.operation, &query.service);
             let is_match = query.start.contains(start)
@@ -285,10 +295,12 @@ impl BlockColumns {
                     .as_ref()
                     .is_none_or(|name| *name == self.service_at(index))
                 && filters.iter().all(|filter| filter.accepts(&row));
+
             if is_match {
                 matching.push((self.trace_id(self.trace[index]), start));
             }
         }
+
         matching
     }
 
@@ -315,11 +327,13 @@ impl BlockColumns {
                 *uses += 1;
             }
         }
+
         let pair_weights = self.pairs.iter().zip(&uses).map(|(pair, uses)| {
             let length = pair.value.as_ref().map_or(0, AnyValue::encoded_len);
             1.0 + length as f32 / (*uses).max(1) as f32
         });
         let pair_weights: Vec<f32> = pair_weights.collect();
+
         let span_weights = self.attributes_by_span().map(|pairs| {
             let shares = pairs
                 .iter()
@@ -327,6 +341,7 @@ impl BlockColumns {
             FIXED_SPAN_BYTES + shares.sum::<f32>()
         });
         let mut weights: Vec<f32> = span_weights.collect();
+
         for rest in &self.rest {
             if let Some(weight) = weights.get_mut(rest.place as usize) {
                 *weight += rest.encoded_len() as f32;
@@ -338,6 +353,7 @@ impl BlockColumns {
     pub(super) fn summarize(&self, received_ms: u64) -> BlockSummary {
         let starts = || self.start_times();
         let weights = self.estimated_span_bytes();
+
         // Group by index first, which is cheaper than by string: there are many spans and few
         // names.
         let mut by_index: HashMap<(u32, u32, i32), (u32, f32), RandomState> = HashMap::default();
@@ -346,6 +362,7 @@ impl BlockColumns {
             let count = by_index.entry(key).or_default();
             *count = (count.0 + 1, count.1 + weight);
         }
+
         let mut operations: HashMap<(&str, &str, i32), (u32, f32)> = HashMap::new();
         for ((resource, name, kind), (spans, weight)) in by_index {
             let resource = self.resources.get(resource as usize);
@@ -354,6 +371,7 @@ impl BlockColumns {
             let count = count.or_default();
             *count = (count.0 + spans, count.1 + weight);
         }
+
         let total_weight: f32 = weights.iter().sum();
         let mut traces: Vec<u32> = self
             .traces
@@ -361,6 +379,7 @@ impl BlockColumns {
             .filter_map(|id| Some(trace_fingerprint(&id.try_into().ok()?)))
             .collect();
         traces.sort_unstable();
+
         let operation =
             |((service, name, kind), (spans, weight)): ((&str, &str, i32), (u32, f32))| {
                 SummaryOperation {
@@ -371,6 +390,7 @@ impl BlockColumns {
                     share: weight / total_weight,
                 }
             };
+
         BlockSummary {
             spans: self.duration.len() as u32,
             received_ms,
@@ -475,6 +495,7 @@ pub fn fuzz_blocks(data: &[u8]) {
                 builder.add_entry(entry);
             }
         }
+
         let _ = builder.finish().summarize(0);
         let _ = columns.summarize(0);
         let _ = columns.matching_spans(&SpanQuery {
@@ -482,6 +503,7 @@ pub fn fuzz_blocks(data: &[u8]) {
             filters: vec![SpanFilter::Field(SpanField::Name, ValueTest::Exists)],
             ..SpanQuery::default()
         });
+
         let mut links = ServiceLinks::default();
         columns.add_to_links(NanosecondRange::default(), &mut links);
         assert_eq!(
@@ -557,6 +579,7 @@ mod tests {
             sample_span(1, 4, 5),
             sample_span(1, 5, 2),
         ];
+
         spans[1].status = Some(Status {
             code: status::ERROR,
             message: "full".into(),
@@ -570,11 +593,13 @@ mod tests {
             ..Event::default()
         });
         spans[4].trace_state = "a=b".into();
+
         let resource = Resource::new(vec![KeyValue::text("service.name", "shop")]);
         let block = build_block(vec![diwan_otlp::ResourceSpans::new(
             resource.clone(),
             spans.clone(),
         )]);
+
         let columns = BlockColumns::from_compressed_bytes(&block.to_compressed_bytes()).unwrap();
         let decoded: Vec<Span> = columns
             .entries_of_traces(|_| true)
@@ -582,14 +607,17 @@ mod tests {
             .map(|(_, entry)| entry.span)
             .collect();
         assert_eq!(decoded, spans);
+
         let second = columns.entries_of_traces(|trace| *trace == [2; 16]);
         assert!(second.len() == 1 && *second[0].1.resource == resource);
+
         let summary = columns.summarize(7);
         assert_eq!(
             (summary.spans, summary.errors, summary.traces.len()),
             (5, 2, 2)
         );
         assert_eq!(summary.operations.len(), 3);
+
         let query = SpanQuery {
             conditions: vec!["id > 4".parse().unwrap()],
             ..SpanQuery::default()

@@ -99,6 +99,7 @@ mod tests {
             KeyValue::new("ok", Value::Bool(true)),
         ];
         let filter = build_bloom_filter(attributes.iter().filter_map(key_and_value));
+
         for expression in [
             "amount = 1200",
             "amount = 1.2e3",
@@ -110,6 +111,7 @@ mod tests {
         ] {
             let condition: Condition = expression.parse().unwrap();
             assert!(may_contain(&filter, &condition), "{expression}");
+
             let holds = |value| condition.comparison.evaluate(value, &condition.value);
             let mut same_key = attributes
                 .iter()
@@ -117,6 +119,7 @@ mod tests {
             let accepts = same_key.any(|attribute| attribute.value().is_some_and(holds));
             assert!(accepts || expression == "other > 5", "{expression}");
         }
+
         let ruled_out = (0..1_000).filter(|number| {
             let condition: Condition = format!("amount = {}", 5_000 + number).parse().unwrap();
             !may_contain(&filter, &condition)

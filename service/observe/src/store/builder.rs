@@ -101,15 +101,18 @@ impl BlockBuilder {
         if *resource == UNKNOWN {
             *resource = self.intern_resource(&batch.resources[*resource_index]);
         }
+
         let scope = &mut mapping.scopes[span.source as usize];
         if *scope == UNKNOWN {
             *scope = self.intern_scope(library);
         }
         let (resource, scope) = (*resource, *scope);
+
         let name = &mut mapping.names[span.name as usize];
         if *name == UNKNOWN {
             *name = self.intern_text(&batch.names[span.name as usize]);
         }
+
         for pair in attributes {
             let index = &mut mapping.pairs[*pair as usize];
             if *index == UNKNOWN {
@@ -117,6 +120,7 @@ impl BlockBuilder {
             }
             self.columns.attribute.push(*index);
         }
+
         let row = InternedSpan {
             trace: span.trace,
             id: span.id,
@@ -140,10 +144,12 @@ impl BlockBuilder {
             self.intern_scope(&entry.scope),
         );
         let span = entry.span;
+
         for pair in &span.attributes {
             let pair = self.intern_pair(pair);
             self.columns.attribute.push(pair);
         }
+
         let row = InternedSpan {
             trace: TraceId::try_from(&*span.trace_id).unwrap_or_default(),
             id: SpanId::try_from(&*span.span_id).unwrap_or_default(),
@@ -189,11 +195,13 @@ impl BlockBuilder {
     /// Returns the index of an attribute in the block, and adds the attribute if it is new.
     fn intern_pair(&mut self, KeyValue { key, value }: &KeyValue) -> u32 {
         let key = self.intern_text(key);
+
         self.pair_key_buffer.clear();
         self.pair_key_buffer.extend(key.to_le_bytes());
         if let Some(value) = value {
             value.encode_raw(&mut self.pair_key_buffer);
         }
+
         if let Some(pair) = self.pairs.get(&self.pair_key_buffer) {
             return *pair;
         }
@@ -214,11 +222,13 @@ impl BlockBuilder {
             columns.traces.extend(row.trace);
             next
         });
+
         let index = columns.duration.len();
         columns.trace.push(trace);
         columns.ids.extend(row.id);
         self.span_numbers.insert((trace, row.id), index as i32 + 1);
         self.parents.push(row.parent.map(|parent| (trace, parent)));
+
         let start_delta = row.start.wrapping_sub(self.last_start);
         self.last_start = row.start;
         columns.start.push(start_delta as i64);
@@ -230,6 +240,7 @@ impl BlockBuilder {
         columns.resource.push(row.resource);
         columns.scope.push(row.scope);
         columns.attributes.push(row.attributes);
+
         if rest.is_some() {
             let index = index as u32;
             columns.rest.push(UncommonFields {
@@ -250,6 +261,7 @@ impl BlockBuilder {
                     -1
                 }
             };
+
             self.columns.parent.push(index);
         }
         self.columns

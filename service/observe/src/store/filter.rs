@@ -249,6 +249,7 @@ impl SpanFilter {
                         *is_name = true;
                     }
                 }
+
                 let names = is_name.iter().zip(&columns.texts);
                 let names = names.map(|(is_name, text)| *is_name && test.accepts_text(text));
                 PreparedFilter::Name(names.collect())
@@ -334,6 +335,7 @@ fn prepare_attribute(
 impl PreparedFilter {
     pub(super) fn accepts(&self, row: &SpanRow<'_>) -> bool {
         let is_accepted = |results: &[bool], index: usize| results.get(index) == Some(&true);
+
         match self {
             Self::All(filters) => filters.iter().all(|filter| filter.accepts(row)),
             Self::Any(filters) => filters.iter().any(|filter| filter.accepts(row)),

@@ -131,16 +131,19 @@ impl BlockIndex {
                     continue;
                 }
             };
+
             if blocks.is_empty() && counters.corrupt.load(Relaxed) > corrupt_before {
                 diwan_spool::quarantine_file(&segment.path)?;
             } else if blocks.is_empty() {
                 // The segment holds no acknowledged span.
                 diwan_spool::remove_tracked(&segment.path)?;
             }
+
             for block in blocks {
                 index.add_block(&segment, block);
             }
         }
+
         Ok(index)
     }
 
@@ -155,6 +158,7 @@ impl BlockIndex {
                 } else {
                     operation.spans as f32 / span_count
                 };
+
                 let key = (operation.service, operation.name, operation.kind);
                 let number = match self.numbers.get(&key) {
                     Some(number) => *number,
@@ -170,6 +174,7 @@ impl BlockIndex {
                 };
                 (number, operation.spans, (length * share) as u32)
             });
+
         let location = BlockLocation {
             operations: operations.collect(),
             segment: segment.clone(),
@@ -227,6 +232,7 @@ impl BlockIndex {
             let count = &mut counts[*number as usize];
             *count = (count.0 + u64::from(*spans), count.1 + u64::from(*bytes));
         }
+
         let counted = self
             .operations
             .iter()
@@ -241,6 +247,7 @@ impl BlockIndex {
                 bytes,
             })
             .collect();
+
         operations.sort();
         operations
     }
@@ -258,9 +265,11 @@ impl BlockIndex {
                     && query.operation.as_ref().is_none_or(|wanted| wanted == name)
             })
             .collect();
+
         let received_after_ms = query.came_within_ms.map_or(0, |within_ms| {
             diwan_clock::unix_ms().saturating_sub(within_ms)
         });
+
         let may_match = |location: &&Arc<BlockLocation>| {
             let summary = &location.summary;
             summary.start_min <= query.start.max
@@ -281,6 +290,7 @@ impl BlockIndex {
                     .iter()
                     .any(|(number, ..)| is_wanted[*number as usize])
         };
+
         self.blocks().filter(may_match).cloned().collect()
     }
 

@@ -39,9 +39,11 @@ pub(super) fn apply_span_limits(span: &mut Span) -> u64 {
     span.events.truncate(EVENTS_MAX);
     let links = span.links.len().saturating_sub(EVENTS_MAX);
     span.links.truncate(EVENTS_MAX);
+
     let add = |count: &mut u32, dropped: usize| *count = count.saturating_add(dropped as u32);
     add(&mut span.dropped_events_count, events);
     add(&mut span.dropped_links_count, links);
+
     let mut shortened = (events + links) as u64;
     for event in &mut span.events {
         shortened += shorten_attributes(&mut event.attributes) + truncate_text(&mut event.name);
@@ -53,6 +55,7 @@ pub(super) fn apply_span_limits(span: &mut Span) -> u64 {
     if let Some(status) = &mut span.status {
         shortened += truncate_text(&mut status.message);
     }
+
     shortened + truncate_text(&mut span.trace_state)
 }
 
@@ -111,6 +114,7 @@ fn nesting_depth(value: &Value) -> usize {
             .max(),
         _ => return 0,
     };
+
     1 + deepest.unwrap_or(0)
 }
 

@@ -78,6 +78,7 @@ impl ServiceLinks {
             .iter()
             .map(|call| ((call.trace, call.id, call.is_server), call.service))
             .collect();
+
         let mut counts: HashMap<(u32, u32), (u64, u64)> = HashMap::new();
         // Count a span only once if it was sent twice.
         let mut seen = HashSet::new();
@@ -97,12 +98,14 @@ impl ServiceLinks {
                 .or(server.filter(|_| prefers_server))
                 .or(other)
                 .or(server);
+
             if let Some(caller) = caller.filter(|caller| **caller != call.service) {
                 let (calls, errors) = counts.entry((*caller, call.service)).or_default();
                 *calls += 1;
                 *errors += u64::from(call.is_error);
             }
         }
+
         let name = |index: u32| self.names[index as usize].clone();
         let mut dependencies: Vec<Dependency> = counts
             .into_iter()
@@ -136,6 +139,7 @@ impl ServiceLinks {
             bytes.extend((name.len() as u32).to_le_bytes());
             bytes.extend(name.as_bytes());
         }
+
         for call in &self.calls {
             bytes.extend(call.trace);
             bytes.extend(call.id);
@@ -143,6 +147,7 @@ impl ServiceLinks {
             bytes.push(u8::from(call.is_server) | u8::from(with_errors && call.is_error) << 1);
             bytes.extend(call.service.to_le_bytes());
         }
+
         lz4_flex::block::compress_prepend_size(&bytes)
     }
 
@@ -156,12 +161,14 @@ impl ServiceLinks {
         let truncated = || "truncated dependency data".to_owned();
         let mut rest = &bytes[..];
         let mut links = Self::default();
+
         for _ in 0..take_u32(&mut rest).ok_or_else(truncated)? {
             let length = take_u32(&mut rest).ok_or_else(truncated)? as usize;
             let (name, remainder) = rest.split_at_checked(length).ok_or_else(truncated)?;
             rest = remainder;
             links.intern_service(&String::from_utf8_lossy(name));
         }
+
         let calls = rest.chunks_exact(CALL_BYTES);
         if !calls.remainder().is_empty() {
             return Err(truncated());
@@ -183,6 +190,7 @@ impl ServiceLinks {
                 service,
             });
         }
+
         Ok(links)
     }
 }
@@ -230,11 +238,13 @@ mod tests {
             links.add_span(service, call);
             ServiceLinks::decode(&links.encode_without_errors()).unwrap()
         };
+
         let mut merged = span("shop", 1, 0, false);
         merged.merge(span("bank", 1, 0, true));
         merged.merge(span("vault", 2, 1, true));
         merged.merge(span("mesh", 3, 1, false));
         merged.merge(span("vault", 2, 1, true));
+
         let calls = |from: &str, to: &str| (from.to_owned(), to.to_owned(), 1);
         assert_eq!(
             merged.call_counts(),
@@ -244,6 +254,7 @@ mod tests {
                 calls("shop", "mesh")
             ]
         );
+
         for invalid in [&b""[..], b"abc", &[9, 0, 0, 0, 1, 2]] {
             assert!(ServiceLinks::decode(invalid).is_err());
         }

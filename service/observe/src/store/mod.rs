@@ -128,6 +128,7 @@ impl SpanStore {
     pub fn open(directory: PathBuf, retention: Retention) -> io::Result<Self> {
         diwan_directories::create_durably(&directory)?;
         diwan_spool::record_losses(&directory);
+
         let counters = StoreCounters::default();
         let index = BlockIndex::open(&directory, &counters)?;
         let shared = Arc::new(StoreState {
@@ -135,11 +136,13 @@ impl SpanStore {
             counters,
             queued_bytes: AtomicU64::new(0),
         });
+
         let (jobs, job_receiver) = mpsc::channel();
         let writer = SpanWriter::new(directory, retention, shared.clone());
         std::thread::Builder::new()
             .name("spans".to_owned())
             .spawn(move || writer.run(&job_receiver))?;
+
         Ok(Self {
             shared,
             jobs: Arc::new(Mutex::new(Some(jobs))),
@@ -165,23 +168,27 @@ impl SpanStore {
         let counters = &self.shared.counters;
         let rejections = std::mem::take(&mut batch.rejections);
         counters.shortened.fetch_add(batch.shortened, Relaxed);
+
         let count = batch.spans.len() as u64;
         if count == 0 {
             counters.invalid.fetch_add(rejections.spans, Relaxed);
             return Ok(rejections);
         }
+
         let bytes = batch.bytes;
         if self.shared.queued_bytes.fetch_add(bytes, Relaxed) > QUEUE_BYTES_MAX {
             self.shared.queued_bytes.fetch_sub(bytes, Relaxed);
             counters.busy.fetch_add(count, Relaxed);
             return Err(StoreError::Busy);
         }
+
         let (done, written) = oneshot::channel();
         let job = WriteJob { batch, done };
         let is_queued = match &*self.jobs.lock().unwrap_or_else(PoisonError::into_inner) {
             Some(jobs) => jobs.send(job).is_ok(),
             None => false,
         };
+
         let result = if is_queued {
             written.await.unwrap_or(Err(StoreError::Stopped))
         } else {
@@ -192,6 +199,7 @@ impl SpanStore {
             counters.disk.fetch_add(count, Relaxed);
             return Err(error);
         }
+
         counters.invalid.fetch_add(rejections.spans, Relaxed);
         Ok(rejections)
     }
@@ -246,6 +254,7 @@ impl SpanStore {
     pub fn find_traces(&self, query: &SpanQuery) -> Vec<(TraceId, u64)> {
         let mut locations = self.with_index(|index| index.candidate_blocks(query));
         locations.sort_by_key(|location| std::cmp::Reverse(location.summary.start_max));
+
         let mut newest: HashMap<TraceId, u64> = HashMap::new();
         // Start time of the oldest trace that is still within the limit.
         let mut oldest = 0;
@@ -260,6 +269,7 @@ impl SpanStore {
                 let latest_start = newest.entry(trace).or_default();
                 *latest_start = start.max(*latest_start);
             }
+
             if newest.len() >= query.limit {
                 let mut starts: Vec<u64> = newest.values().copied().collect();
                 starts.sort_unstable_by(|a, b| b.cmp(a));
@@ -270,6 +280,7 @@ impl SpanStore {
                 newest.retain(|_, start| *start >= oldest);
             }
         }
+
         let mut found: Vec<(TraceId, u64)> = newest.into_iter().collect();
         found.sort_by_key(|(id, start)| (std::cmp::Reverse(*start), *id));
         found.truncate(query.limit);
@@ -289,6 +300,7 @@ impl SpanStore {
         let wanted: HashSet<TraceId> = ids.iter().copied().collect();
         let fingerprints: Vec<u32> = ids.iter().map(trace_fingerprint).collect();
         let locations = self.with_index(|index| index.blocks_with_traces(&fingerprints));
+
         let mut traces: HashMap<TraceId, Vec<SpanEntry>> = HashMap::new();
         for columns in locations
             .iter()
@@ -341,6 +353,7 @@ impl SpanStore {
         const SPANS_MAX: u64 = 1_000_000;
         let mut locations = self.with_index(|index| index.candidate_blocks(query));
         locations.sort_by_key(|location| std::cmp::Reverse(location.summary.start_max));
+
         let mut span_count = 0;
         for location in locations {
             span_count += u64::from(location.summary.spans);
@@ -368,6 +381,7 @@ mod tests {
             bytes_max: 1 << 30,
         };
         let store = SpanStore::open(directory.path().to_owned(), retention).unwrap();
+
         let trace = [7; 16];
         for round in 0..20_u64 {
             let span = |number: u64| Span {
@@ -385,6 +399,7 @@ mod tests {
             };
             store.add(vec![spans]).await.unwrap();
         }
+
         assert_eq!(store.load_up_to(&[trace], 95)[&trace].len(), 95);
         assert_eq!(store.load_traces(&[trace])[&trace].len(), 200);
         // A search returns the trace only once.

@@ -126,6 +126,7 @@ impl std::str::FromStr for Condition {
                 rest[sign.len()..].trim(),
             ))
         });
+
         let has_more_conditions = |value: &str| {
             // A quoted string, such as an SQL statement, is a single value.
             let quoted = value
@@ -136,6 +137,7 @@ impl std::str::FromStr for Condition {
             words.any(|word| ["and", "or", "&&", "||"].contains(&&*word.to_lowercase()))
                 && value.contains(['=', '<', '>'])
         };
+
         match parts {
             Some((.., value)) if has_more_conditions(value) => Err(format!(
                 "{text:?} contains more than one condition: pass each separately, and all must match"
@@ -169,6 +171,7 @@ impl Comparison {
             Value::String(text) => finite(text),
             _ => None,
         };
+
         let text = crate::trace::value_to_text(value);
         let order = match (number, finite(expected)) {
             _ if text == expected => Some(Equal),
@@ -183,6 +186,7 @@ impl Comparison {
             // A non-numeric value and a number have no order.
             _ => None,
         };
+
         match self {
             Self::Equal => order == Some(Equal),
             Self::Unequal => order != Some(Equal),
@@ -204,6 +208,7 @@ mod tests {
             let condition: Condition = condition.parse().unwrap();
             condition.comparison.evaluate(&value, &condition.value)
         };
+
         assert!(accepts("amount > 1000", Value::Int(1001)));
         assert!(!accepts("amount > 1000", Value::Int(999)));
         assert!(accepts("amount<=1e3", Value::Double(1000.0)));
@@ -227,6 +232,7 @@ mod tests {
             "sql = 'a = 1 or b = 2'",
             Value::String("a = 1 or b = 2".into())
         ));
+
         for invalid in [
             "amount",
             "= 1",

@@ -49,10 +49,12 @@ pub(super) fn list_segments(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>>
             std::fs::remove_file(&path)?;
             continue;
         }
+
         let name = path.file_name().and_then(|name| name.to_str());
         let number = name.and_then(|name| name.strip_suffix(".spans")?.parse().ok());
         segments.extend(number.map(|number| (number, path)));
     }
+
     segments.sort();
     Ok(segments)
 }
@@ -66,6 +68,7 @@ pub(super) fn encode_block(
     let summary = columns.summarize(received_ms);
     let (head, body) = (summary.encode_to_vec(), columns.to_compressed_bytes());
     let crc = crc32c::crc32c(&body);
+
     let mut bytes = MAGIC.to_vec();
     for number in [
         head.len() as u32,
@@ -77,6 +80,7 @@ pub(super) fn encode_block(
     }
     bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
     bytes.extend(&head);
+
     let block = StoredBlock {
         summary,
         offset: offset + bytes.len() as u64,
@@ -113,10 +117,12 @@ pub(super) fn open_segment(
     // The file's modification time replaces the time in a corrupt summary. Using the current time
     // would extend the retention of this and all later segments at every restart.
     let (length, written_ms) = (metadata.len(), metadata.mtime().max(0) as u64 * 1_000);
+
     let (mut offset, mut blocks) = (0, Vec::new());
     while offset + (HEADER_BYTES as u64) < length {
         let mut bytes = [0; HEADER_BYTES];
         file.read_exact_at(&mut bytes, offset)?;
+
         let Some([head, body, head_crc, crc]) = parse_block_header(&bytes) else {
             counters.corrupt.fetch_add(1, Relaxed);
             tracing::warn!(segment = %path.display(), offset, "corrupt block header in a span segment: some spans are lost");
@@ -126,6 +132,7 @@ pub(super) fn open_segment(
             }
             continue;
         };
+
         let columns = offset + HEADER_BYTES as u64 + u64::from(head);
         if columns + u64::from(body) > length {
             // Either the node stopped while writing this block, which was then never acknowledged,
@@ -133,6 +140,7 @@ pub(super) fn open_segment(
             tracing::warn!(segment = %path.display(), offset, "the span segment ends with an incomplete block, which is skipped");
             break;
         }
+
         let mut bytes = vec![0; head as usize];
         file.read_exact_at(&mut bytes, offset + HEADER_BYTES as u64)?;
         let summary = if crc32c::crc32c(&bytes) == head_crc {
@@ -146,6 +154,7 @@ pub(super) fn open_segment(
                 .flatten();
             decoded.map(|columns| columns.summarize(written_ms))
         };
+
         match summary {
             Some(summary) => blocks.push(StoredBlock {
                 summary,
@@ -157,6 +166,7 @@ pub(super) fn open_segment(
         }
         offset = columns + u64::from(body);
     }
+
     Ok((Arc::new(Segment { number, path, file }), blocks))
 }
 

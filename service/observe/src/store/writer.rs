@@ -86,16 +86,19 @@ impl SpanWriter {
                 None
             };
         }
+
         let blocks = distribute_into_blocks(batches, spans);
         let count = blocks.len() as u64;
         let result = self.append_blocks(blocks).map_err(|error| {
             tracing::warn!(%error, spans, "cannot write spans to disk: rejecting them");
             StoreError::Disk(error.to_string())
         });
+
         if result.is_ok() {
             self.shared.counters.stored.fetch_add(spans as u64, Relaxed);
             self.shared.counters.blocks.fetch_add(count, Relaxed);
         }
+
         self.shared.queued_bytes.fetch_sub(bytes, Relaxed);
         for done in result_senders {
             let _ = done.send(result.clone());
@@ -107,6 +110,7 @@ impl SpanWriter {
             Some(active) => active,
             None => (self.create_segment()?, 0),
         };
+
         let (mut bytes, mut blocks) = (Vec::new(), Vec::new());
         for builder in builders {
             let block_offset = offset + bytes.len() as u64;
@@ -115,6 +119,7 @@ impl SpanWriter {
             bytes.extend(written);
             blocks.push(block);
         }
+
         let file = &segment.file;
         let written = file
             .write_all_at(&bytes, offset)
@@ -128,6 +133,7 @@ impl SpanWriter {
             };
             return Err(error);
         }
+
         let end = offset + bytes.len() as u64;
         let mut index = self
             .shared
@@ -137,6 +143,7 @@ impl SpanWriter {
         for block in blocks {
             index.add_block(&segment, block);
         }
+
         let locations = index
             .segments
             .get(&segment.number)
@@ -149,6 +156,7 @@ impl SpanWriter {
             Duration::from_millis(unix_ms().saturating_sub(started_ms)) < self.retention.keep / 8;
         let blocks = locations.len();
         drop(index);
+
         let segment_bytes = SEGMENT_BYTES.min(self.retention.bytes_max / 8);
         if end < segment_bytes && blocks < BLOCKS_MAX && is_young {
             self.active = Some((segment, end));
@@ -173,6 +181,7 @@ impl SpanWriter {
             .cloned()
             .unwrap_or_default();
         drop(index);
+
         let spans: u64 = locations
             .iter()
             .map(|location| u64::from(location.summary.spans))
@@ -180,6 +189,7 @@ impl SpanWriter {
         if locations.len() < 2 || spans / locations.len() as u64 >= SMALL_BLOCK_SPANS {
             return Ok(());
         }
+
         let received_ms = locations
             .iter()
             .map(|location| location.summary.received_ms)
@@ -192,6 +202,7 @@ impl SpanWriter {
             .create(true)
             .truncate(true)
             .open(&path)?;
+
         let (mut blocks, mut offset, mut builder) = (Vec::new(), 0, BlockBuilder::default());
         for (number, location) in locations.iter().enumerate() {
             let columns = location.result().map_err(io::Error::other)?;
@@ -207,9 +218,13 @@ impl SpanWriter {
                 blocks.push(block);
             }
         }
+
         file.sync_data()?;
+
+        // The merged file is synced before the rename, so a crash leaves one complete version.
         std::fs::rename(&path, &segment.path)?;
         File::open(&self.directory)?.sync_all()?;
+
         // Readers of the old file keep their open handle, so the rename does not affect them.
         let merged = Arc::new(Segment {
             number: segment.number,
@@ -251,6 +266,7 @@ impl SpanWriter {
             .write()
             .unwrap_or_else(PoisonError::into_inner);
         let mut bytes = index.size().bytes;
+
         while let Some(first) = index.segments.first_entry() {
             let locations = first.get();
             let newest_ms = locations
@@ -261,10 +277,12 @@ impl SpanWriter {
             if newest_ms >= oldest_ms && bytes <= self.retention.bytes_max {
                 return;
             }
+
             let locations = first.remove();
             index.free_unused_operations();
             bytes -= locations.last().map_or(0, |last| last.end_offset());
             self.shared.counters.expired.fetch_add(1, Relaxed);
+
             let Some(location) = locations.first() else {
                 continue;
             };
@@ -286,6 +304,7 @@ impl SpanWriter {
 fn distribute_into_blocks(batches: Vec<SpanBatch>, count: usize) -> Vec<BlockBuilder> {
     let mut blocks: Vec<BlockBuilder> = Vec::new();
     blocks.resize_with(count.div_ceil(BLOCK_SPANS).max(1), BlockBuilder::default);
+
     for mut batch in batches {
         let spans = std::mem::take(&mut batch.spans);
         let mut mappings: Vec<BatchIndexMap> = blocks
@@ -300,6 +319,7 @@ fn distribute_into_blocks(batches: Vec<SpanBatch>, count: usize) -> Vec<BlockBui
             blocks[block].add_from_batch(&batch, &mut mappings[block], span, span_attributes);
         }
     }
+
     blocks.retain(|block| block.len() > 0);
     blocks
 }

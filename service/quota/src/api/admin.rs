@@ -73,12 +73,14 @@ async fn get_status(quota: Quota, _: ApiRequest) -> Reply<QuotaStatus> {
         Leadership::Here(epoch) => quota.decide_as_leader(epoch, &[]).await.is_some(),
         _ => false,
     };
+
     let now_ms = now_ms();
     let leader = match &leadership {
         Leadership::Nobody => None,
         Leadership::Here(_) => Some(quota.inner.node.clone()),
         Leadership::There(node, _) => Some(node.clone()),
     };
+
     let namespaces: Vec<String> = quota.namespace_configs().into_keys().collect();
     let metrics = quota.leader_rule_metrics(&namespaces).await;
     let limits = namespaces.into_iter().zip(metrics).map(|(name, metrics)| {
@@ -92,6 +94,7 @@ async fn get_status(quota: Quota, _: ApiRequest) -> Reply<QuotaStatus> {
         (name, limits)
     });
     let limits = limits.collect();
+
     let peers = lock_ignoring_poison(&quota.inner.peers).clone();
     let nodes = peers.into_iter().map(|(node, peer)| QuotaPeer {
         node,
@@ -99,6 +102,7 @@ async fn get_status(quota: Quota, _: ApiRequest) -> Reply<QuotaStatus> {
         tokens: peer.token_address,
         clients: peer.clients.into_iter().collect(),
     });
+
     let leases = quota.cluster_leases().await.into_iter();
     let totals = quota.totals();
     Ok(Json(QuotaStatus {
@@ -143,6 +147,7 @@ fn describe_namespace(namespace: Namespace) -> NamespaceRules<RuleText> {
             .map(|(kind, rules)| (kind.name().to_owned(), rules))
             .collect()
     };
+
     let earlier = namespace.earlier.into_iter();
     NamespaceRules {
         rules: by_name(namespace.rules),
@@ -230,12 +235,15 @@ async fn put_rules(quota: Quota, call: ApiRequest) -> Reply<WrittenRules> {
         expected_revision,
         strict,
     } = call.query()?;
+
     if let Some(local) = request.local.as_ref().filter(|_| strict) {
         try_rules::validate_local_rules(&call, local)?;
     }
+
     let ignored = request.unknown.keys();
     let ignored = ignored.map(|key| format!("the key {key:?} is ignored: expected flow or param"));
     let (mut changes, mut warnings) = (Vec::new(), Vec::from_iter(ignored));
+
     for (kind, rules) in [
         (StoredRuleKind::Flow, request.flow),
         (StoredRuleKind::Param, request.param),
@@ -255,11 +263,13 @@ async fn put_rules(quota: Quota, call: ApiRequest) -> Reply<WrittenRules> {
             .local
             .map(|local| (StoredRuleKind::Local, vec![(&local).into()])),
     );
+
     if changes.is_empty() {
         return Err(ApiError::invalid(
             "the request contains no rules: provide flow, param or local",
         ));
     }
+
     if let Some(revision) = expected_revision {
         require_upgrade(&quota).await?;
         let command = Command::RulesIf {
@@ -270,6 +280,9 @@ async fn put_rules(quota: Quota, call: ApiRequest) -> Reply<WrittenRules> {
         let revision = quota.submit_change(command).await?;
         return Ok(Json(WrittenRules { revision, warnings }));
     }
+
+    // Without an expected revision, each kind is a separate command, which older nodes can also
+    // apply.
     let mut revision = 0;
     for (kind, rules) in changes {
         let command = Command::Rules {
@@ -299,6 +312,7 @@ async fn list_guarded_resources(quota: Quota, call: ApiRequest) -> Result<Respon
     fn identifying_names(report: &Value) -> [&str; 3] {
         ["app", "program", "resource"].map(|key| report[key].as_str().unwrap_or_default())
     }
+
     let (query, filter) = (call.list_query()?, call.query::<GuardedQuery>()?);
     let mut resources = quota.guarded_resources(filter.app.as_deref()).await;
     resources.retain(|report| {
@@ -309,6 +323,7 @@ async fn list_guarded_resources(quota: Quota, call: ApiRequest) -> Result<Respon
             .is_none_or(|resource| report["resource"] == *resource)
             && (!filter.open || breakers.any(|state| state == "open" || state == "half-open"))
     });
+
     resources.retain(|report| {
         identifying_names(report)
             .iter()
@@ -317,6 +332,7 @@ async fn list_guarded_resources(quota: Quota, call: ApiRequest) -> Result<Respon
     resources.sort_by(|report, other_report| {
         identifying_names(report).cmp(&identifying_names(other_report))
     });
+
     let page = query.page(resources);
     Ok(with_total(page.items, page.total))
 }
@@ -351,6 +367,7 @@ pub(super) async fn matching_applications(
         query.matches(&application.app) || query.matches(&application.ip.to_string())
     });
     applications.sort_unstable_by_key(|(application, _)| (application.ip, application.port));
+
     let mut deliveries = quota.delivery_statuses().await;
     let applications = applications.into_iter().map(|(application, seen_ms)| {
         let delivery = deliveries

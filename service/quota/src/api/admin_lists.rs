@@ -33,9 +33,11 @@ fn sum_by_resource(reports: impl Iterator<Item = GuardedResource>) -> Vec<Guarde
                     continue;
                 }
             };
+
         if response_time_us(&report) > response_time_us(total) {
             (total.average_us, total.p99_us) = (report.average_us, report.p99_us);
         }
+
         for (sum, count) in [
             (&mut total.pass, report.pass),
             (&mut total.refused, report.refused),
@@ -50,6 +52,7 @@ fn sum_by_resource(reports: impl Iterator<Item = GuardedResource>) -> Vec<Guarde
         }
         total.breakers.extend(report.breakers);
     }
+
     totals.into_values().collect()
 }
 
@@ -61,11 +64,14 @@ pub(super) async fn list_resources(quota: Quota, call: ApiRequest) -> Reply<Reso
         ("errors", |resource| resource.errors.into()),
         ("time", |resource| response_time_us(resource).into()),
     ];
+
     let (query, GuardedQuery { app, .. }) = (call.list_query()?, call.query()?);
     let reports = quota.guarded_resources(app.as_deref()).await.into_iter();
     let mut resources = sum_by_resource(reports.flat_map(serde_json::from_value));
+
     let mut applications = Vec::from_iter(resources.iter().map(|resource| resource.app.clone()));
     applications.dedup();
+
     resources.retain(|resource| query.matches(&resource.app) || query.matches(&resource.resource));
     let page = call.sorted_page(resources, &FIELDS)?;
     Ok(Json(ResourceList {
@@ -98,6 +104,7 @@ pub(super) async fn list_rule_sets(
         ("app", |entry| entry.0.as_str().into()),
         ("changed", |entry| entry.1.into()),
     ];
+
     let query = call.list_query()?;
     let namespaces = quota.with_rules(|quotas| {
         let namespaces = quotas.namespaces().iter();
@@ -106,6 +113,7 @@ pub(super) async fn list_rule_sets(
             .map(|(name, entry)| (name.clone(), entry.changed_ms))
             .collect()
     });
+
     let page = call.sorted_page(namespaces, &FIELDS)?;
     let rows = page.items.into_iter().filter_map(|(app, _)| {
         let namespace_rules = find_rules(&quota, &app)?;
@@ -116,6 +124,7 @@ pub(super) async fn list_rule_sets(
             changed_ms: namespace_rules.changed_ms,
         })
     });
+
     Ok(Json(Rows {
         rows: rows.collect(),
         more: page.more,

@@ -77,12 +77,14 @@ impl Applications {
                 return;
             }
         }
+
         if let Some(state) = applications.get_mut(&address)
             && state.application.app == application.app
         {
             (state.application, state.seen_ms) = (application, now_ms);
             return;
         }
+
         let state = ApplicationState {
             application,
             seen_ms: now_ms,
@@ -149,6 +151,7 @@ impl Applications {
             if !state.is_due(namespace.revision, now_ms) || !namespace.has_had_local_rules() {
                 return None;
             }
+
             state.is_delivering = true;
             state.attempt = Some((namespace.revision, now_ms));
             let (application, delivery) = (state.application.clone(), state.delivery.clone());
@@ -207,7 +210,9 @@ impl Quota {
         if self.inner.applications.is_empty() {
             return;
         }
+
         self.deliver_rules(now_ms);
+
         let (mut dead_servers, mut live_servers) = (Vec::new(), vec![self.inner.advertise.clone()]);
         for peer in lock_ignoring_poison(&self.inner.peers).values() {
             if peer.is_alive(now_ms) {
@@ -219,6 +224,7 @@ impl Quota {
         if dead_servers.is_empty() {
             return;
         }
+
         live_servers.sort_unstable();
         for (index, address) in self
             .inner
@@ -228,6 +234,8 @@ impl Quota {
             .enumerate()
         {
             let (quota, dead_servers) = (self.clone(), dead_servers.clone());
+
+            // The applications are spread evenly over the live nodes.
             let to = live_servers[index % live_servers.len()].clone();
             tokio::spawn(async move {
                 if redirect_client(address, &dead_servers, &to).await == Some(true) {
@@ -249,10 +257,12 @@ async fn redirect_client(
     let centre = CommandCentre::new(address);
     let config = centre.query("cluster/client/fetchConfig").await?;
     let mut config: ClientConfig = serde_json::from_str(&config).ok()?;
+
     let server = format!("{}:{}", config.server_host?, config.server_port?);
     if !dead_servers.contains(&server) {
         return Some(false);
     }
+
     let (host, port) = live_server.rsplit_once(':')?;
     config.server_host = Some(host.trim_matches(['[', ']']).to_owned());
     config.server_port = Some(port.parse().ok()?);

@@ -75,6 +75,7 @@ async fn handle_command(State(quota): State<Quota>, request: Request) -> Respons
     let Ok(body) = to_bytes(body, COMMAND_BYTES_MAX).await else {
         return StatusCode::PAYLOAD_TOO_LARGE.into_response();
     };
+
     let path = head.uri.path().trim_matches('/');
     if path == "guard/report" {
         let message = serde_json::from_slice(&body);
@@ -87,9 +88,13 @@ async fn handle_command(State(quota): State<Quota>, request: Request) -> Respons
             (_, None) => StatusCode::BAD_REQUEST.into_response(),
         };
     }
+
     let query = head.uri.query().unwrap_or("");
     let parameters = read_parameters(query, &String::from_utf8_lossy(&body));
+
+    // The body can be very large, so it is freed before the rules are parsed.
     drop(body);
+
     match quota.execute_command(path, &parameters, peer).await {
         Some(Ok(text)) => text.into_response(),
         Some(Err(CommandFailure(message))) => (StatusCode::BAD_REQUEST, message).into_response(),
@@ -156,6 +161,7 @@ fn parse_rules(kind: StoredRuleKind, text: &str) -> Result<Vec<RuleText>, Comman
     let list_bytes = text.matches(',').count() * 2 * size_of::<&RawValue>();
     check_estimate(text.as_bytes(), list_bytes)?;
     let list: Vec<&RawValue> = serde_json::from_str(text)?;
+
     let (mut rules, mut first_error) = (Vec::new(), None);
     for (index, rule) in list.iter().enumerate() {
         let rule = parse_json_tree(rule.get())?;
@@ -164,6 +170,7 @@ fn parse_rules(kind: StoredRuleKind, text: &str) -> Result<Vec<RuleText>, Comman
             Err(error) => first_error = first_error.or(Some(error)),
         }
     }
+
     if let Some(first) = first_error {
         let count = list.len() - rules.len();
         tracing::warn!(count, %first, "skipped invalid cluster rules");
@@ -267,6 +274,7 @@ impl Quota {
             let value = parameters.get(name);
             value.is_some_and(|value| value.trim().parse() != Ok(current))
         };
+
         if differs("port", self.token_port()) {
             return Err(CommandFailure(format!(
                 "the token server's port is {} and cannot be changed by a command: set quota.listen",
@@ -289,6 +297,7 @@ impl Quota {
         parameters: &HashMap<String, String>,
     ) -> Result<String, CommandFailure> {
         let requested: HashSet<String> = serde_json::from_value(parse_json_data(parameters)?)?;
+
         let omitted = self.with_rules(|quotas| {
             let mut served = quotas.namespaces().iter().filter(|(_, namespace)| {
                 let mut rules = namespace.rules.iter();
@@ -298,6 +307,7 @@ impl Quota {
             let omitted = served.find(|(name, _)| *name != "default" && !requested.contains(*name));
             omitted.map(|(name, _)| name.clone())
         });
+
         match omitted {
             Some(name) => Err(CommandFailure(format!(
                 "namespace {name:?} has cluster rules and cannot be removed from the set: delete its rules first"
@@ -319,6 +329,7 @@ impl Quota {
                 (data_ids.get(&(kind, rule.flow_id)) == Some(data_id)).then_some(text)
             })
         });
+
         self.with_rules(|quotas| {
             let namespaces = quotas.namespaces().iter();
             let namespaces = namespaces.filter(|(name, _)| is_wanted(name));
@@ -341,6 +352,7 @@ impl Quota {
         if namespace.is_empty() {
             return Err(CommandFailure("empty namespace".into()));
         }
+
         let rules = parse_data(parameters, |text| parse_rules(kind, text))?;
         let namespace = namespace.to_owned();
         self.submit_command(Command::Rules {
@@ -359,6 +371,7 @@ impl Quota {
         let config: FlowConfig = serde_json::from_value(data?).map_err(|error| {
             CommandFailure(format!("decode cluster server flow config error: {error}"))
         })?;
+
         let is_valid = [
             config.exceed_count,
             config.max_occupy_ratio,
@@ -369,6 +382,7 @@ impl Quota {
         if !is_valid {
             return Err(CommandFailure("Bad flow config".into()));
         }
+
         let namespace = namespace.to_owned();
         self.submit_command(Command::Config { namespace, config })
             .await
@@ -406,6 +420,7 @@ impl Quota {
         let connections = self.client_counts().into_iter();
         let connections = connections.map(|(namespace, count)| json!({ "namespace": namespace, "connectedCount": count, "connectionSet": [] }));
         let flow = json!(self.with_rules(|quotas| quotas.global_config()));
+
         let (mut decider, now_ms) = (lock_ignoring_poison(&self.inner.decider), now_ms());
         let limits = configs.iter().map(|(name, config)| {
             let request_count = decider.ledger.recent_request_count(name, now_ms);
@@ -413,6 +428,7 @@ impl Quota {
         });
         let limits: Vec<Json> = limits.collect();
         drop(decider);
+
         json!({
             "port": self.token_port(),
             "connection": connections.collect::<Vec<_>>(),
@@ -430,12 +446,14 @@ impl Quota {
         let (rules, now_ms) = (self.current_ruleset(), now_ms());
         let mut metrics = serde_json::Map::new();
         let mut decider = lock_ignoring_poison(&self.inner.decider);
+
         let mut sorted_rules: Vec<_> = rules.rules.values().collect();
         sorted_rules.sort_unstable_by_key(|(rule, _)| (rule.kind, rule.flow_id));
         for (rule, namespace_index) in sorted_rules {
             if rules.namespaces[*namespace_index].0 != namespace {
                 continue;
             }
+
             let rates = decider.ledger.rule_rates(rule, now_ms);
             let arguments = rates.arguments.iter();
             let arguments: serde_json::Map<String, Json> = arguments
@@ -450,6 +468,7 @@ impl Quota {
                 "timestamp": now_ms,
                 "topParams": arguments,
             });
+
             let list = metrics
                 .entry(rule.resource.clone())
                 .or_insert_with(|| json!([]));
@@ -467,11 +486,13 @@ impl Quota {
         peer: Option<SocketAddr>,
     ) -> Result<String, CommandFailure> {
         let parameter = |name: &str| parameters.get(name).map_or("", |value| value.trim());
+
         let port = parameter("port").parse().ok().filter(|port| *port > 0);
         let (Some(port), Some(peer), false) = (port, peer, parameter("app").is_empty()) else {
             let response = json!({ "success": false, "code": -1, "msg": "the parameters app and port are required" });
             return Ok(response.to_string());
         };
+
         let ip = if self.inner.trusts_addresses {
             parameter("ip").parse().unwrap_or(peer.ip())
         } else {
@@ -479,6 +500,7 @@ impl Quota {
             // host.
             peer.ip()
         };
+
         self.register_application(Application {
             app: parameter("app").chars().take(200).collect(),
             ip,

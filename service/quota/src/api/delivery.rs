@@ -101,11 +101,13 @@ impl Delivery {
         let (centre, revision) = (CommandCentre::new(address), namespace.revision);
         let current_rules = enforced_rules(&namespace.rules);
         let earlier = self.inherited_rules(namespace);
+
         let kinds = current_rules
             .keys()
             .chain(earlier.keys())
             .chain(self.pushed.keys());
         let (mut errors, mut changed) = (Vec::new(), Vec::new());
+
         for kind in BTreeSet::from_iter(kinds.copied()) {
             let result = match current_rules.get(&kind) {
                 Some(rules) => self.push_rules(&centre, kind, rules).await,
@@ -118,15 +120,19 @@ impl Delivery {
                 Ok(has_changed) => changed.extend(has_changed.then_some(kind.name())),
                 Err(error @ CommandError::Http(_)) => {
                     errors.push(format!("{} rules: {error}", kind.name()));
+
+                    // The application is unreachable, so the remaining kinds would also fail.
                     break;
                 }
                 Err(error) => errors.push(format!("{} rules: {error}", kind.name())),
             }
         }
+
         if !changed.is_empty() {
             let kinds = changed.join(", ");
             tracing::info!(application = %address, revision, kinds, "pushed rules to a Sentinel application");
         }
+
         let error = (!errors.is_empty()).then(|| errors.join("; "));
         match &error {
             None => self.status.revision = Some(revision),
@@ -152,11 +158,13 @@ impl Delivery {
         {
             return Ok(false);
         }
+
         match centre.set_rules(kind, rules).await {
             // An application without the module has no such rules, which is the wanted state.
             Err(CommandError::Unsupported) if rules.is_empty() => return Ok(false),
             result => result?,
         }
+
         let reported = hash_rules(&centre.fetch_rules(kind).await?);
         self.pushed.insert(kind, PushedDigests { sent, reported });
         Ok(true)
@@ -174,9 +182,11 @@ impl Delivery {
             Err(CommandError::Unsupported) => Vec::new(),
             result => result?,
         };
+
         let pushed = self.pushed.get(&kind);
         let was_pushed = pushed.is_some_and(|pushed| pushed.reported == hash_rules(&reported));
         let is_stale = !reported.is_empty() && (was_pushed || is_rule_subset(&reported, earlier));
+
         if is_stale {
             centre.set_rules(kind, &[]).await?;
         }

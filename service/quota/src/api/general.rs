@@ -117,6 +117,7 @@ impl Quota {
         let kind = parameter("type").to_lowercase();
         let has_kind = matches!(&*kind, "flow" | "degrade" | "system" | "authority");
         let is_on = &self.inner.general.is_on;
+
         Some(match path {
             "version" => Ok(VERSION.into()),
             "basicInfo" => {
@@ -195,6 +196,7 @@ impl Quota {
         let is_empty = parameters
             .get("data")
             .is_none_or(|data| data.trim().is_empty());
+
         let list = if is_empty {
             json!([])
         } else {
@@ -206,10 +208,12 @@ impl Quota {
         if list.len() > OWN_RULES_MAX {
             return command_failure(&format!("too many rules: the limit is {OWN_RULES_MAX}"));
         }
+
         let rules: Json = list
             .iter()
             .filter_map(|rule| complete_rule(kind, rule))
             .collect();
+
         let _change_guard = self.inner.general.change_lock.lock().await;
         let rules_by_kind = self.with_rules(|quotas| {
             quotas
@@ -238,15 +242,18 @@ impl Quota {
         if parameter("startTime").is_empty() {
             return Ok(String::new());
         }
+
         for name in ["startTime", "endTime", "maxLines"] {
             parse_optional_number(name, parameter(name))?;
         }
         if !parameter("identity").is_empty() {
             return Ok(String::new());
         }
+
         let second = unix_ms() / 1_000 * 1_000;
         let cpu_time = self.inner.general.cpu_time.zip(ProcessorTime::now());
         let cpu = cpu_time.and_then(|(before, now)| now.busy_since(&before));
+
         let metrics = [("__system_load__", machine_load()), ("__cpu_usage__", cpu)];
         let metrics = metrics.into_iter().filter_map(|(name, value)| {
             let value = value.filter(|value| *value > 0.0)? * 10_000.0;
@@ -296,6 +303,7 @@ fn complete_rule(kind: &str, rule: &Json) -> Option<Json> {
             &[],
         ),
     };
+
     let defaults = defaults.as_object()?;
     let mut fields = Map::new();
     for (field, default) in defaults {
@@ -307,10 +315,12 @@ fn complete_rule(kind: &str, rule: &Json) -> Option<Json> {
         };
         fields.insert(field.clone(), value);
     }
+
     for field in optional {
         let value = given.get(*field).filter(|value| !value.is_null());
         fields.extend(value.map(|value| ((*field).to_owned(), value.clone())));
     }
+
     let is_text = |field: &str| {
         fields[field]
             .as_str()
@@ -323,6 +333,7 @@ fn complete_rule(kind: &str, rule: &Json) -> Option<Json> {
             .filter_map(|(_, value)| value.as_f64())
             .any(|number| number < 0.0)
     };
+
     let is_valid = match kind {
         "system" => true,
         _ if !is_text("resource") || has_negative() => false,
@@ -375,6 +386,7 @@ mod tests {
             ("param", r#"{"resource":"pay","count":5}"#, "null"),
         ] {
             let completed = complete_rule(kind, &serde_json::from_str(rule).unwrap());
+
             let expected: Json = serde_json::from_str(expected).unwrap();
             assert_eq!(completed.unwrap_or_default(), expected, "{kind} {rule}");
         }

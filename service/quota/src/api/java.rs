@@ -31,14 +31,18 @@ pub(super) async fn fetch_resource_metrics(application: Application) -> Vec<Json
         "metric?startTime={}&endTime={now_ms}",
         now_ms.saturating_sub(METRIC_SPAN_MS)
     );
+
     let (text, breakers) = tokio::join!(
         centre.query(&metric),
         fetch_rules(&centre, "getRules?type=degrade")
     );
     let mut resources = parse_latest_metrics(&text.unwrap_or_default());
+
     let may_have_open_breaker =
         |report: &Json| report["refused"] != 0 && may_have_rule(breakers.as_deref(), report);
     let mut limits = Some(Vec::new());
+
+    // The other rules are fetched only if they are needed to infer the state of a breaker.
     if resources.iter().any(may_have_open_breaker) {
         for command in LIMIT_RULE_COMMANDS {
             let fetched = fetch_rules(&centre, command).await;
@@ -47,6 +51,7 @@ pub(super) async fn fetch_resource_metrics(application: Application) -> Vec<Json
                 .map(|(collected, fetched)| [collected, fetched].concat());
         }
     }
+
     for report in &mut resources {
         report["breakers"] = infer_breaker_states(report, breakers.as_deref(), limits.as_deref());
         report["app"] = application.app.as_str().into();
@@ -83,6 +88,7 @@ pub(super) fn parse_latest_metrics(text: &str) -> Vec<Json> {
             newest.insert(resource, (ms, numbers));
         }
     }
+
     let resources = newest.into_iter().map(|(resource, (_, numbers))| {
         json!({
             "resource": resource,
@@ -146,6 +152,7 @@ mod tests {
         let rule = |resource: &str| vec![json!({ "resource": resource, "regex": false })];
         let (matching, unrelated) = (rule("pay"), rule("other"));
         let calls = |pass: u64, blocked: u64| json!({ "resource": "pay", "pass": pass, "refused": blocked });
+
         for (report, breakers, limits, expected) in [
             (calls(5, 0), Some(&unrelated), Some(&matching), json!([])),
             (

@@ -27,10 +27,12 @@ impl Quota {
                 }
                 continue;
             };
+
             if self.confirm_with_majority(epoch).await {
                 self.inner.permit_renewed.notify_waiters();
                 self.manage_applications();
             }
+
             let is_idle = lock_ignoring_poison(&self.inner.clients).is_empty()
                 && lock_ignoring_poison(&self.inner.peers)
                     .values()
@@ -61,11 +63,13 @@ impl Quota {
         let Some(age) = own_age else {
             return false;
         };
+
         let members = self.inner.members.borrow().clone();
         let others = members.into_iter().filter(|node| *node != self.inner.node);
         let others: Vec<String> = others.collect();
         // Number of other nodes that form a majority together with this one.
         let needed = others.len().div_ceil(2);
+
         let mut other_epoch_ms = started_ms.saturating_sub(age);
         let (sender, mut confirmations) = mpsc::channel(others.len().max(1));
         for node in others {
@@ -76,7 +80,10 @@ impl Quota {
                 }
             });
         }
+
+        // Without this sender, the channel closes as soon as every request has finished.
         drop(sender);
+
         let majority = async {
             for _ in 0..needed {
                 other_epoch_ms = other_epoch_ms.max(confirmations.recv().await?);
@@ -91,6 +98,7 @@ impl Quota {
         {
             return false;
         }
+
         let mut decider = lock_ignoring_poison(&self.inner.decider);
         decider.permit.renew(epoch, started_ms, other_epoch_ms);
         true
@@ -112,6 +120,7 @@ impl Quota {
         else {
             return None;
         };
+
         let now_ms = now_ms();
         let peer = Peer {
             seen_ms: now_ms,

@@ -174,9 +174,13 @@ impl Quota {
             propose,
             barrier,
         } = options.host;
+
         let rules = Arc::new(RuleSources::new(state.clone()));
         let (leadership_sender, leadership) = watch::channel(Leadership::Nobody);
         let (forward, forwarded) = mpsc::unbounded_channel();
+
+        // Signals pass through this task, so that it can track the leader before the host receives
+        // them.
         tokio::spawn(async move {
             while let Some(signal) = signals.recv().await {
                 match &signal {
@@ -197,6 +201,7 @@ impl Quota {
                 }
             }
         });
+
         let host = diwan_service_host::Options {
             state,
             signals: forwarded,
@@ -209,6 +214,7 @@ impl Quota {
             |_, ()| {},
             move |()| sources.rebuild_after_log_change(),
         );
+
         let quota = Self {
             inner: Arc::new(QuotaState {
                 node: options.node,
@@ -239,6 +245,7 @@ impl Quota {
             }),
             host,
         };
+
         tokio::spawn(quota.clone().run_confirmation_rounds());
         quota
     }
@@ -299,6 +306,7 @@ impl Quota {
                 .unwrap_or_else(|| undecided_grants(&demands)),
             Leadership::There(node, epoch) => self.decide_via_leader(&node, epoch, &demands).await,
         };
+
         let mut totals = lock_ignoring_poison(&self.inner.totals);
         for (demand, grant) in demands.iter().zip(&grants) {
             let count = demand.count.max(0) as u64;
@@ -334,6 +342,7 @@ impl Quota {
         // with a stale time.
         let now_ms = now_ms();
         let foreign_ms = decider.permit.predecessor_tokens_until(epoch, now_ms)?;
+
         let clients = |namespace: &str| self.cluster_client_count(namespace);
         let context = DecisionContext {
             now_ms,

@@ -118,11 +118,13 @@ impl Quota {
     pub(super) async fn broadcast(&self, message: &NodeRequest) -> Vec<NodeResponse> {
         let content = Bytes::from(serde_json::to_vec(message).unwrap_or_default());
         let members = self.inner.members.borrow().clone();
+
         let mut requests = JoinSet::new();
         for node in members.iter().filter(|node| **node != self.inner.node) {
             let response = self.inner.caller.request(node, content.clone());
             requests.spawn(timeout(PEER_TIMEOUT, response));
         }
+
         let mut replies = Vec::new();
         while let Some(response) = requests.join_next().await {
             if let Ok(Ok(Ok(response))) = response {
@@ -163,10 +165,12 @@ impl Quota {
                     followed,
                     now_ms(),
                 );
+
                 if age_ms.is_some() {
                     *lock_ignoring_poison(&self.inner.remote_clients) = clients;
                     self.store_token_addresses(nodes);
                 }
+
                 NodeResponse::Confirmed {
                     age_ms,
                     clients: lock_ignoring_poison(&self.inner.clients).clone(),
@@ -307,6 +311,7 @@ impl Quota {
     ) -> Vec<Grant> {
         let requested_ms = now_ms();
         let mut grants = undecided_grants(demands);
+
         let (mut indexes, mut forwarded) = (Vec::new(), Vec::new());
         {
             let mut leases = lock_ignoring_poison(&self.inner.leases);
@@ -318,6 +323,7 @@ impl Quota {
                         has_priority: false
                     }
                 );
+
                 let lease = leases.get_mut(&demand.flow_id);
                 if let Some(lease) = lease.filter(|_| is_plain && demand.count > 0) {
                     let count = demand.count.unsigned_abs();
@@ -332,26 +338,35 @@ impl Quota {
                         };
                         continue;
                     }
+
+                    // The node asks for twice as many extra tokens as its clients have requested
+                    // since the last contact.
                     demand.wish = std::mem::take(&mut lease.requested).saturating_mul(2);
                 }
+
                 indexes.push(index);
                 forwarded.push(demand);
             }
         }
+
         if forwarded.is_empty() {
             return grants;
         }
+
         let request = NodeRequest::Ask {
             epoch,
             asks: forwarded,
         };
         let reply = self.send_to_node(node, &request).await;
+
+        // The demands are moved back out of the message to avoid a copy.
         let NodeRequest::Ask {
             asks: forwarded, ..
         } = request
         else {
             return grants;
         };
+
         // Discard a late reply. A new leader assumes that granted tokens are used within `TOKEN_LIFETIME_MS`.
         if let Some(NodeResponse::Granted(leader_grants)) = reply
             && now_ms() <= requested_ms + TOKEN_LIFETIME_MS

@@ -62,9 +62,11 @@ impl Quota {
         let program = format!("{from} {}", message.process);
         self.inner.recordings.add(&name, &program, message.recorded);
         let recorded_resources = self.inner.recordings.active_resources();
+
         let mut programs = lock_ignoring_poison(&self.inner.programs.by_process);
         programs.retain(|_, program| now_ms < program.seen_ms + REPORT_TIMEOUT_MS);
         let key = (name.clone(), from, message.process);
+
         if programs.len() < PROCESSES_MAX || programs.contains_key(&key) {
             let mut totals = programs
                 .remove(&key)
@@ -81,6 +83,7 @@ impl Quota {
                     }
                 });
             }
+
             let program = ReportingProcess {
                 seen_ms: now_ms,
                 resources: message.resources,
@@ -89,6 +92,7 @@ impl Quota {
             programs.insert(key, program);
         }
         drop(programs);
+
         let namespace = self.with_rules(|quotas| quotas.namespaces().get(&name).cloned());
         let changed = namespace
             .filter(|entry| entry.revision != client_revision && entry.has_had_local_rules());
@@ -106,6 +110,7 @@ impl Quota {
             rules.lists.retain(|kind, _| !kind.is_for_gateways());
             rules.into_json()
         });
+
         json!({ "revision": revision, "rules": rules, "record": recorded_resources, "tokens": self.inner.advertise })
     }
 
@@ -115,6 +120,7 @@ impl Quota {
         let local = self.local_resource_metrics();
         let mut reports = self.gather_from_nodes(local, &NodeMessage::Programs).await;
         reports.retain(|report| app.is_none_or(|app| report["app"] == app));
+
         // Every node has all registered applications, so query them from this node only.
         let mut requests = tokio::task::JoinSet::new();
         for (application, _) in self.inner.applications.list_live() {
@@ -122,6 +128,7 @@ impl Quota {
                 requests.spawn(java::fetch_resource_metrics(application));
             }
         }
+
         while let Some(metrics) = requests.join_next().await {
             reports.extend(metrics.into_iter().flatten());
         }

@@ -24,6 +24,7 @@ impl Quota {
     ) -> Result<Vec<RuleText>, ApiError> {
         let list: Vec<Json> = list.iter().map(without_dashboard_fields).collect();
         let unknown = unknown_fields(kind.sentinel_kind(), &list);
+
         let rules = list.iter().enumerate();
         let rules = rules.map(|(index, rule)| ClusterRule::parse(kind, index, rule));
         let rules = rules.collect::<Result<Vec<_>, _>>().and_then(|rules| {
@@ -31,6 +32,7 @@ impl Quota {
             let mut errors = errors.chain(duplicate_flow_ids(kind.sentinel_kind(), &list));
             errors.next().map_or(Ok(rules), Err)
         });
+
         let rules = rules.map_err(|error| {
             // A misspelt name often explains a missing field.
             let hint = unknown.iter().find(|warning| warning.index == error.index);
@@ -39,8 +41,10 @@ impl Quota {
                 .unwrap_or_default();
             invalid_rule_error(&error, format!("{error}{hint}"))
         })?;
+
         let flow_ids: HashSet<i64> = rules.iter().map(|rule| rule.flow_id).collect();
         self.reject_flow_ids_of_other_namespaces(namespace, kind, &flow_ids)?;
+
         warnings.extend(unknown.iter().map(ToString::to_string));
         for (data_id, entry) in self.inner.rules.store_rules().0 {
             let overridden = entry.rules.iter().map(|(rule, _)| rule);
@@ -50,6 +54,7 @@ impl Quota {
                 format!("flowId {flow_id} overrides a rule in the configuration {data_id}")
             }));
         }
+
         Ok(list.iter().map(RuleText::from).collect())
     }
 
@@ -73,6 +78,7 @@ impl Quota {
                 Some((name.clone(), rule.flow_id))
             })
         });
+
         conflict.map_or(Ok(()), |(owner, flow_id)| {
             let message = format!(
                 "flowId {flow_id} belongs to a {} rule of namespace {owner}: choose an ID that no \

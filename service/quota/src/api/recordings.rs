@@ -71,8 +71,10 @@ impl Recordings {
             let Some(recording) = recordings.get_mut(&reported.resource) else {
                 continue;
             };
+
             let key = (app.to_owned(), program.to_owned());
             let (calls, missed) = recording.programs.entry(key).or_default();
+
             let capacity = CALLS_MAX.saturating_sub(recording.count);
             *missed += reported.missed + reported.calls.len().saturating_sub(capacity) as u64;
             reported.calls.truncate(capacity);
@@ -86,6 +88,7 @@ impl Recordings {
         let Some(recording) = recordings.get_mut(resource) else {
             return Vec::new();
         };
+
         recording.count = 0;
         let programs = std::mem::take(&mut recording.programs).into_iter();
         let programs = programs.map(|((app, program), (calls, missed))| {

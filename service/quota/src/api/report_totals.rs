@@ -35,15 +35,18 @@ impl ReportTotals {
             batch.describe(name, "counter", help, "");
         }
         batch.describe(P99_METRIC.0, "gauge", P99_METRIC.1, "");
+
         for report in resources {
             let resource = report["resource"].as_str().unwrap_or_default();
             let has_capacity = self.0.len() < RESOURCES_MAX || self.0.contains_key(resource);
             if resource.is_empty() || resource.len() > RESOURCE_BYTES_MAX || !has_capacity {
                 continue;
             }
+
             let (sampled_ms, totals) = self.0.entry(resource.to_owned()).or_default();
             let was_idle = now_ms - *sampled_ms > 2 * REPORT_INTERVAL_MS;
             *sampled_ms = now_ms;
+
             let labels = |name| {
                 [
                     (METRIC_NAME, name),
@@ -52,6 +55,7 @@ impl ReportTotals {
                     ("resource", resource),
                 ]
             };
+
             for ((key, index), total) in REPORT_KEYS.into_iter().zip(totals) {
                 batch.start(&mut labels(COUNTERS[index].0));
                 // Without the previous total, `rate` would miss the first calls after a pause.
@@ -61,12 +65,14 @@ impl ReportTotals {
                         value: *total as f64,
                     });
                 }
+
                 *total = total.saturating_add(report[key].as_u64().unwrap_or(0));
                 batch.push(Sample {
                     time_ms: now_ms,
                     value: *total as f64,
                 });
             }
+
             if let Some(p99_us) = report["p99_us"].as_u64() {
                 batch.start(&mut labels(P99_METRIC.0));
                 batch.push(Sample {
@@ -75,6 +81,7 @@ impl ReportTotals {
                 });
             }
         }
+
         batch
     }
 }

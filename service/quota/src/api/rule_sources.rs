@@ -64,12 +64,14 @@ impl Quota {
             let service = config.service.wait().await;
             loop {
                 let revision = service.revision();
+
                 {
                     let mut store = lock_ignoring_poison(&sources.store);
                     if store.update(service.group(&namespace, &group)) {
                         sources.rebuild(&store);
                     }
                 }
+
                 tokio::time::sleep(STORE_READ_INTERVAL_MIN).await;
                 service.changed_after(revision).await;
             }

@@ -54,6 +54,7 @@ impl InstanceTotals {
     fn add_metric_lines(&mut self, application: &Application, text: &str, until_ms: u64) -> Batch {
         let since_ms = std::mem::replace(&mut self.until_ms, until_ms);
         let mut new_resources = std::collections::BTreeSet::new();
+
         for (ms, resource, numbers) in parse_metric_lines(text) {
             let has_capacity =
                 self.resources.len() < RESOURCES_MAX && resource.len() <= RESOURCE_BYTES_MAX;
@@ -64,6 +65,9 @@ impl InstanceTotals {
                     .insert(resource.to_owned(), Default::default());
                 new_resources.insert(resource);
             }
+
+            // Sentinel reports an average duration, so it is multiplied by the number of completed
+            // calls.
             let increment = [
                 numbers[0],
                 numbers[1],
@@ -81,6 +85,7 @@ impl InstanceTotals {
                 *total = total.saturating_add(increment);
             }
         }
+
         let (mut batch, instance) = (Batch::default(), application.address().to_string());
         for (index, (name, help)) in COUNTERS.into_iter().enumerate() {
             batch.describe(name, "counter", help, "");
@@ -98,6 +103,7 @@ impl InstanceTotals {
                         value: 0.0,
                     });
                 }
+
                 let unit = if name.contains("seconds") { 1e3 } else { 1.0 };
                 batch.push(Sample {
                     time_ms: until_ms as i64,
@@ -117,11 +123,13 @@ impl InstanceTotals {
         self.until_ms = self
             .until_ms
             .clamp(until_ms - PERIOD_MS_MAX, until_ms - 1_000);
+
         let command = format!(
             "metric?startTime={}&endTime={}",
             self.until_ms,
             until_ms - 1_000
         );
+
         if let Ok(Some(store)) = metrics.get()
             && let Some(text) = CommandCentre::new(application.address())
                 .query(&command)
@@ -146,12 +154,14 @@ impl Quota {
         let mut totals_by_instance = HashMap::<SocketAddr, InstanceTotals>::new();
         loop {
             tokio::time::sleep(COLLECTION_INTERVAL).await;
+
             let is_leader = matches!(*self.inner.leadership.borrow(), Leadership::Here(_));
             let applications = if is_leader {
                 self.inner.applications.list_live()
             } else {
                 Vec::new()
             };
+
             let (mut previous, mut requests) =
                 (std::mem::take(&mut totals_by_instance), JoinSet::new());
             for (application, _) in applications {
@@ -168,6 +178,7 @@ impl Quota {
                     .unwrap_or_else(initial_totals);
                 requests.spawn(totals.fetch_and_store(application, metrics.clone()));
             }
+
             totals_by_instance.extend(requests.join_all().await);
         }
     }
@@ -185,6 +196,7 @@ mod tests {
             port: 8719,
             version: String::new(),
         };
+
         let text = "1000|pay|7|0|7|1|12|0|1|0\n2000|pay|5|2|5|0|10|1|3|0\n2000|__cpu_usage__|1|0|0|0|0|0|0|0\n3000|pay|1|0|1|0|6|0|0|0\n";
         let mut totals = InstanceTotals {
             until_ms: 1_000,
@@ -199,6 +211,7 @@ mod tests {
                     .map(|item| item.value),
             )
         };
+
         assert_eq!(
             values(3_000),
             [0.0, 12.0, 0.0, 2.0, 0.0, 12.0, 0.0, 1.0, 0.0, 0.134]

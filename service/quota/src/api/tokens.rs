@@ -29,12 +29,14 @@ pub(super) async fn accept_token_clients(quota: Quota, listener: Listener) {
         let Ok(slot) = connection_slots.clone().acquire_owned().await else {
             return;
         };
+
         let incoming = listener.accept(&CLIENT_CONNECTIONS).await;
         let quota = quota.clone();
         tokio::spawn(async move {
             let Some((stream, _)) = incoming.negotiate().await else {
                 return;
             };
+
             let mut client = TokenClient {
                 quota,
                 namespace: None,
@@ -72,11 +74,15 @@ impl TokenClient {
             if read_bytes == 0 {
                 return Ok(());
             }
+
             let consumed = self.handle_requests(&buffer, &mut out).await?;
             buffer.drain(..consumed);
+
+            // A buffer that has grown for a large frame is released.
             if buffer.is_empty() && buffer.capacity() > 2 * READ_BYTES_MAX {
                 buffer = Vec::new();
             }
+
             timeout(WRITE_TIMEOUT, stream.write_all(&out)).await??;
             out.clear();
         }
@@ -95,6 +101,7 @@ impl TokenClient {
                     return Err(std::io::Error::other(error));
                 }
             };
+
             consumed += length;
             let (id, kind) = (request.id, request.kind);
             let mut add_demand = |flow_id, count, tokens| {
@@ -106,6 +113,7 @@ impl TokenClient {
                 });
                 PendingResponse::Grant(id, kind)
             };
+
             responses.push(match request.body {
                 Body::Ping { namespace } => {
                     PendingResponse::Pong(id, self.join_namespace(namespace))
@@ -128,12 +136,17 @@ impl TokenClient {
                 Body::Malformed => PendingResponse::BadRequest(id, kind),
             });
         }
+
         debug_assert!(bytes.len() - consumed <= FRAME_BYTES_MAX + 2);
+
+        // All token requests of one read are decided together, so a follower contacts the leader
+        // once.
         let grants = if demands.is_empty() {
             Vec::new()
         } else {
             self.quota.decide(demands).await
         };
+
         let mut grants = grants.into_iter();
         for response in responses {
             match response {
@@ -149,6 +162,7 @@ impl TokenClient {
                 }
             }
         }
+
         Ok(consumed)
     }
 

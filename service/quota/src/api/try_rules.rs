@@ -50,6 +50,7 @@ pub(super) async fn check_rules(_: Quota, call: ApiRequest) -> Reply<RuleCheck> 
         });
         described.collect()
     };
+
     let (errors, warnings) = (call.extension::<RuleEngine>()?.problems)(&call.json()?);
     Ok(Json(RuleCheck {
         errors: describe(errors),

@@ -11,6 +11,7 @@ pub(crate) fn collect_readings(quota: &Quota, readings: &Readings) {
         .iter()
         .map(|(_, count)| u64::from(*count))
         .sum();
+
     let values = [
         (
             "clients",
@@ -43,5 +44,6 @@ pub(crate) fn collect_readings(quota: &Quota, readings: &Readings) {
             totals.redirected,
         ),
     ];
+
     readings.add_all("diwan_quota_", values);
 }

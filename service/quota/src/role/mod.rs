@@ -134,10 +134,12 @@ impl Config {
             advertise: node.advertised("quota", self.listen, self.advertise.as_deref()),
             trusts_addresses: self.trust_addresses,
         });
+
         if !self.rules_group.is_empty() {
             quota.follow_store(node.config.clone(), self.rules_namespace, self.rules_group);
         }
         tokio::spawn(quota.clone().store_statistics(node.metrics.clone()));
+
         let request_handler = quota.clone();
         node.cluster.serve(
             NODE_REQUEST_CLASS,
@@ -145,6 +147,7 @@ impl Config {
                 request_handler.handle_node_request(content, reply);
             }),
         );
+
         let tokens = node.ports.listen("quota.listen", self.listen);
         let tokens = tokens.map(|listener| quota.serve_tokens(listener));
         let commands = quota
@@ -152,12 +155,14 @@ impl Config {
             .command_routes()
             .layer(from_fn_with_state(self.open, reject_web_pages));
         let commands = node.serve_http("quota.commands", self.commands, commands);
+
         for (key, addr, result) in [
             ("quota.listen", self.listen, tokens),
             ("quota.commands", self.commands, commands.await),
         ] {
             node.ports.served("token server", (key, addr), result)?;
         }
+
         tracing::info!(tokens = %self.listen, commands = %self.commands, "token server listening");
         Ok(quota)
     }

@@ -133,18 +133,24 @@ impl Ledger {
             TokenKind::Flow { .. } => StoredRuleKind::Flow,
             TokenKind::Param(_) => StoredRuleKind::Param,
         };
+
         let is_empty = matches!(&demand.tokens, TokenKind::Param(values) if values.is_empty());
         if demand.flow_id <= 0 || demand.count <= 0 || is_empty {
             return Grant::without_tokens(Status::BadRequest);
         }
+
         let Some((rule, namespace)) = rules.rules.get(&(kind, demand.flow_id)) else {
             return Grant::without_tokens(Status::NoRule);
         };
         let (namespace, config) = &rules.namespaces[*namespace];
+
         let bucket_ms = rule.window_ms / rule.samples;
+
+        // A new leader grants nothing until the tokens of its predecessor have left the window.
         if context.now_ms < context.foreign_ms + rule.window_ms - bucket_ms {
             return Grant::without_tokens(Status::Fail);
         }
+
         if !self.request_windows.contains_key(namespace) {
             self.request_windows
                 .insert(namespace.clone(), SlidingWindow::new(1_000, 10));
@@ -167,11 +173,13 @@ impl Ledger {
                 0
             };
         }
+
         let clients = if rule.is_per_client {
             (context.clients)(namespace) as f64
         } else {
             1.0
         };
+
         let counter = self.counter_for(rule);
         counter.window.advance_to(context.now_ms);
         let grant = match &demand.tokens {
@@ -185,6 +193,7 @@ impl Ledger {
                 counter.decide_param(rule, clients, bucket, values, demand.count as u64)
             }
         };
+
         if grant.extra > 0
             && let Some(requests) = self.request_windows.get_mut(namespace)
         {
@@ -215,6 +224,7 @@ impl Ledger {
         };
         let counter = self.counters.entry((rule.kind, rule.flow_id));
         let counter = counter.or_insert_with(new_counter);
+
         if counter.shape != shape {
             *counter = new_counter();
         }
@@ -227,6 +237,7 @@ impl Ledger {
         counter.window.advance_to(now_ms);
         let seconds = rule.window_ms as f64 / 1_000.0;
         let sum = *counter.window.sum();
+
         let mut arguments: HashMap<&Vec<u8>, u64> = HashMap::new();
         let oldest = (now_ms * rule.samples / rule.window_ms).saturating_sub(rule.samples - 1);
         for (_, bucket) in counter
@@ -238,9 +249,11 @@ impl Ledger {
                 *arguments.entry(argument).or_default() += count;
             }
         }
+
         let mut arguments: Vec<_> = arguments.into_iter().collect();
         arguments.sort_unstable_by(|a, b| b.1.cmp(&a.1).then(a.0.cmp(b.0)));
         let arguments = arguments.into_iter().take(5);
+
         RuleRates {
             pass: sum.pass as f64 / seconds,
             blocked: sum.blocked as f64 / seconds,
@@ -263,6 +276,8 @@ impl RuleCounter {
         let (count, window) = (demand.count as u64, &mut self.window);
         let seconds = rule.window_ms as f64 / 1_000.0;
         let remaining = limit - window.sum().pass as f64 / seconds - count as f64;
+
+        // A lease is at most a quarter of the remaining tokens, so that other nodes still get some.
         if remaining >= 0.0 {
             let extra = if limit >= LEASE_LIMIT_MIN && borrow_limit.is_none() {
                 demand.wish.min((remaining / 4.0) as u32).min(extra_max)
@@ -280,6 +295,7 @@ impl RuleCounter {
                 extra,
             };
         }
+
         if let Some(borrowed_max) = borrow_limit
             && window.sum().borrowed as f64 / seconds <= borrowed_max
             && let Some(wait) = window.borrow_from_next_bucket(count, limit)
@@ -312,6 +328,7 @@ impl RuleCounter {
     ) -> Grant {
         self.arguments
             .retain(|(number, _)| *number + rule.samples > bucket);
+
         let seconds = rule.window_ms as f64 / 1_000.0;
         let mut remaining = -1.0;
         for value in values {
@@ -326,6 +343,7 @@ impl RuleCounter {
                 return self.record_blocked(count);
             }
         }
+
         if self
             .arguments
             .last()
@@ -341,6 +359,7 @@ impl RuleCounter {
                 *bucket.entry(value.clone()).or_default() += count;
             }
         }
+
         self.window.add(Bucket {
             pass: count,
             ..Bucket::default()

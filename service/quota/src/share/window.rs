@@ -51,13 +51,17 @@ impl SlidingWindow {
         if newest <= self.newest {
             return;
         }
+
         let count = self.buckets.len() as u64;
         for bucket in (self.newest + 1..=newest).rev().take(self.buckets.len()) {
             let bucket = &mut self.buckets[(bucket % count) as usize];
             self.sum.subtract(bucket);
             *bucket = Bucket::default();
         }
+
         self.newest = newest;
+
+        // Tokens that were borrowed from the new bucket now count as granted.
         let lent = std::mem::take(&mut self.lent);
         self.add(Bucket {
             pass: lent,
@@ -84,6 +88,7 @@ impl SlidingWindow {
         if passes - oldest.pass as f64 > limit {
             return None;
         }
+
         self.lent += count;
         self.add(Bucket {
             borrowed: count,

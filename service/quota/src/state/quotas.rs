@@ -177,15 +177,18 @@ impl Quotas {
             config: self.global_config(),
             ..Namespace::default()
         };
+
         let namespaces = Arc::make_mut(&mut self.namespaces);
         if !namespaces.contains_key(name) && namespaces.len() >= NAMESPACES_MAX {
             return Err(Rejection::TooMany(NAMESPACES_MAX));
         }
+
         let mut namespace = namespaces
             .get(name)
             .map_or(empty_namespace, |existing| Namespace::clone(existing));
         let before = (namespace.revision, namespace.rules.clone());
         change(&mut namespace)?;
+
         self.revision += 1;
         if namespace.rules != before.1 && before.0 > 0 {
             if context.version >= WALL_CLOCK_LOG_VERSION {
@@ -201,6 +204,7 @@ impl Quotas {
                 .earlier_ms
                 .retain(|revision, _| *revision >= oldest);
         }
+
         namespace.revision = self.revision;
         namespace.changed_ms = context.date_ms();
         namespaces.insert(name.to_owned(), Arc::new(namespace));
@@ -219,6 +223,7 @@ impl Quotas {
             namespace.rules.extend(rules);
             Ok(())
         })?;
+
         let changed = self.namespaces[&name].clone();
         output.ended(Ended {
             id: name,
@@ -271,6 +276,7 @@ impl Service for Quotas {
     ) -> CommandResult {
         output.event(());
         self.is_upgraded = context.version >= WALL_CLOCK_LOG_VERSION;
+
         match command {
             Command::Rules {
                 namespace,

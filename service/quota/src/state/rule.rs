@@ -89,17 +89,20 @@ impl ClusterRule {
         if !rule.flag("clusterMode", false)? {
             return Err(rule.error("clusterMode", "must be true for a cluster rule"));
         }
+
         rule.get("count").ok_or_else(|| rule.missing("count"))?;
         let count = rule.number_at_least("count", 0.0, 0.0)?;
         if matches!(rule.long("grade"), Ok(Some(grade)) if grade != 1) {
             let reason = "must be 1 (QPS): cluster rules cannot limit concurrent calls";
             return Err(rule.error("grade", reason));
         }
+
         let config = ClusterConfig::read(&rule)?;
         let items = ParamItem::read_all(&rule).flatten().filter_map(|item| {
             let value = diwan_sentinel::encode_argument(&item.object, &item.class)?;
             Some((value, item.count))
         });
+
         Ok(Self {
             flow_id: config.flow_id,
             kind,

@@ -32,6 +32,7 @@ impl Ruleset {
             indexes.insert(name, ruleset.namespaces.len());
             ruleset.namespaces.push((name.clone(), namespace.config));
         }
+
         for (data_id, entry) in &store.0 {
             for problem in &entry.problems {
                 ruleset.report_problem(|| format!("configuration {data_id}: {problem}"));
@@ -45,6 +46,7 @@ impl Ruleset {
                 ruleset.insert(rule.clone(), index, Some(data_id));
             }
         }
+
         for (index, namespace) in quotas.namespaces().values().enumerate() {
             let lists = namespace.rules.iter();
             for (kind, list) in lists.filter(|(kind, _)| **kind != StoredRuleKind::Local) {
@@ -53,6 +55,7 @@ impl Ruleset {
                 }
             }
         }
+
         ruleset
     }
 
@@ -64,6 +67,7 @@ impl Ruleset {
             Some(data_id) => self.data_ids.insert(key, data_id.clone()),
             None => self.data_ids.remove(&key),
         };
+
         if let Some(replaced) = replaced {
             let (kind, used) = (kind.name(), self.describe_rule(key).unwrap_or_default());
             self.report_problem(|| {
@@ -136,6 +140,7 @@ mod tests {
             ("bank-degrade-rules", json!([rule_json(4, 40)])),
             ("-flow-rules", json!([rule_json(5, 50)])),
         ]));
+
         let ruleset = Ruleset::new(&Quotas::default(), &store);
         let expected = [
             ("my-shop", StoredRuleKind::Flow, 1, 10.0),
@@ -177,14 +182,17 @@ mod tests {
             let all = Ruleset::new(&Quotas::default(), &store);
             (has_changed, all.rules.len(), all.problems.concat())
         };
+
         let valid = [("a-flow-rules", json!([rule_json(1, 5)]))];
         assert_eq!(update(&valid), (true, 1, String::new()));
         assert_eq!(update(&valid), (false, 1, String::new()));
+
         let problem = "configuration a-flow-rules: the value is not a list".to_owned();
         assert_eq!(update(&[("a-flow-rules", json!(7))]), (true, 1, problem));
         let (_, count, problem) =
             update(&[("a-flow-rules", json!([rule_json(0, 5), rule_json(2, 5)]))]);
         assert!(count == 1 && problem.contains("rule 0, clusterConfig.flowId"));
+
         assert_eq!(update(&[]), (true, 0, String::new()));
     }
 

@@ -44,10 +44,12 @@ impl StoreRules {
     pub fn update(&mut self, values: Vec<ConfigValue>) -> bool {
         let mut old_entries = std::mem::take(&mut self.0);
         let mut has_changed = false;
+
         for ConfigValue { data_id, content } in values {
             let Some((application, kind)) = split_data_id(&data_id) else {
                 continue;
             };
+
             let entry = match old_entries.remove(&data_id) {
                 Some(entry) if entry.content == content => entry,
                 previous => {
@@ -71,6 +73,8 @@ impl StoreRules {
             };
             self.0.insert(data_id, entry);
         }
+
+        // The entries that remain from before have been deleted from the store.
         has_changed || !old_entries.is_empty()
     }
 }
@@ -88,10 +92,12 @@ fn parse_rule_list(kind: StoredRuleKind, content: &str) -> Result<RulesAndProble
     if content.trim().is_empty() {
         return Ok(Default::default());
     }
+
     check_json(content.as_bytes()).map_err(RuleError::whole)?;
     let json = parse_json(content)?;
     let list = plain_list(&json).ok_or_else(|| RuleError::whole("the value is not a list"))?;
     let list: Vec<Json> = list.iter().map(without_dashboard_fields).collect();
+
     let (mut rules, mut problems) = (Vec::new(), Vec::new());
     // The list also has the rules that the application enforces by itself.
     for (index, json) in list.iter().enumerate().filter(|(_, rule)| is_cluster(rule)) {
@@ -100,6 +106,7 @@ fn parse_rule_list(kind: StoredRuleKind, content: &str) -> Result<RulesAndProble
             Err(error) => problems.push(error),
         }
     }
+
     let unknown = unknown_fields(kind.sentinel_kind(), &list).into_iter();
     problems.extend(unknown.filter(|warning| is_cluster(&list[warning.index])));
     Ok((rules, problems))

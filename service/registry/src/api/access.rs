@@ -44,6 +44,7 @@ pub(super) fn add_access_key(
     if secret.len() < SECRET_BYTES_MIN {
         return Err(AccessKeysError::TooShort);
     }
+
     secrets.insert(key.to_owned(), secret.to_owned());
     if secrets.len() > KEYS_MAX {
         Err(AccessKeysError::Many)
@@ -126,6 +127,7 @@ impl AccessControl {
         if self.is_open() {
             return Ok(());
         }
+
         let attribute = |name: &'static str| {
             let attributes = base.attributes.as_ref();
             let value = attributes.and_then(|attributes| attributes.get(name));
@@ -137,6 +139,7 @@ impl AccessControl {
         let algorithm = attribute("!Algorithm")?;
         let timestamp = attribute("!Timestamp")?;
         let signature = attribute("!Signature")?;
+
         if algorithm != ALGORITHM {
             return Err(AuthenticationError::Algorithm(
                 algorithm.chars().take(40).collect(),
@@ -148,9 +151,11 @@ impl AccessControl {
                 timestamp.chars().take(40).collect(),
             ));
         }
+
         let regist_id = base.regist_id.as_deref().unwrap_or_default();
         let signed = format!("{service}\n{regist_id}\n{timestamp}");
         let signature = decode_signature(signature).ok_or(AuthenticationError::Signature)?;
+
         let keys = if self.shared.contains(key) {
             &self.shared
         } else {
@@ -200,12 +205,14 @@ mod tests {
         ]
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .into();
+
         for (key, value) in changes {
             match value {
                 Some(value) => drop(attributes.insert((*key).to_owned(), (*value).to_owned())),
                 None => drop(attributes.remove(*key)),
             }
         }
+
         BaseRegister {
             regist_id: Some("id-7".into()),
             attributes: Some(attributes),
@@ -227,16 +234,19 @@ mod tests {
         assert_eq!(check(&[], NOW), Ok(()));
         assert_eq!(check(&[], NOW + SKEW_MS_MAX), Ok(()));
         assert_eq!(check(&[], NOW - SKEW_MS_MAX), Ok(()));
+
         let expired = Err(AuthenticationError::Timestamp("1800000000000".into()));
         assert_eq!(check(&[], NOW + SKEW_MS_MAX + 1), expired);
         let upper = SIGNATURE.to_uppercase();
         assert_eq!(check(&[("!Signature", Some(&upper))], NOW), Ok(()));
+
         for name in ["!AccessKey", "!Algorithm", "!Timestamp", "!Signature"] {
             assert_eq!(
                 check(&[(name, None)], NOW),
                 Err(AuthenticationError::Missing(name))
             );
         }
+
         for (name, value) in [
             ("!AccessKey", "ak-two"),
             ("!AccessKey", "ak-three"),
@@ -252,6 +262,7 @@ mod tests {
                 "{name} {value}"
             );
         }
+
         let algorithm = check(&[("!Algorithm", Some("MD5"))], NOW);
         assert_eq!(algorithm, Err(AuthenticationError::Algorithm("MD5".into())));
         let timestamp = check(&[("!Timestamp", Some("soon"))], NOW);
@@ -259,6 +270,7 @@ mod tests {
             timestamp,
             Err(AuthenticationError::Timestamp("soon".into()))
         );
+
         let other_service = ServiceName::new("com.x.T:1.0@DEFAULT", None, Some("SOFA"));
         let result = access_with_file_keys().verify_registration(
             &signed_registration(&[]),
@@ -274,6 +286,7 @@ mod tests {
             version: diwan_registry_wire::Version(1),
             value: Some(text.into()),
         };
+
         let mut access = AccessControl::new(None);
         let verify = |access: &AccessControl| {
             access.verify_registration(&signed_registration(&[]), &service_name(), NOW)
@@ -282,6 +295,7 @@ mod tests {
             access.verify_registration(&BaseRegister::default(), &service_name(), NOW),
             Ok(())
         );
+
         let first_key = r#"{"ak-one":"0123456789abcdef"}"#;
         let both_keys = r#"{"ak-one":"0123456789abcdef","ak-two":"0123456789abcdef"}"#;
         let second_key = r#"{"ak-two":"0123456789abcdef"}"#;
@@ -298,6 +312,7 @@ mod tests {
             );
             assert_eq!(verify(&access), expected, "{text}");
         }
+
         let mut access = AccessControl::new(Some(file_keys()));
         assert_eq!(
             access.update_shared_keys(&setting(second_key)).ok(),

@@ -32,6 +32,7 @@ impl RegistryHttp {
             .get(list_access_keys)
             .merge(api.post(add_access_key))
             .merge(api.delete(remove_access_key));
+
         Router::new()
             .route("/registry/v1/nodes", api.get(list_nodes))
             .route("/registry/v1/services", api.get(list_services))
@@ -74,6 +75,7 @@ impl RegistryHttp {
     /// Resolves the parameter `service` to the one matching service that the caller may read.
     pub(super) async fn resolve_service(&self, call: &ApiRequest) -> Result<ServiceName, ApiError> {
         let (caller, ServiceQuery { service }) = (call.extension::<Principal>()?, call.query()?);
+
         let matches = self
             .registry
             .run_locally(AdminRequest::Meant(service.clone()))
@@ -84,6 +86,7 @@ impl RegistryHttp {
             matches.push(ServiceName::parse(&service));
         }
         matches.retain(|service| caller.may_read(&NacosName::from_service(service)));
+
         match matches.as_slice() {
             [only_match] => Ok(only_match.clone()),
             [] => Err(ApiError::not_found(format!(
@@ -140,6 +143,7 @@ fn page_node_lists<T>(
             });
         }
     }
+
     NodeLists {
         service,
         nodes,
@@ -163,6 +167,7 @@ async fn list_services(http: RegistryHttp, call: ApiRequest) -> Reply<ServiceLis
     let query = call
         .list_query()?
         .with_limit_bounds(DEFAULT_LIMIT, usize::MAX);
+
     // A viewer that is limited to namespaces needs the full list, because the limit applies after
     // filtering.
     let needs_all = query.count || caller.namespaces().next().is_some();
@@ -174,6 +179,7 @@ async fn list_services(http: RegistryHttp, call: ApiRequest) -> Reply<ServiceLis
     } else {
         vec![http.registry.run_locally(request).await]
     };
+
     let lists = responses.into_iter().flat_map(serde_json::from_value);
     Ok(Json(merge_service_lists(lists.collect(), caller, &query)))
 }
@@ -198,6 +204,7 @@ fn merge_service_lists(
             by_name.insert(service.service.clone(), service);
         }
     }
+
     let page = query.page_of_prefix(by_name.into_values().collect(), is_truncated);
     ServiceList {
         services: page.items,
@@ -213,10 +220,12 @@ async fn list_instances(http: RegistryHttp, call: ApiRequest) -> Reply<InstanceL
         .registry
         .run_on_registry_thread(move |shared| shared.registry.borrow().instances(&name));
     let mut instances = instances.await.unwrap_or_default();
+
     instances.retain(|instance| {
         let mut data = instance.data.iter().flatten();
         query.matches(&instance.regist_id) || data.any(|data| query.matches(data))
     });
+
     let page = query.page(instances);
     Ok(Json(InstanceList {
         instances: page.items,
@@ -256,6 +265,7 @@ async fn diff_nodes(http: RegistryHttp, call: ApiRequest) -> Reply<DifferenceLis
     let query = call
         .list_query()?
         .with_limit_bounds(DEFAULT_LIMIT, DEFAULT_LIMIT);
+
     let request = async |node: &str, request: AdminRequest| {
         let response = http.run_on_node(node, &request).await;
         response.map_err(|error| {
@@ -265,6 +275,7 @@ async fn diff_nodes(http: RegistryHttp, call: ApiRequest) -> Reply<DifferenceLis
             )
         })
     };
+
     let checksums = async |node: &str, slot: u8| {
         let response = request(node, AdminRequest::Slot(slot)).await?;
         let sums: Vec<InstanceSum> = serde_json::from_value(response).unwrap_or_default();
@@ -274,16 +285,21 @@ async fn diff_nodes(http: RegistryHttp, call: ApiRequest) -> Reply<DifferenceLis
         let sums = sums.map(|instance| ((instance.service, instance.regist_id), instance.sum));
         Ok::<BTreeMap<_, _>, ApiError>(sums.collect())
     };
+
+    // The checksums of the slots are compared first, so that only the slots that differ are
+    // fetched.
     let first = request(&one, AdminRequest::SlotSums).await?;
     let second = request(&other, AdminRequest::SlotSums).await?;
     let differs = |slot: &u8| first[usize::from(*slot)] != second[usize::from(*slot)];
     let slots: Vec<u8> = (0..=u8::MAX).filter(differs).collect();
+
     let (mut differences, mut is_truncated) = (Vec::new(), false);
     for slot in &slots {
         if differences.len() >= query.scan_limit() {
             is_truncated = true;
             break;
         }
+
         let (on_first, on_second) = (
             checksums(&one, *slot).await?,
             checksums(&other, *slot).await?,
@@ -307,6 +323,7 @@ async fn diff_nodes(http: RegistryHttp, call: ApiRequest) -> Reply<DifferenceLis
             });
         }
     }
+
     let page = query.page_of_prefix(differences, is_truncated);
     Ok(Json(DifferenceList {
         differences: page.items,
@@ -431,6 +448,7 @@ mod tests {
             subscribers,
             ..ServiceView::default()
         };
+
         let merged = |limit| {
             let lists = vec![
                 (vec![service("b", 1, 1)], false),
@@ -442,6 +460,7 @@ mod tests {
                 &ListQuery::new("", Some(limit)),
             )
         };
+
         assert_eq!(merged(2).services, [service("a", 0, 1), service("b", 1, 3)]);
         assert_eq!((merged(2).more, merged(1).more), (false, true));
     }
@@ -458,6 +477,7 @@ mod tests {
             ),
             ("c".to_owned(), NodeResult::Ok(vec![12, 13])),
         ]);
+
         let query = ListQuery {
             offset: 1,
             ..ListQuery::new("1", Some(2))

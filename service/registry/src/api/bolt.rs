@@ -96,6 +96,7 @@ impl Handler for ClientConnection {
                 });
             }
         };
+
         if !self.is_registered.replace(true) {
             let connection = incoming.responder.connection().clone();
             let address = connection.remote();
@@ -110,11 +111,13 @@ impl Handler for ClientConnection {
             self.shared
                 .update_registry(|registry, _| registry.connected_from(self.id, address));
         }
+
         if let Request::SubscriberRegister(subscriber) = &request
             && let Some(client) = self.shared.clients.borrow_mut().get_mut(&self.id)
         {
             client.accepts = AcceptedFormats::from_subscription(subscriber, codec);
         }
+
         let response = self.execute_request(request);
         if matches!(&response, Answer::RegisterResponse(response) if response.refused) {
             self.shared
@@ -160,6 +163,7 @@ impl ClientConnection {
                             version: base.version.unwrap_or_default(),
                             timestamp: base.timestamp.unwrap_or_default(),
                         };
+
                         let result = self.shared.update_registry(|registry, now| {
                             registry.publish(self.id, publication, now)
                         });
@@ -183,6 +187,7 @@ impl ClientConnection {
                     let scope = scope.and_then(Scope::from_name).ok_or_else(|| {
                         format!("invalid scope {scope:?}: it must be zone, dataCenter or global")
                     })?;
+
                     match base.event() {
                         EventType::Register => {
                             let subscription = Subscription {
@@ -191,6 +196,7 @@ impl ClientConnection {
                                 scope,
                                 cell: client_cell(base),
                             };
+
                             let result = self.shared.update_registry(|registry, now| {
                                 registry.subscribe(self.id, subscription, now)
                             });
@@ -254,6 +260,7 @@ impl ClientConnection {
                     .and_then(|()| apply(&base, service, RegistId::new(id)))
             }
         };
+
         Answer::RegisterResponse(RegisterResponse {
             // Clients check `refused` only in a successful response, and would otherwise retry
             // forever. Source:

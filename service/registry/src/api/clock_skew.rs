@@ -28,6 +28,7 @@ impl ClockSkewMonitor {
     fn update_skewed_nodes(&self, nodes: &[NodeState]) -> Vec<(Arc<str>, i64, bool)> {
         let mut skewed = self.0.borrow_mut();
         skewed.retain(|node| nodes.iter().any(|state| state.node == *node));
+
         let mut changes = Vec::new();
         for NodeState { node, ahead_ms, .. } in nodes {
             // Use hysteresis, so that a clock near the threshold is not logged repeatedly.
@@ -40,6 +41,7 @@ impl ClockSkewMonitor {
                 changes.push((node.clone(), *ahead_ms, *ahead_ms >= AHEAD_WARNING_MS));
             }
         }
+
         changes
     }
 }
@@ -64,6 +66,7 @@ mod tests {
                 .first()
                 .map(|(_, _, is_ahead)| *is_ahead)
         };
+
         let observed = [10, 600, 700, 400, 600, 10, 20, 501].map(observe);
         let expected = [
             None,
@@ -75,6 +78,7 @@ mod tests {
             None,
             Some(true),
         ];
+
         assert_eq!(observed, expected);
     }
 }

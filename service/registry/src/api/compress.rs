@@ -62,6 +62,7 @@ impl AcceptedFormats {
         if codec != Codec::Protobuf {
             return Self::default();
         }
+
         let names = subscriber.accept_encoding.as_deref().unwrap_or_default();
         let mut names = names.split(',').map(str::trim);
         Self {
@@ -93,10 +94,13 @@ pub(super) fn compress_instances(
     encoding: Option<Encoding>,
 ) -> Option<CompressedList<'_>> {
     let encoding = encoding?;
+
     let uncompressed = instances.encoded(Codec::Protobuf);
     if uncompressed.len() < COMPRESSION_BYTES_MIN {
         return None;
     }
+
+    // Each encoding has its own slot in the cache.
     let cache_index = usize::from(encoding == Encoding::Gzip);
     let body = instances.compressed(cache_index, || encoding.compress(uncompressed))?;
     (body.len() < uncompressed.len()).then_some(CompressedList {
@@ -138,6 +142,7 @@ mod tests {
                 result.body.len(),
                 result.bytes
             );
+
             let mut out = Vec::new();
             match encoding {
                 Encoding::Zstd => {
@@ -151,11 +156,13 @@ mod tests {
                 }
             }
             assert_eq!(out, long_list.encoded(Codec::Protobuf));
+
             assert_eq!(
                 compress_instances(&sample_instances(10), Some(encoding)),
                 None
             );
         }
+
         assert_eq!(compress_instances(&sample_instances(1_000), None), None);
     }
 
@@ -169,6 +176,7 @@ mod tests {
             };
             AcceptedFormats::from_subscription(&subscriber, codec)
         };
+
         for (text, encoding) in [
             (None, None),
             (Some(""), None),
@@ -181,6 +189,7 @@ mod tests {
                 AcceptedFormats { multi, encoding }
             );
         }
+
         let hessian = Codec::Hessian(diwan_hessian::Dialect::Draft);
         assert_eq!(accepts(Some("zstd"), hessian), AcceptedFormats::default());
     }

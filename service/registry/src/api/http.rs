@@ -54,6 +54,7 @@ async fn require_operator(
     if !operators.always_required && has_no_keys.await == Some(true) {
         return next.run(request).await;
     }
+
     let reject = |status, reason: &str| {
         let advice =
             "send the name and password of an operator (diwan user add NAME --role operator)";
@@ -178,10 +179,12 @@ async fn change_persistent_data(
         body.instance_id.as_deref(),
         body.group.as_deref(),
     );
+
     if name == access::access_keys_setting() {
         let reason = "access keys cannot be changed through this API: use `diwan registry keys`";
         return switches::failure_response(StatusCode::FORBIDDEN, reason);
     }
+
     match http.set_setting(name, value).await {
         Ok(()) => Json(json!({ "success": true, "message": null })).into_response(),
         Err(error) => error.into_response(),

@@ -112,6 +112,7 @@ fn replay_journal(bytes: &[u8]) -> RecoveredState {
     let mut rest = bytes;
     let (mut epoch, mut version) = (0, Version::default());
     let mut ref_time_unit = RefTimeUnit::Millis;
+
     while let Some((record, after)) = decode_first_record(rest) {
         rest = after;
         if record.epoch.is_some() && !record.has_millis_ref_time {
@@ -119,6 +120,7 @@ fn replay_journal(bytes: &[u8]) -> RecoveredState {
         }
         epoch = epoch.max(record.epoch.unwrap_or(0));
         version = version.max(Version(record.version.unwrap_or(0)));
+
         let Some(service) = record.service else {
             continue;
         };
@@ -128,6 +130,7 @@ fn replay_journal(bytes: &[u8]) -> RecoveredState {
             None => drop(instances.remove(&key)),
         }
     }
+
     RecoveredState {
         epoch,
         publications: instances
@@ -174,6 +177,7 @@ pub(crate) fn fuzz_seeds() -> Vec<Vec<u8>> {
         instance: None,
         ..published.clone()
     };
+
     let records = [started, published, removed];
     let mut journal = Vec::new();
     for record in &records {
@@ -243,13 +247,18 @@ impl Journal {
             tracing::warn!(path = %path.display(), lost, at, "truncating the instance journal: its end is incomplete or corrupt");
             file.set_len(recovered.bytes)?;
         }
+
         file.seek(io::SeekFrom::End(0))?;
+
+        // The epoch must increase even if the clock has gone back.
         let epoch = unix_ms.max(recovered.epoch + 1);
+
         let (commands, receiver) = mpsc::channel();
         let directory = directory.to_owned();
         let thread = std::thread::Builder::new()
             .name("diwan-journal".into())
             .spawn(move || JournalWriter::new(directory, file).run(&receiver))?;
+
         let journal = Self {
             commands: Some(commands),
             thread: Some(thread),
@@ -261,6 +270,7 @@ impl Journal {
             stale: !bytes.is_empty(),
             next_service: None,
         };
+
         journal.send(WriterCommand::Append(journal.start_record()));
         Ok((journal, recovered))
     }
@@ -301,6 +311,7 @@ impl Journal {
         if changes.is_empty() && version.unix_ms() < self.version.unix_ms() + 1_000 {
             return;
         }
+
         self.version = version;
         let mut out = Vec::new();
         let record = JournalRecord {
@@ -311,6 +322,7 @@ impl Journal {
         for change in changes {
             append_change(change, &mut out);
         }
+
         self.bytes += out.len();
         self.send(WriterCommand::Append(out));
     }
@@ -331,11 +343,13 @@ impl Journal {
             if !settled || !is_large && !self.stale {
                 return false;
             }
+
             self.stale = false;
             (self.bytes, self.rewritten_bytes) = (0, 0);
             self.next_service = Some(0);
             self.send(WriterCommand::Begin(self.start_record()));
         }
+
         let mut written_count = 0;
         let mut out = Vec::new();
         while let Some(index) = self.next_service
@@ -347,9 +361,12 @@ impl Journal {
             };
             part.iter()
                 .for_each(|written| append_change(written, &mut out));
+
+            // A service without instances counts as one, so that a step is always bounded.
             written_count += part.len() + 1;
             self.next_service = Some(index + 1);
         }
+
         self.rewritten_bytes += out.len();
         self.send(WriterCommand::Picture(out));
         if self.next_service.is_none() {
@@ -402,6 +419,7 @@ impl JournalWriter {
                 Err(mpsc::RecvTimeoutError::Timeout) => self.sync(),
                 Err(mpsc::RecvTimeoutError::Disconnected) => return drop(self.sync()),
             };
+
             match result {
                 Ok(()) => self.failed = false,
                 Err(error) if !std::mem::replace(&mut self.failed, true) => {
@@ -424,6 +442,7 @@ impl JournalWriter {
         {
             self.sync()?;
         }
+
         match command {
             WriterCommand::Append(bytes) => {
                 self.unsynced_since.get_or_insert_with(Instant::now);
@@ -446,6 +465,9 @@ impl JournalWriter {
                 let Some(replacement) = self.replacement.take() else {
                     return Ok(());
                 };
+
+                // The replacement is synced before the rename, so a crash leaves one complete
+                // journal.
                 replacement.sync_all()?;
                 let (from, to) = (
                     self.directory.join(REPLACEMENT_FILE),
@@ -499,8 +521,10 @@ mod tests {
         let directory = std::env::temp_dir().join(format!("diwan-journal-{}", std::process::id()));
         let _ = std::fs::remove_dir_all(&directory);
         let open = |unix_ms| Journal::open(&directory, unix_ms).unwrap();
+
         let (mut journal, recovered) = open(5);
         assert_eq!((journal.epoch(), recovered.publications.len()), (5, 0));
+
         journal.append_changes(
             &[
                 sample_change("s", "a", Some("1")),
@@ -515,6 +539,7 @@ mod tests {
             ],
             Version(9),
         );
+
         let reopen = |journal: Journal, unix_ms| {
             drop(journal);
             open(unix_ms)
@@ -523,10 +548,12 @@ mod tests {
         // The epoch increases even though the clock went back.
         assert_eq!(journal.epoch(), 6);
         assert_eq!(recovered.publications.len(), 2);
+
         let parts = [vec![sample_change("u", "x", Some("9"))]];
         assert!(!journal.continue_rewrite(false, |_| unreachable!()));
         assert!(!journal.continue_rewrite(true, |index| parts.get(index).cloned()));
         journal.append_changes(&[sample_change("u", "y", Some("10"))], Version(8));
+
         let (_, recovered) = reopen(journal, 0);
         let names: Vec<_> = recovered
             .publications
@@ -534,6 +561,7 @@ mod tests {
             .map(|publication| publication.id.to_string())
             .collect();
         assert_eq!((names, recovered.epoch), (vec!["x".into(), "y".into()], 6));
+
         std::fs::remove_dir_all(&directory).unwrap();
     }
 
@@ -544,6 +572,7 @@ mod tests {
         for _ in 0..2 {
             assert_eq!(open().1.ref_time_unit, RefTimeUnit::Millis);
         }
+
         let started = JournalRecord {
             epoch: Some(7),
             ..JournalRecord::default()

@@ -167,6 +167,7 @@ pub fn start_registry(options: Options) -> io::Result<Handle> {
     let mut server_options = options.server;
     server_options.workers = Some(1);
     server_options.admission = Some(Admission::CLIENT);
+
     let (journal, recovered) = match &options.directory {
         Some(directory) => {
             let (journal, recovered) = Journal::open(directory, unix_ms())?;
@@ -174,12 +175,14 @@ pub fn start_registry(options: Options) -> io::Result<Handle> {
         }
         None => Default::default(),
     };
+
     let epoch = journal.as_ref().map_or_else(unix_ms, Journal::epoch);
     let nodes = options.nodes;
     let (node, node_names) = match &nodes {
         Some(nodes) => (nodes.name.clone(), nodes.members.borrow().clone()),
         None => Default::default(),
     };
+
     let start = StartState {
         node,
         epoch,
@@ -189,12 +192,14 @@ pub fn start_registry(options: Options) -> io::Result<Handle> {
         version: recovered.version,
         ref_time_unit: recovered.ref_time_unit,
     };
+
     tracing::info!(
         node = start.node,
         epoch,
         instances = start.recovered.len(),
         "starting the registry"
     );
+
     let addresses = Addresses::new(Mutex::new([options.advertise].into()));
     let create_context = {
         let (config, nodes, addresses) = (options.config, nodes.clone(), addresses.clone());
@@ -207,6 +212,7 @@ pub fn start_registry(options: Options) -> io::Result<Handle> {
         let settings = options.settings.clone();
         move || RegistryContext::new(config, start, journal, nodes, addresses, access, settings)
     };
+
     let startup_parts = Mutex::new(Some((create_context, task_receiver)));
     let factory: HandlerFactory = Arc::new(move || {
         let startup_parts = startup_parts
@@ -221,9 +227,11 @@ pub fn start_registry(options: Options) -> io::Result<Handle> {
         tokio::task::spawn_local(context.clone().run(task_receiver));
         Rc::new(bolt::ConnectionFactory::new(context))
     });
+
     let bolt: Arc<dyn Protocol> = Bolt::new(factory, SessionOptions::default());
     let server = Server::start(options.listen, vec![bolt], server_options)?;
     let addr = server.local_addr();
+
     let settings_tasks = tasks.clone();
     options.settings.watch(move |name, setting| {
         let (name, setting) = (name.clone(), setting.clone());
@@ -231,6 +239,7 @@ pub fn start_registry(options: Options) -> io::Result<Handle> {
             context.apply_setting(name, setting);
         }));
     });
+
     if let Some(nodes) = nodes {
         let (mut node_names, tasks) = (nodes.members, tasks.clone());
         tokio::spawn(async move {
@@ -242,6 +251,7 @@ pub fn start_registry(options: Options) -> io::Result<Handle> {
             }
         });
     }
+
     Ok(Handle {
         addr,
         addresses,
@@ -304,10 +314,12 @@ impl RegistryContext {
             monotonic: Duration::ZERO,
             unix_ms: unix_ms(),
         };
+
         let mut registry = Registry::start(config, start, now);
         if journal.is_some() {
             registry.enable_journaling();
         }
+
         Self {
             registry: RefCell::new(registry),
             journal: RefCell::new(journal),
@@ -349,9 +361,11 @@ impl RegistryContext {
         if self.load_nacos_setting(&name) {
             return;
         }
+
         if name != access::access_keys_setting() {
             return self.update_registry(|registry, _| registry.update_setting(name, setting));
         }
+
         match self.access.borrow_mut().update_shared_keys(&setting) {
             Ok(false) => {}
             Ok(true) => self.update_registry(|registry, _| registry.close_all_connections()),
@@ -388,11 +402,13 @@ impl RegistryContext {
         let now = self.now();
         self.registry.borrow_mut().advance(now);
         self.update_own_instances();
+
         let mut registry = self.registry.borrow_mut();
         let outgoing = registry.take_outgoing_pushes(now);
         let deadline = registry.next_deadline();
         let changes = registry.take_journal_changes();
         let closing = registry.take_connections_to_close();
+
         if let Some(addresses) = registry.take_changed_addresses() {
             let mut published_addresses = self
                 .addresses
@@ -400,6 +416,7 @@ impl RegistryContext {
                 .unwrap_or_else(PoisonError::into_inner);
             *published_addresses = addresses.into();
         }
+
         let mut has_more_work = false;
         if let Some(journal) = &mut *self.journal.borrow_mut() {
             journal.set_ref_time_unit(registry.ref_time_unit());
@@ -409,6 +426,7 @@ impl RegistryContext {
             });
         }
         drop(registry);
+
         for connection in closing {
             if let Some(client) = self.clients.borrow().get(&connection) {
                 client.connection.close(CloseReason::Requested);
@@ -419,9 +437,11 @@ impl RegistryContext {
                 self.list_own_instances_again();
             }
         }
+
         for push in outgoing {
             self.outgoing(push);
         }
+
         self.send_replication_messages();
         if has_more_work {
             Some(now.monotonic)
@@ -437,30 +457,36 @@ impl RegistryContext {
             });
             return;
         }
+
         if self.push_over_grpc(&outgoing) || self.push_over_udp(&outgoing) {
             return;
         }
+
         let clients = self.clients.borrow();
         let Some(client) = clients.get(&outgoing.connection) else {
             return;
         };
+
         if client.connection.outbox_bytes() > OUTBOX_BYTES_MAX {
             // The client is not reading. Skip this push: the newest data is sent after the
             // acknowledgement times out.
             return;
         }
+
         let (codec, accepts) = (client.codec, client.accepts);
         let class = match outgoing.content {
             PushContent::Instances { .. } if accepts.multi => PUSHED_CENTERS.class(codec),
             PushContent::Instances { .. } => PUSHED_INSTANCES.class(codec),
             PushContent::Setting(_) => PUSHED_SETTING.class(codec),
         };
+
         let head = Head::request(outgoing.push.0, codec.byte(), PUSH_TIMEOUT_MS);
         let written = client.connection.write(|outbox| {
             let mut writer = FrameWriter::begin(outbox.buffer(), head, class.as_bytes());
             encode_push(&outgoing, codec, accepts, writer.content());
             writer.finish()
         });
+
         if let Err(error) = written {
             tracing::warn!(connection = outgoing.connection.0, %error, "cannot push to a registry client: the data exceeds the maximum frame size");
         }
@@ -505,6 +531,7 @@ fn encode_push(push: &OutgoingPush, codec: Codec, accepts: AcceptedFormats, out:
         instance_id,
         group,
     } = &*push.service;
+
     match &push.content {
         PushContent::Instances {
             version,
@@ -620,20 +647,25 @@ mod tests {
                 },
                 registrations: vec![RegistId::new("r")],
             };
+
             let accepts = AcceptedFormats {
                 multi: true,
                 encoding: Some(Encoding::Gzip),
             };
+
             let mut out = Vec::new();
             encode_push(&push, Codec::Protobuf, accepts, &mut out);
+
             let class = PUSHED_CENTERS.class(Codec::Protobuf);
             let (decoded, _) = Push::decode(class.as_bytes(), 11, &out).unwrap();
             let Push::MultiReceivedData(decoded) = decoded else {
                 panic!("{decoded:?}");
             };
+
             let segment = decoded.multi_data.unwrap().remove(DATA_CENTER).unwrap();
             assert_eq!((segment.version, segment.zip_data.is_some()), (7, zipped));
             assert_eq!(segment.data_count.unwrap()["cell"], count);
+
             let decoded_zones = match segment.zip_data {
                 None => segment.unzip_data,
                 Some(zip) => {
@@ -648,6 +680,7 @@ mod tests {
                     }
                 }
             };
+
             assert_eq!(decoded_zones, Some(zones));
         }
     }

@@ -207,6 +207,7 @@ fn provider_url(ip: IpAddr, provider: &LocalProvider) -> String {
         version,
         ..
     } = provider;
+
     let mut url = format!("{host}:{port}?p={protocol}&v={version}");
     for (key, value) in [
         ("_SERIALIZETYPE", &provider.serialization),
@@ -216,6 +217,7 @@ fn provider_url(ip: IpAddr, provider: &LocalProvider) -> String {
             url += &format!("&{key}={value}");
         }
     }
+
     url
 }
 
@@ -266,6 +268,7 @@ async fn handle_subscribe(
     if request.service_name.is_empty() {
         return error_response(MISSING_NAME_MESSAGE);
     }
+
     let name = request.service_name.clone();
     match api.services.subscribe(name, api.zone()).await {
         Err(error) => error_response(error),
@@ -299,15 +302,18 @@ async fn handle_publish(
     if provider.service_name.is_empty() {
         return error_response(MISSING_NAME_MESSAGE);
     }
+
     let Some(port) = provider.port.number() else {
         return error_response("port is not a valid port number");
     };
+
     let meta = provider.provider_meta_info;
     let application = if meta.app_name.is_empty() {
         api.application().app_name.clone()
     } else {
         meta.app_name
     };
+
     let provider = LocalProvider {
         service: provider.service_name,
         port,
@@ -316,6 +322,7 @@ async fn handle_publish(
         serialization: meta.serialize_type,
         application,
     };
+
     result_response(api.services.publish(provider, api.zone()).await)
 }
 
@@ -360,6 +367,7 @@ impl LocalServices for NodeBackend {
                 scope: Scope::Global,
                 cell: zone.unwrap_or_else(|| DEFAULT_CELL.to_owned()),
             };
+
             let subscribed = node.run_with_local_connection(|context, connection| {
                 let result = context.update_registry(|registry, now| {
                     registry.subscribe(connection, subscription, now)
@@ -367,6 +375,7 @@ impl LocalServices for NodeBackend {
                 result.map_err(|error| error.to_string())
             });
             subscribed.await?;
+
             let instances = node
                 .registry
                 .run_on_registry_thread(move |context| context.registry.borrow().instances(&name))
@@ -401,6 +410,7 @@ impl LocalServices for NodeBackend {
             version: 1,
             timestamp: i64::try_from(super::unix_ms()).unwrap_or(i64::MAX),
         };
+
         Box::pin(async move {
             let outcome = node.run_with_local_connection(|context, connection| {
                 let result = context.update_registry(|registry, now| {
@@ -438,11 +448,13 @@ mod tests {
     fn publish_request_becomes_a_sofarpc_provider_url() {
         let request_json = r#"{"serviceName":"com.x.S:1.0","providerMetaInfo":{"protocol":"1","version":"4.0","serializeType":"protobuf","appName":"app"},"port":"12200","protocolType":"DEFAULT","onlyPublishInCloud":false}"#;
         let provider: PublishRequest = serde_json::from_str(request_json).unwrap();
+
         let name = to_sofa_service_name(&provider.service_name);
         assert_eq!(
             name.to_string(),
             "com.x.S:1.0@DEFAULT#@#DEFAULT_INSTANCE_ID#@#SOFA"
         );
+
         let ip = "10.0.0.1".parse().unwrap();
         let meta = provider.provider_meta_info;
         let provider = LocalProvider {
@@ -453,6 +465,7 @@ mod tests {
             serialization: meta.serialize_type,
             application: meta.app_name,
         };
+
         assert_eq!(
             provider_url(ip, &provider),
             "10.0.0.1:12200?p=1&v=4.0&_SERIALIZETYPE=protobuf&app_name=app"

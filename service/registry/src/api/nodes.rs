@@ -26,6 +26,7 @@ impl RegistryContext {
     /// Sends the replication messages that are due to the other nodes.
     pub(super) fn send_replication_messages(self: &Rc<Self>) {
         let Some(nodes) = &self.nodes else { return };
+
         let messages = self.registry.borrow_mut().due_node_messages(self.now());
         for (node, message) in messages {
             let pending = nodes.caller.request(&node, message.encode_to_vec().into());
@@ -35,6 +36,7 @@ impl RegistryContext {
                 let response = response.and_then(|response| {
                     NodesResponse::decode(response).map_err(|error| error.to_string())
                 });
+
                 context.update_registry(|registry, now| match response {
                     Ok(response) => registry.handle_node_response(&node, response, now),
                     Err(error) => {
@@ -42,6 +44,7 @@ impl RegistryContext {
                         registry.handle_request_failure(&node, now);
                     }
                 });
+
                 context
                     .clocks
                     .log_skew_changes(&context.registry.borrow().nodes());

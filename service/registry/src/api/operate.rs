@@ -209,12 +209,14 @@ impl RegistryHttp {
         if node == self.own_name() {
             return Ok(self.registry.run_locally(request.clone()).await);
         }
+
         let Some(nodes) = &self.nodes else {
             return Err(format!("node {node} is not a member of the registry"));
         };
         if !nodes.members.borrow().iter().any(|name| name == node) {
             return Err(format!("node {node} is not a member of the registry"));
         }
+
         let content = serde_json::to_vec(request).map_err(|error| error.to_string())?;
         let response = nodes.caller.request(node, content.into()).await;
         let response = response.map_err(|error| error.to_string())?;
@@ -231,6 +233,7 @@ impl RegistryHttp {
                 (index, node, result)
             });
         }
+
         let mut result = requests.join_all().await;
         result.sort_by_key(|(index, ..)| *index);
         result

@@ -56,6 +56,7 @@ async fn get_slot_table_status(State(http): State<RegistryHttp>) -> Response {
     let result = http.run_on_all_nodes(AdminRequest::SlotSums).await;
     let local_sums = result.first().and_then(|(_, result)| result.as_ref().ok());
     let local_sums = local_sums.cloned().unwrap_or_default();
+
     let describe_node = |(node, result): &(String, Result<Value, String>)| {
         let differing_slots = |result: &Value| -> Vec<usize> {
             (0..256)
@@ -68,6 +69,7 @@ async fn get_slot_table_status(State(http): State<RegistryHttp>) -> Response {
         };
         (node.clone(), view)
     };
+
     let nodes: serde_json::Map<String, Value> = result.iter().map(describe_node).collect();
     let is_stable = |view: &Value| view["differingSlots"].as_array().is_some_and(Vec::is_empty);
     let stable = nodes.values().all(is_stable);

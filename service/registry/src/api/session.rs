@@ -28,6 +28,7 @@ pub(super) fn session_routes(operators: &OperatorAuth) -> Router<RegistryHttp> {
         .route("/api/clientManager/zone/clientOff", post(zone_client_off))
         .route("/api/clientManager/zone/clientOpen", post(zone_client_open))
         .route("/api/clients/off", post(clear_connections));
+
     operators
         .protect_routes(changes)
         .route(
@@ -163,9 +164,11 @@ async fn clear_connections(
     let ids = body.0.connect_ids.into_iter();
     let addresses = ids.map(|id| SocketAddr::new(id.client_host_address, id.client_port));
     let addresses: Vec<SocketAddr> = addresses.collect();
+
     if addresses.is_empty() {
         return failure_response(StatusCode::BAD_REQUEST, "ConnectIds can not be null.");
     }
+
     let cleared = http.registry.run_on_registry_thread(move |context| {
         context.update_registry(|registry, now| {
             for address in addresses {
@@ -239,6 +242,7 @@ fn select_lists(requested: &str, lists: [(&str, Vec<Value>); 3]) -> Json<Map<Str
         "WATCHER" => "WAT",
         other => other,
     };
+
     let is_single_kind = lists.iter().any(|(kind, _)| *kind == requested);
     let wanted = lists
         .into_iter()
@@ -262,6 +266,7 @@ async fn query_service_registrations(
         (registry.instances(&service), registry.subscribers(&service))
     });
     let (instances, subscribers) = lookup.await.unwrap_or_default();
+
     let local_instances = instances.iter().filter(|view| view.state != "elsewhere");
     let (watchers, subscribers): (Vec<_>, Vec<_>) =
         subscribers.iter().partition(|view| view.scope == "config");
@@ -271,6 +276,7 @@ async fn query_service_registrations(
             .map(|view| subscriber_json(&name, view))
             .collect()
     };
+
     select_lists(
         &kind,
         [
@@ -298,11 +304,13 @@ async fn query_connection_registrations(
         client.parse().ok()
     });
     let addresses: BTreeSet<SocketAddr> = addresses.collect();
+
     let (mut publishers, mut subscribers) = (Vec::new(), Vec::new());
     let clients = http
         .registry
         .run_on_registry_thread(move |context| context.registry.borrow().clients_at(&addresses))
         .await;
+
     for client in clients.unwrap_or_default() {
         let view = |(service, id): &(String, String)| {
             let mut view = registration_fields(&ServiceName::parse(service), id);
@@ -312,6 +320,7 @@ async fn query_connection_registrations(
         publishers.extend(client.publishers.iter().map(view));
         subscribers.extend(client.subscribers.iter().map(view));
     }
+
     select_lists(
         &kind,
         [
@@ -358,10 +367,12 @@ async fn list_data_info_ids_by_count(
         "WAT" => 2,
         _ => 1,
     };
+
     let counts = http.registration_counts().await.into_iter();
     let counts = counts.map(|(name, counts)| (name, counts[index]));
     let mut sorted: Vec<(String, usize)> = counts.filter(|(_, count)| *count > 0).collect();
     sorted.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+
     let to_entry = |(name, count)| BTreeMap::from([(name, count)]);
     Json(sorted.into_iter().map(to_entry).collect())
 }

@@ -34,6 +34,7 @@ pub(super) fn switch_routes(operators: &OperatorAuth) -> Router<RegistryHttp> {
         .route("/api/clientManager/reduce", post(reduce_clients_off))
         .route("/datainfoid/blacklist/add", post(blacklist_service))
         .route("/datainfoid/blacklist/delete", post(unblacklist_service));
+
     operators
         .protect_routes(changes)
         .route("/digest/pushSwitch", get(get_push_switch))
@@ -63,6 +64,7 @@ pub(super) fn persistence_routes(operators: &OperatorAuth) -> Router<RegistryHtt
             "/api/clientManager/persistence/reduce",
             post(persistent_reduce),
         );
+
     operators
         .protect_routes(changes)
         .route(
@@ -163,6 +165,7 @@ impl RegistryHttp {
             let value = compute_value(current.as_ref()).map_err(conflict)?;
             let change = SettingChange::new(name.clone(), Some(value))?;
             let change = change.if_version(current.map(|current| current.version));
+
             let rejection = self.submit_change(change).await?;
             if rejection.is_empty() {
                 return Ok(());
@@ -173,6 +176,7 @@ impl RegistryHttp {
             // Give this node time to apply the conflicting change.
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
+
         Err(conflict(
             "the setting is being changed concurrently; try again".into(),
         ))
@@ -315,6 +319,7 @@ async fn get_push_switch(State(http): State<RegistryHttp>) -> Json<Map<String, V
             "(global push switch)OperationStatus is NOTFOUND".into(),
         ),
     };
+
     match http.control_value(Control::GrayOpen) {
         Some(value) => fields.insert("grayPushSwitch".into(), value.into()),
         None => fields.insert(
@@ -322,6 +327,7 @@ async fn get_push_switch(State(http): State<RegistryHttp>) -> Json<Map<String, V
             "OperationStatus is NOTFOUND".into(),
         ),
     };
+
     Json(fields)
 }
 
@@ -358,6 +364,7 @@ fn parse_ips(text: &str) -> Result<BTreeSet<IpAddr>, String> {
         let address = ip.parse::<IpAddr>();
         address.map_err(|_| format!("{ip:?} is not a valid IP address"))
     });
+
     let parsed: BTreeSet<IpAddr> = parsed.collect::<Result<_, _>>()?;
     if parsed.is_empty() {
         Err("ips is empty".into())
@@ -382,12 +389,14 @@ async fn query_clients_off(State(http): State<RegistryHttp>) -> Response {
     let Some(setting) = http.registry.settings().get(&Control::ClientsOff.name()) else {
         return failure_response(StatusCode::OK, "data not found");
     };
+
     let off = http.disabled_clients();
     let describe = |ip: &IpAddr| {
         let address = json!({ "version": setting.version.unix_ms(), "address": ip, "pub": true, "sub": true });
         (ip.to_string(), address)
     };
     let addresses: Map<String, Value> = off.client_off_address.iter().map(describe).collect();
+
     data_response(json!({
         "version": setting.version.unix_ms(),
         "clientOffAddress": addresses,

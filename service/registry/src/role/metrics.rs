@@ -90,6 +90,7 @@ pub(crate) fn record_metrics(status: &RegistryStatus, readings: &Readings) {
         ),
     ];
     readings.add_all("diwan_registry_", figures);
+
     for node in &status.nodes {
         for (name, help, value) in [
             (

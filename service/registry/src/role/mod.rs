@@ -122,9 +122,11 @@ fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
             mosn.port()
         )));
     }
+
     check_in_range("registry.grace_ms", table.grace_ms, 0, 600_000)?;
     check_in_range("registry.lease_ms", table.lease_ms, 5000, 86_400_000)?;
     check_in_range("registry.guard_ms", table.guard_ms, 0, 86_400_000)?;
+
     let access_keys = table.access_keys_file.as_deref().map(read_access_keys);
     Ok(Box::new(RegistryRole {
         access_keys: access_keys.transpose()?,
@@ -147,6 +149,7 @@ impl Role for RegistryRole {
     fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
         let (settings, signals) = Settings::new();
         let _ = storage.registry.address.set(self.table.listen);
+
         let replica = settings.clone();
         let log = LogSpec::new(GROUP, move || replica.machine());
         let prepared = Prepared::new(vec![log], async |node| {
@@ -154,6 +157,7 @@ impl Role for RegistryRole {
             let _ = node.registry.service.set(Arc::new(http.clone()));
             Ok(http)
         });
+
         // Discovery must work without a leader.
         Ok(Prepared {
             reads: Vec::new(),
@@ -172,11 +176,13 @@ impl RegistryRole {
         let Self { table, access_keys } = self;
         let listen = table.listen;
         let advertise = node.advertised("registry", listen, table.advertise.as_deref());
+
         node.until_member(GROUP).await;
         let members = node.watch_members(GROUP).await;
         let propose = node.cluster.proposer(GROUP);
         let barrier = node.cluster.barrier(GROUP);
         let host = settings.start(signals, propose, barrier);
+
         // Load the settings first, so that the registry does not push while an operator has stopped
         // pushes.
         if !host.read_barrier(SETTINGS_TIMEOUT).await {
@@ -184,6 +190,7 @@ impl RegistryRole {
                 "starting the registry without up-to-date settings: Raft group `{GROUP}` has no leader"
             );
         }
+
         let registry = api::start_registry(api::Options {
             listen,
             advertise: advertise.clone(),
@@ -214,6 +221,7 @@ impl RegistryRole {
             "cannot start the registry at {listen} (change registry.listen, or pass \
              --no-registry to disable it)"
         )))?;
+
         let replication_handle = registry.clone();
         node.cluster.serve(
             CLASS,
@@ -221,6 +229,7 @@ impl RegistryRole {
                 replication_handle.handle_node_message(content, reply);
             }),
         );
+
         let admin_handle = registry.clone();
         node.cluster.serve(
             OPERATE_CLASS,
@@ -228,6 +237,7 @@ impl RegistryRole {
                 admin_handle.handle_admin_request(&content, reply);
             }),
         );
+
         let http = RegistryHttp {
             registry: registry.clone(),
             settings: host,
@@ -238,11 +248,13 @@ impl RegistryRole {
             }),
         };
         http.start_nacos();
+
         let operators = OperatorAuth {
             registry: registry.clone(),
             login: Login::for_cluster_users(&node.users, true),
             always_required: node.has_login,
         };
+
         let mut ports = vec![
             (
                 "registry.session_http",
@@ -255,6 +267,7 @@ impl RegistryRole {
                 http.clone().meta_routes(&operators),
             ),
         ];
+
         if let Some(addr) = table.mosn {
             let advertised = advertise.parse::<SocketAddr>();
             let ip = advertised.map_or(listen.ip(), |advertised| advertised.ip());
@@ -264,10 +277,12 @@ impl RegistryRole {
                 api::mosn_router(registry.clone(), ip, &node.name),
             ));
         }
+
         for (key, addr, router) in ports {
             let served = node.serve_http(key, addr, router).await;
             node.ports.served("registry", (key, addr), served)?;
         }
+
         tracing::info!(%listen, http = %table.session_http, "registry listening");
         Ok(http)
     }

@@ -304,6 +304,7 @@ impl Registry {
                     Some(text) => BlackList::parse(text)?,
                 };
                 let old = std::mem::replace(&mut self.controls.forbidden, new);
+
                 let is_in = |list: &BlackList, ip| {
                     Controls::is_listed(&list.publish, ip)
                         || Controls::is_listed(&list.subscribe, ip)
@@ -316,6 +317,7 @@ impl Registry {
                 let silenced = self.connections_matching(|ip| {
                     Controls::is_listed(&new.publish, ip) && !Controls::is_listed(&old.publish, ip)
                 });
+
                 for connection in listed {
                     self.remove_subscribers(connection);
                     self.remove_publishers(connection, now);
@@ -323,11 +325,13 @@ impl Registry {
                 for connection in silenced {
                     self.remove_publishers(connection, now);
                 }
+
                 self.controls.closing.extend(reopened);
             }
             Control::ClientsOff => {
                 let new = parse_control::<ClientsOff>(setting)?;
                 let old = std::mem::replace(&mut self.controls.off, new);
+
                 let (old, new) = (&old.client_off_address, &self.controls.off);
                 let off = &new.client_off_address;
                 let newly_listed =
@@ -336,9 +340,11 @@ impl Registry {
                     old.contains(&ip) && !off.contains(&ip) && !new.reduces.contains(&ip)
                 });
                 let changed = old.symmetric_difference(off).copied().collect();
+
                 for connection in newly_listed {
                     self.remove_publishers(connection, now);
                 }
+
                 // An instance on an offline host is also hidden if it was registered from another
                 // host or without a connection.
                 self.refresh_hosts(&changed, now);
@@ -348,12 +354,14 @@ impl Registry {
                 let names: Vec<String> = parse_control(setting)?;
                 let new = names.iter().map(|name| ServiceName::parse(name)).collect();
                 let old = std::mem::replace(&mut self.controls.services, new);
+
                 let newly_listed = self.controls.services.difference(&old);
                 let newly_listed: Vec<ServiceName> = newly_listed.cloned().collect();
                 let newly_listed: BTreeSet<ServiceId> = newly_listed
                     .iter()
                     .map(|name| self.find_or_add_service(name))
                     .collect();
+
                 for connection in self.connections.keys().copied().collect::<Vec<_>>() {
                     self.remove_publishers_matching(
                         connection,
@@ -361,6 +369,7 @@ impl Registry {
                         now,
                     );
                 }
+
                 if !old.is_subset(&self.controls.services) {
                     let silenced = self
                         .connections
@@ -370,6 +379,7 @@ impl Registry {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -386,12 +396,14 @@ impl Registry {
         let Some(client) = self.connections.get_mut(&connection) else {
             return;
         };
+
         let is_removed = |publisher: &(ServiceId, RegistId)| predicate(publisher.0);
         let (removed, kept): (BTreeSet<_>, _) = std::mem::take(&mut client.publishers)
             .into_iter()
             .partition(is_removed);
         client.publishers = kept;
         client.silenced |= !removed.is_empty();
+
         for (service, id) in removed {
             let copy = self.services[service].copy(&id, OWN);
             // The instance may have been registered again over another connection.

@@ -63,6 +63,7 @@ pub fn with_edit(data: &str, edit: &Edit) -> String {
         Parameter::Flag => Some((name.as_str(), None)),
         Parameter::Value(value) => Some((name.as_str(), Some(value.as_str()))),
     });
+
     let head = data.split_once('?').map_or(data, |(head, _)| head);
     let mut text = head.to_owned();
     for (index, (name, value)) in kept.chain(added).enumerate() {
@@ -73,6 +74,7 @@ pub fn with_edit(data: &str, edit: &Edit) -> String {
             text.push_str(value);
         }
     }
+
     text
 }
 

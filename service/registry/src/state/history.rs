@@ -49,6 +49,7 @@ impl PushHistory {
             newest.receivers += 1;
             return;
         }
+
         if ring.pushes.len() >= PUSHES_MAX {
             ring.pushes.pop_front();
         }
@@ -60,6 +61,9 @@ impl PushHistory {
             acknowledged: 0,
             last_acknowledged_at: now.monotonic,
         });
+
+        // Move the service to the most recent position, and evict the least recent one if
+        // necessary.
         self.by_recency.remove(&ring.recency);
         self.last_recency += 1;
         ring.recency = self.last_recency;
@@ -99,6 +103,7 @@ impl PushHistory {
                     .then(|| u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)),
             }
         };
+
         pushes.flat_map(|ring| &ring.pushes).map(view).collect()
     }
 }
@@ -114,21 +119,25 @@ mod tests {
             monotonic: Duration::from_millis(ms),
             unix_ms: ms,
         };
+
         for service in 0..SERVICES_MAX as u32 + 5 {
             history.record_sent(ServiceId(service), Version(1), now(1));
         }
         assert_eq!(history.rings.len(), SERVICES_MAX);
         assert_eq!(history.pushes_of(ServiceId(4)), []);
+
         for version in 2..100 {
             history.record_sent(ServiceId(5), Version(version), now(10));
         }
         history.record_sent(ServiceId(5), Version(99), now(11));
         history.record_acknowledged(ServiceId(5), Version(99), now(12));
         history.record_acknowledged(ServiceId(5), Version(3), now(12));
+
         let views = history.pushes_of(ServiceId(5));
         assert_eq!((views.len(), views[0].version), (PUSHES_MAX, 84));
         let last = views.last().cloned();
         assert_eq!(last.as_ref().and_then(|last| last.acknowledged_ms), None);
+
         history.record_acknowledged(ServiceId(5), Version(99), now(30));
         let expected = PushView {
             version: 99,
@@ -138,6 +147,7 @@ mod tests {
             acknowledged_ms: Some(20),
         };
         assert_eq!(history.pushes_of(ServiceId(5)).last(), Some(&expected));
+
         assert_eq!(history.by_recency.len(), SERVICES_MAX);
     }
 }

@@ -100,6 +100,7 @@ impl RegistId {
 /// Parses a UUID only if [`RegistId`] would format it identically.
 fn parse_canonical_uuid(text: &str) -> Option<u128> {
     let bytes: &[u8; 36] = text.as_bytes().try_into().ok()?;
+
     let mut uuid = 0;
     for (index, byte) in bytes.iter().enumerate() {
         let digit = match byte {
@@ -111,6 +112,7 @@ fn parse_canonical_uuid(text: &str) -> Option<u128> {
         };
         uuid = uuid << 4 | u128::from(digit);
     }
+
     Some(uuid)
 }
 

@@ -89,6 +89,7 @@ impl Registry {
         let names: BTreeSet<Arc<str>> = names.into_iter().map(Arc::from).collect();
         self.nodes.retain(|name, _| names.contains(name));
         self.addresses_changed = true;
+
         for name in names {
             if name != own_name {
                 self.nodes.entry(name).or_insert(PeerState {
@@ -97,6 +98,7 @@ impl Registry {
                 });
             }
         }
+
         self.tick_nodes(now);
     }
 
@@ -119,12 +121,14 @@ impl Registry {
             let others = self.nodes.values();
             let others = others.filter(|node| node.serving.flatten().is_some());
             let others = others.map(|node| node.address.clone());
+
             let mut addresses = vec![self.address.clone()];
             for address in others {
                 if !addresses.contains(&address) {
                     addresses.push(address);
                 }
             }
+
             addresses
         })
     }
@@ -140,6 +144,7 @@ impl Registry {
             let elapsed = now.monotonic.saturating_sub(since);
             u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
         };
+
         NodeStatus {
             life: Some(self.origins.get(OWN).incarnation()),
             serving_ms: self.is_serving().then(|| elapsed(self.serving_since)),
@@ -170,6 +175,7 @@ impl Registry {
                 messages.push((name.clone(), self.build_message(node, &status, now)));
             }
         }
+
         self.nodes = nodes;
         messages
     }
@@ -177,6 +183,8 @@ impl Registry {
     fn build_message(&self, node: &mut PeerState, status: &NodeStatus, now: Now) -> NodesMessage {
         let mut names = NameTable::default();
         let mut byte_budget = self.config.message_bytes;
+
+        // A node that lags beyond the kept changes receives all of this node's slots instead.
         let (changes, up_to) = match self.own_changes.changes_after(node.acknowledged_number) {
             Some(after) => self.collect_changes(after, &mut byte_budget, &mut names),
             None => {
@@ -191,6 +199,7 @@ impl Registry {
                 (Vec::new(), node.acknowledged_number)
             }
         };
+
         let mut slots = Vec::new();
         while byte_budget > 0
             && let Some((origin, slot)) = node.requested_slots.pop_first()
@@ -201,12 +210,14 @@ impl Registry {
                 node.next_digests = now.monotonic;
             }
         }
+
         let complete = up_to == self.own_changes.latest_number() && node.requested_slots.is_empty();
         let mut digests = Vec::new();
         if complete && node.next_digests <= now.monotonic {
             node.next_digests = now.monotonic + self.config.digest_interval;
             digests = self.digests(now);
         }
+
         node.next_beat = now.monotonic + self.config.heartbeat_interval;
         NodesMessage {
             standing: Some(status.clone()),
@@ -233,12 +244,14 @@ impl Registry {
             if *byte_budget == 0 {
                 return (collected, own_change.number - 1);
             }
+
             let service_state = &self.services[own_change.service];
             let copy = service_state.copy(&own_change.id, OWN);
             // Skip an instance that changed again. Its later change is sent instead.
             if copy.is_some_and(|copy| copy.number > own_change.number) {
                 continue;
             }
+
             let name = names.index_of(own_change.service, &service_state.name);
             collected.push(match copy.filter(|copy| copy.number == own_change.number) {
                 Some(copy) => encode_change(name, &own_change.id, copy, byte_budget),
@@ -254,6 +267,7 @@ impl Registry {
             });
             *byte_budget = byte_budget.saturating_sub(CHANGE_BYTES);
         }
+
         (collected, self.own_changes.latest_number())
     }
 
@@ -275,6 +289,7 @@ impl Registry {
                 }
             }
         }
+
         SlotCopy {
             origin: Some(self.origins.get(origin).incarnation()),
             slot: u32::from(slot),
@@ -306,6 +321,7 @@ impl Registry {
                 sums: origin.sums.to_vec(),
             }
         };
+
         let unexpired = self.origins.iter().filter(|(_, origin)| !origin.expired);
         unexpired.map(digest).collect()
     }
@@ -359,6 +375,7 @@ impl Registry {
                 .is_none_or(|update_peer_status| update_peer_status < recently);
             id != OWN && (is_unresponsive || self.origins.is_superseded(&origin.incarnation()))
         };
+
         let copies = self.services[service].publishers.get(id);
         let copies = copies.into_iter().flatten();
         let old = copies.filter(|copy| copy.edition <= edition && is_stale(copy.origin));
@@ -381,6 +398,7 @@ impl Registry {
             node.clock.response_received(&status);
         }
         self.update_peer_status(node, &status, now);
+
         let mut requested_slots = BTreeSet::new();
         for wanted in &response.wanted {
             let origin = wanted.origin.as_ref();
@@ -391,12 +409,14 @@ impl Registry {
             requested_slots
                 .extend(slots.filter_map(|slot| Some((origin, u8::try_from(*slot).ok()?))));
         }
+
         let highest = self.own_changes.latest_number();
         if let Some(node) = self.nodes.get_mut(node) {
             node.awaiting = false;
             node.acknowledged_number = response.known.min(highest);
             node.requested_slots.extend(requested_slots);
         }
+
         self.try_complete_startup(now);
     }
 
@@ -412,6 +432,7 @@ impl Registry {
         if !status.has_millis_ref_time {
             self.ref_time_unit = RefTimeUnit::Versions;
         }
+
         let node = self.nodes.get_mut(node)?;
         let serving = status.serving_ms.map(Duration::from_millis);
         let was_serving = node.serving.flatten().is_some();
@@ -419,9 +440,11 @@ impl Registry {
             was_serving != serving.is_some() || node.address != status.address;
         node.serving = Some(serving);
         node.address.clone_from(&status.address);
+
         let caught_up_age = Duration::from_millis(status.heard_ms);
         let written = node.clock.written_at(status, now.monotonic);
         node.reported_caught_up_at = written.unwrap_or_default().saturating_sub(caught_up_age);
+
         let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
         node.ahead_ms = signed(status.unix_ms) - signed(now.unix_ms);
         written
@@ -441,6 +464,7 @@ impl Registry {
             known: 0,
             wanted: Vec::new(),
         };
+
         let own_name = self.origins.get(OWN).node.clone();
         let status = message.standing.unwrap_or_default();
         let Some(from) = status.life.as_ref().filter(|from| *from.node != *own_name) else {
@@ -451,6 +475,7 @@ impl Registry {
             // Ignore a delayed message from an earlier incarnation of the node.
             return response;
         }
+
         let written = self.update_peer_status(&from.node, &status, now);
         let forget_before = now.monotonic.saturating_sub(self.config.forget_after);
         let origin = self.origins.find_or_add(from, now.monotonic, forget_before);
@@ -462,7 +487,11 @@ impl Registry {
         if std::mem::take(&mut origin_state.expired) {
             origin_state.reset_progress();
         }
+
         let services = self.resolve_names(&message.names);
+
+        // Changes that would leave a gap are ignored. The response reports where the sender must
+        // resume.
         if message.after <= self.origins.get(origin).stream_number {
             for change in &message.changes {
                 self.apply_change(origin, change, &services, now);
@@ -476,9 +505,11 @@ impl Registry {
                 node.caught_up_at = node.caught_up_at.max(written);
             }
         }
+
         for slot in &message.slots {
             self.apply_slot(slot, &services, now);
         }
+
         response.known = self.origins.get(origin).stream_number;
         if !message.digests.is_empty() {
             response.wanted = self.compare_digests(origin, &message.digests, now);
@@ -487,6 +518,7 @@ impl Registry {
             }
             self.try_complete_startup(now);
         }
+
         response
     }
 
@@ -507,11 +539,13 @@ impl Registry {
             self.malformed += 1;
             return;
         };
+
         let service_state = &self.services[service];
         let id = RegistId::new(&change.id);
         if change.number <= self.origins.get(origin).complete_up_to(service_state.slot) {
             return;
         }
+
         match (&change.instance, change.withdrawn) {
             (Some(instance), _) => {
                 self.put_replicated_copy(origin, service, &id, change.number, instance, now)
@@ -540,6 +574,7 @@ impl Registry {
         let items = instance.items.iter();
         let data = InstanceData::new(items.map(|item| item.data.as_deref()));
         let edition = (instance.version, instance.timestamp);
+
         let copy = InstanceCopy {
             origin,
             number,
@@ -551,6 +586,7 @@ impl Registry {
             provisional: instance.provisional,
         };
         self.put_copy(service, id, copy, now);
+
         // The instance has moved to the other node. Drop the local copy after a grace period, once
         // all nodes have the new one.
         let until = now.monotonic + self.config.grace;
@@ -576,6 +612,7 @@ impl Registry {
         let (Some(origin), Ok(slot_index)) = (origin, u8::try_from(slot.slot)) else {
             return;
         };
+
         let origin_state = self.origins.get(origin);
         if origin == OWN
             || origin_state.expired
@@ -583,6 +620,7 @@ impl Registry {
         {
             return;
         }
+
         let mut kept: BTreeSet<(ServiceId, RegistId)> = BTreeSet::new();
         for change in &slot.instances {
             let (Some(instance), Some(&service)) =
@@ -595,6 +633,8 @@ impl Registry {
             self.put_replicated_copy(origin, service, &id, change.number, instance, now);
             kept.insert((service, id));
         }
+
+        // Remove the origin's instances that the received slot no longer contains.
         for service in self.slots[usize::from(slot_index)].clone() {
             let publishers = self.services[service].publishers.iter();
             let missing = publishers.filter(|(id, copies)| {
@@ -606,6 +646,7 @@ impl Registry {
                 self.remove_copy(service, &id, origin, None, now);
             }
         }
+
         self.origins
             .get_mut(origin)
             .mark_slot_complete(slot_index, slot.number);
@@ -625,6 +666,7 @@ impl Registry {
                 self.malformed += 1;
                 continue;
             };
+
             let age = Duration::from_millis(digest.age_ms);
             let forget_before = now.monotonic.saturating_sub(self.config.forget_after);
             let origin = match self.origins.find(incarnation) {
@@ -637,6 +679,7 @@ impl Registry {
             if origin == OWN {
                 continue;
             }
+
             let origin_state = self.origins.get_mut(origin);
             if origin_state.expired {
                 continue;
@@ -644,6 +687,7 @@ impl Registry {
             origin_state.last_contact = origin_state
                 .last_contact
                 .max(now.monotonic.saturating_sub(age));
+
             // Repair from a third node only if the origin itself is unreachable. Otherwise the
             // third node may just be slightly ahead.
             let recently = now
@@ -656,6 +700,7 @@ impl Registry {
             {
                 continue;
             }
+
             let remote = digest.numbers.iter().zip(&digest.sums);
             let slots = (0_u8..=u8::MAX).zip(remote);
             let slots = slots.filter(|(slot, (number, sum))| {
@@ -670,6 +715,7 @@ impl Registry {
                 });
             }
         }
+
         wanted
     }
 
@@ -681,6 +727,7 @@ impl Registry {
             let next = now.monotonic + self.config.heartbeat_interval / 4;
             self.set_timer(next, Timer::Nodes);
         }
+
         self.try_complete_startup(now);
         let lost = now.monotonic.saturating_sub(self.config.lease);
         let lost: Vec<OriginId> = self
@@ -689,6 +736,7 @@ impl Registry {
             .filter(|(id, origin)| *id != OWN && !origin.expired && origin.last_contact < lost)
             .map(|(id, _)| id)
             .collect();
+
         for origin in lost {
             self.origins.get_mut(origin).expired = true;
             self.expire_origin(origin, now);

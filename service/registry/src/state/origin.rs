@@ -130,6 +130,7 @@ impl Origins {
         if let Some(id) = self.find(incarnation) {
             return id;
         }
+
         let new = Origin::new(
             incarnation.node.as_str().into(),
             incarnation.epoch,
@@ -143,6 +144,7 @@ impl Origins {
             .iter()
             .find(|(_, candidate)| forgotten(candidate))
             .map(|(id, _)| id);
+
         match free {
             Some(id) => {
                 *self.get_mut(id) = new;

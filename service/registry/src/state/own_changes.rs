@@ -49,6 +49,7 @@ impl OwnChanges {
         if self.changes.len() >= self.kept_max {
             self.changes.pop_front();
         }
+
         self.number += 1;
         self.changes.push_back(OwnChange {
             number: self.number,

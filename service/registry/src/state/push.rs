@@ -24,6 +24,7 @@ impl Registry {
         let Some(client) = self.connections.get_mut(&connection) else {
             return;
         };
+
         // A rejected push stays in flight, so that it is retried only after the acknowledgement
         // timeout.
         if is_accepted {
@@ -35,6 +36,7 @@ impl Registry {
                 self.history
                     .record_acknowledged(inflight.service, inflight.version, now);
             }
+
             self.send_pending_pushes(connection, now);
             self.resume_stalled_connections(now);
         }
@@ -50,6 +52,7 @@ impl Registry {
                 .map(|(connection, _)| *connection);
             let connections: BTreeSet<ConnectionId> = registered.collect();
             let version = changed.version;
+
             for connection in connections {
                 if !self.is_version_in_flight(connection, service, version) {
                     self.queue_push(connection, service);
@@ -57,12 +60,15 @@ impl Registry {
                 }
             }
         }
+
+        // Evict the oldest cached lists while the cache exceeds its size limit.
         while self.cached_list_bytes > self.config.list_bytes
             && let Some((service, bytes)) = self.cached_lists.pop_front()
         {
             self.cached_list_bytes -= bytes;
             self.services[service].clear_cached_lists();
         }
+
         std::mem::take(&mut self.outgoing)
     }
 
@@ -90,15 +96,18 @@ impl Registry {
         let Some(inflight) = client.inflight.get(&push).cloned() else {
             return;
         };
+
         if inflight.deadline > now.monotonic {
             self.set_timer(inflight.deadline, Timer::Ack(connection, push));
             return;
         }
+
         client.inflight.remove(&push);
         client.inflight_penalty = (client.inflight_penalty + client.inflight.len() / 2 + 1)
             .min(self.config.inflight_max - 1);
         self.inflight_bytes -= inflight.bytes;
         self.counters.retries += 1;
+
         self.queue_push(connection, inflight.service);
         self.send_pending_pushes(connection, now);
         self.resume_stalled_connections(now);
@@ -138,6 +147,7 @@ impl Registry {
         let Some(client) = self.connections.get_mut(&connection) else {
             return;
         };
+
         for _ in 0..client.waiting.len() {
             if client.inflight.len() + client.inflight_penalty >= self.config.inflight_max {
                 return;
@@ -149,6 +159,7 @@ impl Registry {
                 self.stalled.insert(connection);
                 return;
             }
+
             let Some(service) = client.waiting.pop_front() else {
                 return;
             };
@@ -156,18 +167,23 @@ impl Registry {
                 client.waiting.push_back(service);
                 continue;
             }
+
             client.queued.remove(&service);
             let service_state = &mut self.services[service];
+
+            // Subscribers with the same scope and cell share one push.
             let mut groups: BTreeMap<(Scope, Arc<str>), Vec<RegistId>> = BTreeMap::new();
             for (id, subscriber) in service_state.subscribers_of(connection) {
                 let group = groups.entry((subscriber.scope, subscriber.cell.clone()));
                 group.or_default().push(id.clone());
             }
+
             if !groups.is_empty() && !service_state.has_lists() {
                 let bytes = service_state.list_bytes();
                 self.cached_lists.push_back((service, bytes));
                 self.cached_list_bytes += bytes;
             }
+
             let mut contents: Vec<(PushContent, Vec<RegistId>)> = groups
                 .into_iter()
                 .map(|((scope, cell), subscribers)| {
@@ -184,6 +200,7 @@ impl Registry {
                     (content, subscribers)
                 })
                 .collect();
+
             let watchers: Vec<RegistId> = service_state.watchers_of(connection).cloned().collect();
             if !watchers.is_empty() {
                 contents.push((
@@ -191,6 +208,7 @@ impl Registry {
                     watchers,
                 ));
             }
+
             for (content, registrations) in contents {
                 self.next_push = self.next_push.wrapping_add(1);
                 let push = PushId(self.next_push);
@@ -200,6 +218,7 @@ impl Registry {
                 self.counters.pushes += 1;
                 self.history.record_sent(service, version, now);
                 client.unacknowledged_since.get_or_insert(now.monotonic);
+
                 self.outgoing.push(OutgoingPush {
                     connection,
                     push,
@@ -207,6 +226,7 @@ impl Registry {
                     content,
                     registrations,
                 });
+
                 let deadline = now.monotonic + self.config.ack_timeout;
                 let inflight = InflightPush {
                     service,

@@ -39,12 +39,16 @@ impl Registry {
     pub fn ref_time(&mut self, name: &ServiceName, now: Now) -> u64 {
         let issued_ms = u64::try_from(self.version.unix_ms()).unwrap_or(0);
         let mut unix_ms = self.version_ms(now).max(issued_ms);
+
         if let Some(&service) = self.names.get(name) {
             let service = &mut self.services[service];
             let (last, revision) = (service.ref_time, service.revision);
+
+            // A changed list must get a later time, even within the same millisecond.
             unix_ms = unix_ms.max(last.unix_ms + u64::from(last.revision != revision));
             service.ref_time = RefTime { unix_ms, revision };
         }
+
         match self.ref_time_unit {
             RefTimeUnit::Millis => unix_ms,
             // The next millisecond is beyond every version that was issued in this one.

@@ -133,10 +133,12 @@ impl Registry {
         registry.origins = Origins::new(&start.node, start.epoch);
         registry.address = start.address;
         registry.ref_time_unit = start.ref_time_unit;
+
         // Skip one second of versions, because the journal records the version at most once per
         // second.
         let issued_ms = u64::try_from(start.version.unix_ms()).unwrap_or(0);
         registry.version = Version::from_unix_ms(issued_ms + 1_000).max(Version::NO_DATUM);
+
         registry.starting = Some(StartupState {
             since: now.monotonic,
             recovered: start.recovered,
@@ -198,12 +200,14 @@ impl Registry {
         let Some(client) = self.connections.remove(&connection) else {
             return;
         };
+
         self.inflight_bytes -= client
             .inflight
             .values()
             .map(|push| push.bytes)
             .sum::<usize>();
         self.stalled.remove(&connection);
+
         let until = now.monotonic + self.config.grace;
         let mut services = BTreeSet::new();
         for (service, id) in client.publishers {
@@ -215,9 +219,11 @@ impl Registry {
                 services.insert(service);
             }
         }
+
         for (service, id) in client.subscribers {
             self.services[service].remove_subscriber(connection, id);
         }
+
         for service in services {
             self.set_timer(until, Timer::Grace(service));
         }
@@ -246,16 +252,21 @@ impl Registry {
         if bytes > limit {
             return Err(Rejection::TooLarge { bytes, limit });
         }
+
+        // An operator's restriction drops the publication, but the client still gets a success
+        // response.
         if !self.accepts_publications_from(connection)
             || self.is_silenced(&publication.service, connection)
         {
             return Ok(());
         }
+
         let service = self.find_or_add_service(&publication.service);
         let id = publication.id.clone();
         self.add_registration(connection, (service, id.clone()), |local| {
             &mut local.publishers
         })?;
+
         let copy = self.build_own_copy(&publication, Owner::Connection(connection));
         let service_state = &mut self.services[service];
         let tombstone = service_state.withdrawn.get(&id);
@@ -263,6 +274,7 @@ impl Registry {
             // The client has restarted its version counter, so the tombstone no longer applies.
             service_state.withdrawn.remove(&id);
         }
+
         if let Some(local) = service_state.copy_mut(&id, OWN)
             && (local.edition > copy.edition
                 || local.edition == copy.edition
@@ -274,6 +286,7 @@ impl Registry {
             local.owner = copy.owner;
             return Ok(());
         }
+
         self.put_copy(service, &id, copy, now);
         Ok(())
     }
@@ -291,9 +304,11 @@ impl Registry {
         let Some(&service) = self.names.get(service) else {
             return;
         };
+
         if let Some(local) = self.connections.get_mut(&connection) {
             local.publishers.remove(&(service, id.clone()));
         }
+
         let local = self.services[service].copy(id, OWN);
         let edition = local.map_or(edition, |local| local.edition.max(edition));
         self.withdraw_with_tombstone(OWN, service, id, edition, now);
@@ -313,10 +328,12 @@ impl Registry {
         let service = self.find_or_add_service(&subscription.service);
         let entry = (service, subscription.id.clone());
         self.add_registration(connection, entry, |client| &mut client.subscribers)?;
+
         let subscriber = Subscriber {
             scope: subscription.scope,
             cell: self.intern_cell(&subscription.cell),
         };
+
         let version = self.next_version(now);
         let service_state = &mut self.services[service];
         // Issue a new version. A client accepts only a newer version than it has, and it may have
@@ -324,6 +341,7 @@ impl Registry {
         service_state.version = version;
         let entry = (connection, subscription.id);
         service_state.subscribers.insert(entry, subscriber);
+
         self.queue_push(connection, service);
         self.send_pending_pushes(connection, now);
         Ok(())
@@ -344,6 +362,7 @@ impl Registry {
         let service = self.find_or_add_service(&name);
         let entry = (service, id.clone());
         self.add_registration(connection, entry, |client| &mut client.subscribers)?;
+
         self.services[service].watchers.insert((connection, id));
         self.queue_push(connection, service);
         self.send_pending_pushes(connection, now);
@@ -372,10 +391,12 @@ impl Registry {
     /// Applies changed controls and fires the timers that are due.
     pub fn advance(&mut self, now: Now) {
         self.apply_pending_controls(now);
+
         while let Some(Reverse((deadline, timer))) = self.timers.peek() {
             if *deadline > now.monotonic {
                 break;
             }
+
             let timer = timer.clone();
             self.timers.pop();
             match timer {
@@ -435,10 +456,12 @@ impl Registry {
     ) -> Result<(), Rejection> {
         let client = self.connections.get_mut(&connection);
         let client = client.ok_or(Rejection::NoConnection)?;
+
         let limit = self.config.registrations_max;
         if client.registration_count() >= limit && !select_set(client).contains(&entry) {
             return Err(Rejection::TooMany { limit });
         }
+
         select_set(client).insert(entry);
         Ok(())
     }
@@ -457,10 +480,12 @@ impl Registry {
         let version = self.next_version(now);
         let changed = &mut self.services[service];
         changed.record_change(version);
+
         if self.changed.contains(&service) {
             // A push is already scheduled for the end of this turn.
             return;
         }
+
         match changed.window.record_change(now.monotonic, &self.config) {
             Some(until) => self.timers.push(Reverse((until, Timer::Window(service)))),
             None if changed.window.waiting => {}
@@ -515,6 +540,7 @@ impl Registry {
         if copy.origin == OWN {
             copy.number = self.own_changes.record(service, id, None);
         }
+
         let (origin, sum) = (copy.origin, copy.sum);
         self.update_instance(service, id, now, |registry| {
             let service_state = &mut registry.services[service];
@@ -547,10 +573,12 @@ impl Registry {
                     .get_mut(origin)
                     .subtract_checksum(service_state.slot, removed.sum);
             }
+
             if origin == OWN && (existed || withdrawn.is_some()) {
                 registry.own_changes.record(service, id, withdrawn);
             }
         });
+
         existed
     }
 
@@ -568,12 +596,14 @@ impl Registry {
             self.remove_copy(service, id, origin, None, now);
             return;
         }
+
         self.update_instance(service, id, now, |registry| {
             let until = now.monotonic + 2 * registry.config.lease;
             let withdrawn = &mut registry.services[service].withdrawn;
             withdrawn.insert(id.clone(), (edition, until));
             registry.set_timer(until, Timer::Withdrawn(service));
             registry.remove_copy(service, id, origin, Some(edition), now);
+
             // Also remove the copies of dead origins. No other node would, and a restarting node
             // would receive them again.
             for stale_origin in registry.stale_origins_with_copy(service, id, edition, now) {
@@ -595,11 +625,13 @@ impl Registry {
         let before = visible(self);
         update(self);
         let after = visible(self);
+
         let is_same = |is_same: fn(&InstanceCopy, &InstanceCopy) -> bool| match (&before, &after) {
             (None, None) => true,
             (Some(before), Some(after)) => is_same(before, after),
             _ => false,
         };
+
         if let Some(unwritten) = &mut self.unwritten
             && !is_same(|before, after| before.sum == after.sum)
         {

@@ -99,6 +99,7 @@ impl Service {
             .iter()
             .fold(StableHasher::new(0), |sum, part| sum.with(part.as_bytes()));
         let sum = sum.finish();
+
         Self {
             name: Arc::new(name),
             slot: sum.to_le_bytes()[7],
@@ -236,6 +237,7 @@ impl Service {
         if let Some(list) = self.lists.get(&cell_filter) {
             return list.clone();
         }
+
         let mut zones = Zones::new();
         let mut bytes = 256;
         for (_, copy) in self.visible_instances() {
@@ -251,6 +253,7 @@ impl Service {
                 zone.extend(available.map(|data| DataBox { data }));
             }
         }
+
         let mut list = InstanceList::new(zones);
         list.bytes = bytes;
         let list = Arc::new(list);
@@ -361,15 +364,18 @@ impl ShrinkGuard {
         if self.until.is_some() {
             return true;
         }
+
         let window_start = now.saturating_sub(config.guard_window);
         self.vanished
             .retain(|(vanished_at, _)| *vanished_at >= window_start);
         let earlier: usize = self.vanished.iter().map(|(_, count)| count).sum();
         let (lost_total, listed_before) = (earlier + vanishing, earlier + listed);
+
         if lost_total >= config.guard_instances_min && lost_total * 2 > listed_before {
             self.until = Some(now + config.guard_max);
             return true;
         }
+
         self.vanished.push_back((now, vanishing));
         false
     }

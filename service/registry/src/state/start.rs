@@ -23,6 +23,7 @@ impl Registry {
         let Some(starting) = &self.starting else {
             return;
         };
+
         let age = now.monotonic.saturating_sub(starting.since);
         let serving: Vec<(Duration, bool)> = self
             .nodes
@@ -31,6 +32,7 @@ impl Registry {
             .collect();
         let has_waited =
             age >= self.config.start_wait || self.nodes.values().all(|node| node.serving.is_some());
+
         let should_adopt = match serving.is_empty() {
             true if has_waited => true,
             // Nodes that started only recently may have less than this node's journal, so adopt it
@@ -41,12 +43,14 @@ impl Registry {
             _ if age >= self.config.start_max => true,
             _ => return,
         };
+
         let Some(starting) = self.starting.take() else {
             return;
         };
         if should_adopt {
             self.adopt_recovered(starting.recovered, now);
         }
+
         self.serving_since = now.monotonic;
         self.send_all_pending_pushes(now);
     }
@@ -69,6 +73,7 @@ impl Registry {
             self.put_copy(service, &publication.id, copy, now);
             services.insert(service);
         }
+
         for service in services {
             self.set_timer(until, Timer::Grace(service));
         }

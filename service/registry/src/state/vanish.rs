@@ -65,9 +65,11 @@ impl Registry {
             _ => None,
         };
         let expired: BTreeSet<Duration> = owners.filter_map(|copy| expired(copy.owner)).collect();
+
         let (confirmed, unconfirmed): (BTreeSet<Duration>, BTreeSet<Duration>) = expired
             .into_iter()
             .partition(|until| self.is_known_to_all(*until, now));
+
         if !unconfirmed.is_empty() {
             self.set_timer(
                 now.monotonic + self.config.heartbeat_interval / 2,
@@ -108,6 +110,7 @@ impl Registry {
             .filter(|(_, copies)| is_gone(copies))
             .map(|(id, copies)| (id.clone(), copies.len() == 1))
             .collect();
+
         let lost = vanishing.iter().filter(|(_, lost)| *lost).count();
         let listed = service.publishers.len();
         let held = lost > 0
@@ -118,6 +121,7 @@ impl Registry {
             let until = service.guard.until.unwrap_or(now.monotonic);
             self.set_timer(until, Timer::Guard(id));
         }
+
         for (instance, lost) in vanishing {
             if !(held && lost) {
                 self.remove_copy(id, &instance, origin, None, now);

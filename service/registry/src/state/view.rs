@@ -60,6 +60,7 @@ impl Registry {
         let watchers: usize = services.clone().map(|item| item.watchers.len()).sum();
         let registered: usize = connections.clone().map(|item| item.subscribers.len()).sum();
         let guarded = self.services.ids();
+
         Counts {
             connections: self.connections.len() as u64,
             publishers: connections.map(|item| item.publishers.len() as u64).sum(),
@@ -110,9 +111,11 @@ impl Registry {
                 matching.push((name, id));
             }
         }
+
         matching.sort_unstable();
         let more = matching.len() > limit;
         matching.truncate(limit);
+
         let views = matching.into_iter();
         let views = views.map(|(name, id)| self.service_view(name, id, now));
         (views.collect(), more)
@@ -168,16 +171,19 @@ impl Registry {
                 data_id == text || data_id.strip_suffix("@DEFAULT") == Some(text)
             }
         };
+
         let mut matching: Vec<ServiceName> = self
             .names
             .keys()
             .filter(|name| is_match(name))
             .map(|name| (**name).clone())
             .collect();
+
         // SOFARPC also subscribes to each service's name in this group, for settings.
         if matching.iter().any(|name| name.group != "SOFA.CONFIG") {
             matching.retain(|name| name.group != "SOFA.CONFIG");
         }
+
         matching.sort_unstable();
         matching
     }
@@ -187,6 +193,7 @@ impl Registry {
         let Some(id) = self.names.get(name).copied() else {
             return Vec::new();
         };
+
         let edits = &self.services[id].edits;
         let apply_edits = |data| edits.apply(data, self.controls.offline());
         let view = |(id, copy): (&RegistId, &InstanceCopy)| {
@@ -216,6 +223,7 @@ impl Registry {
                 provisional: copy.provisional,
             }
         };
+
         self.services[id].visible_instances().map(view).collect()
     }
 
@@ -225,6 +233,7 @@ impl Registry {
         let Some(id) = self.names.get(name).copied() else {
             return Vec::new();
         };
+
         let service = &self.services[id];
         let view = |connection: ConnectionId, id: &RegistId, scope: &'static str, cell: &str| {
             SubscriberView {
@@ -235,6 +244,7 @@ impl Registry {
                 state: self.push_state(connection, name).into(),
             }
         };
+
         let subscribers = service.subscribers.iter();
         let subscribers = subscribers.map(|((connection, id), subscriber)| {
             view(*connection, id, subscriber.scope.name(), &subscriber.cell)
@@ -342,6 +352,7 @@ impl Registry {
                 })
             })
             .collect();
+
         instances.sort_unstable();
         instances
     }

@@ -11,9 +11,11 @@ async fn an_edit_outlives_registrations_heartbeats_and_restarts() {
     client
         .register(json!({ "metadata": { "a": "1", "b": "1" } }))
         .await;
+
     node.send_ok(&format!("PUT {INSTANCE}&weight=2&metadata=b=2"))
         .await;
     client.wait_for_push("weight", json!([2.0])).await;
+
     client
         .register(json!({ "weight": 7, "metadata": { "a": "3", "b": "3" } }))
         .await;
@@ -26,6 +28,7 @@ async fn an_edit_outlives_registrations_heartbeats_and_restarts() {
     node.send_ok(&format!("PATCH {INSTANCE}&enabled=false"))
         .await;
     client.wait_for_push("ip", json!([])).await;
+
     let node = cluster.start("a");
     node.send_ok(&format!("POST {INSTANCE}")).await;
     node.send_ok(&format!("PUT {BEAT}")).await;
@@ -35,6 +38,7 @@ async fn an_edit_outlives_registrations_heartbeats_and_restarts() {
         (&disabled["enabled"], &disabled["weight"]),
         (&json!(false), &json!(2.0))
     );
+
     node.send_ok(&format!("PATCH {INSTANCE}&enabled=true"))
         .await;
     assert_eq!(node.listed_values("weight").await, json!([2.0]));
@@ -45,6 +49,7 @@ async fn an_edit_expires_only_after_its_instance_has_gone() {
     let mut cluster = TestCluster::new(&["a"]);
     cluster.config.edit_retention = Duration::from_millis(100);
     let node = cluster.start("a");
+
     for port in ["80", "81"] {
         let instance = INSTANCE.replace("80", port);
         node.send_ok(&format!(
@@ -54,12 +59,14 @@ async fn an_edit_expires_only_after_its_instance_has_gone() {
         .await;
         node.send_ok(&format!("PUT {instance}&weight=3")).await;
     }
+
     node.send_ok(&format!("DELETE {INSTANCE}")).await;
     let service = ServiceName::new("orders", None, None).to_string();
     let setting = ServiceName::new(&service, Some("127.0.0.5#80#DEFAULT"), Some("nacos.edit"));
     // The edit leaves no entry in the table.
     let is_stored = async || node.0.registry.settings().get(&setting).is_some().into();
     wait_for_json(false.into(), is_stored).await;
+
     node.send_ok(&format!("POST {INSTANCE}")).await;
     wait_for_json(json!([1.0, 3.0]), async || {
         node.listed_values("weight").await
@@ -73,6 +80,7 @@ async fn a_batch_changes_only_the_metadata_of_the_selected_instances() {
     node.send_ok(&format!("POST {INSTANCE}&weight=5&metadata=own=1"))
         .await;
     node.send_ok(&format!("POST {INSTANCE}1")).await;
+
     let batch = "/nacos/v2/ns/instance/metadata/batch?serviceName=orders";
     let first = url_encoded_json(&json!([{ "ip": "127.0.0.5", "port": "80" }]));
     let updated = node
@@ -82,6 +90,7 @@ async fn a_batch_changes_only_the_metadata_of_the_selected_instances() {
         updated["data"]["updated"],
         json!(["127.0.0.5:80:unknown:DEFAULT:ephemeral"])
     );
+
     node.send_ok(&format!("PUT {batch}&metadata=b=2")).await;
     assert_eq!(
         node.send(&format!("PUT {batch}&metadata=c=3&instances=%5B"))
@@ -89,9 +98,11 @@ async fn a_batch_changes_only_the_metadata_of_the_selected_instances() {
             .0,
         400
     );
+
     let expected = json!([{ "own": "1", "a": "1", "b": "2" }, { "b": "2" }]);
     assert_eq!(node.listed_values("metadata").await, expected);
     assert_eq!(node.listed_values("weight").await, json!([5.0, 1.0]));
+
     node.send_ok(&format!("DELETE {batch}&metadata=b=2,own=1"))
         .await;
     assert_eq!(

@@ -37,13 +37,17 @@ async fn a_persistent_instance_is_healthy_while_its_port_is_open() {
     let (node, (socket, port)) = (TestNode::standalone(), closed_port());
     let mut subscriber = node.connect();
     subscriber.subscribe("").await;
+
     node.send_ok(&format!("POST {}", persistent_instance_path(port)))
         .await;
     subscriber.wait_for_push("healthy", json!([false])).await;
+
     let listener = socket.listen(1024).unwrap();
     subscriber.wait_for_push("healthy", json!([true])).await;
+
     drop(listener);
     subscriber.wait_for_push("healthy", json!([false])).await;
+
     node.send_ok("PUT /nacos/v2/ns/operator/switches?entry=healthCheckEnabled&value=false")
         .await;
     subscriber.wait_for_push("healthy", json!([true])).await;
@@ -58,6 +62,7 @@ async fn an_http_check_uses_the_clusters_port_path_and_headers() {
         }
         _ => StatusCode::BAD_REQUEST,
     };
+
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let check_port = listener.local_addr().unwrap().port();
     let routes = axum::Router::new().route("/health", axum::routing::get(respond));
@@ -73,6 +78,7 @@ async fn an_http_check_uses_the_clusters_port_path_and_headers() {
     ] {
         assert_eq!(set_checker(&node, invalid, None).await, 400);
     }
+
     let checker = json!({ "type": "HTTP", "path": "/health", "headers": "x-probe: a:b|other:1" });
     assert_eq!(set_checker(&node, checker, Some(check_port)).await, 200);
     for (status, is_healthy) in [(200, true), (503, false)] {
@@ -94,10 +100,12 @@ async fn an_operator_sets_the_health_only_of_an_unchecked_instance() {
     node.send_ok(&format!("POST {}", persistent_instance_path(port)))
         .await;
     let health = persistent_instance_path(port).replace("/instance", "/health/instance");
+
     assert_eq!(
         node.send(&format!("PUT {health}&healthy=true")).await.0,
         400
     );
+
     assert_eq!(
         set_checker(&node, json!({ "type": "NONE" }), None).await,
         200
@@ -115,6 +123,7 @@ async fn an_operator_sets_the_health_only_of_an_unchecked_instance() {
 #[tokio::test]
 async fn an_instance_of_an_earlier_release_is_checked_only_once_a_check_is_configured() {
     let (node, (_socket, port)) = (TestNode::standalone(), closed_port());
+
     let id = format!("nacos#127.0.0.1#{port}#");
     node.store_setting(
         [ORDERS, &id, "nacos.persistent"],
@@ -125,6 +134,7 @@ async fn an_instance_of_an_earlier_release_is_checked_only_once_a_check_is_confi
         node.listed_values("ephemeral").await
     })
     .await;
+
     // Its service still accepts ephemeral instances.
     node.send_ok(&format!("POST {INSTANCE}")).await;
     node.send_ok(&format!("DELETE {INSTANCE}")).await;
@@ -137,6 +147,7 @@ async fn an_instance_of_an_earlier_release_is_checked_only_once_a_check_is_confi
     })
     .await;
     assert_eq!(node.listed_values("healthy").await, json!([true]));
+
     assert_eq!(
         set_checker(&node, json!({ "type": "TCP" }), None).await,
         200
@@ -168,16 +179,19 @@ async fn service_stored_as_sofarpc_by_an_earlier_release_keeps_its_data() {
         node.send(&format!("GET {instance}")).await.0.into()
     })
     .await;
+
     let response = node.send_ok(&format!("GET {instance}")).await;
     assert_eq!(
         (&response["weight"], &response["metadata"]),
         (&json!(2.5), &json!({ "a": "1" }))
     );
+
     let service = "/nacos/v1/ns/service?serviceName=orders:V1";
     assert_eq!(
         node.send_ok(&format!("GET {service}")).await["protectThreshold"],
         0.5
     );
+
     node.send_ok(&format!("DELETE {instance}&ephemeral=false"))
         .await;
     node.send_ok(&format!("DELETE {service}")).await;

@@ -37,12 +37,14 @@ async fn a_client_deregisters_only_its_own_instance() {
     client
         .register(json!({ "clusterName": "east", "instanceId": "a-1" }))
         .await;
+
     // A mirror of another registry registers the same endpoint, and later removes it.
     node.send_ok(&format!("POST {INSTANCE}&clusterName=east"))
         .await;
     assert_eq!(node.listed_values("instanceId").await, json!(["a-1"]));
     node.send_ok(&format!("DELETE {INSTANCE}&clusterName=east"))
         .await;
+
     let same_endpoint = json!({ "ip": "127.0.0.5", "port": 80, "clusterName": "east" });
     other
         .send_instance_request("deregisterInstance", same_endpoint)
@@ -64,6 +66,7 @@ async fn heartbeat_renews_an_instance_without_changing_it() {
     let v3 = INSTANCE.replace("v1", "v3/client") + "&clusterName=east";
     let described = json!({ "ip": "127.0.0.5", "port": "80", "cluster": "west", "weight": 2 });
     let full = format!("PUT {BEAT}&beat={}", url_encoded_json(&described));
+
     assert_eq!(
         node.send_ok(&format!("POST {v3}&heartBeat=true")).await["code"],
         21003
@@ -101,6 +104,7 @@ async fn an_instance_without_heartbeats_becomes_unhealthy_and_then_expires() {
     let node = TestNode::standalone();
     let mut subscriber = node.connect();
     subscriber.subscribe("").await;
+
     node.send_ok(&format!(
         "POST {INSTANCE}&{}",
         timeout_metadata(200, 600_000)
@@ -121,6 +125,7 @@ async fn an_instance_without_heartbeats_becomes_unhealthy_and_then_expires() {
         100
     );
     subscriber.wait_for_push("healthy", json!([true])).await;
+
     node.send_ok(&format!("PATCH {INSTANCE}&{}", timeout_metadata(200, 400)))
         .await;
     node.send_ok(&format!("PUT {BEAT}")).await;
@@ -132,6 +137,7 @@ async fn invalid_instances_get_the_errors_of_nacos_and_change_nothing() {
     let node = TestNode::standalone();
     let v2 = INSTANCE.replace("v1", "v2");
     node.send_ok(&format!("POST {v2}")).await;
+
     for (request, code) in [
         (format!("POST {v2}&weight=-1"), 21001),
         (format!("POST {v2}&weight=1e6"), 21001),
@@ -160,6 +166,7 @@ async fn invalid_instances_get_the_errors_of_nacos_and_change_nothing() {
             "{request}: {body}"
         );
     }
+
     assert_eq!(node.listed_values("weight").await, json!([1.0]));
     assert_eq!(
         node.send_ok("GET /nacos/v1/ns/service/list").await["doms"],
@@ -176,14 +183,17 @@ async fn the_class_and_the_type_of_a_request_select_its_operation() {
         let content = json!({ "type": kind, "instance": instance });
         client.send("PersistentInstanceRequest", content).await
     };
+
     let error = send("removeInstance").await.unwrap_err();
     assert_eq!(error.message, "Unsupported request type removeInstance");
+
     send("registerInstance").await.unwrap();
     let error = client
         .send_instance_request("registerInstance", instance.clone())
         .await
         .unwrap_err();
     assert!(error.message.contains("is persistent service"), "{error:?}");
+
     // Only a persistent instance survives a restart of the registry.
     assert_eq!(
         cluster.start("a").listed_values("ephemeral").await,
@@ -204,11 +214,14 @@ async fn an_offline_host_has_no_instances_until_it_is_online_again() {
                     .await,
             ),
         }
+
         subscriber.subscribe("").await;
         subscriber.wait_for_push("port", json!([80])).await;
+
         node.send_ok(&format!("POST /registry/v1/offline?ip=127.0.0.{host}"))
             .await;
         subscriber.wait_for_push("port", json!([])).await;
+
         node.send_ok(&format!("POST /registry/v1/online?ip=127.0.0.{host}"))
             .await;
         subscriber.wait_for_push("port", json!([80])).await;

@@ -103,6 +103,7 @@ impl TestCluster {
                     .map_err(|error| CallError::NoResponse(error.to_string()))
             }
         });
+
         NodeTransport {
             name: name.to_owned(),
             members: self.names.subscribe(),
@@ -119,6 +120,7 @@ impl TestCluster {
             apply_entry(&mut *replica, index, entry);
         }
         log.replicas.push(replica);
+
         let log = self.log.clone();
         let propose = proposer_fn(move |data: Bytes, _| {
             let log = &mut *log.lock().unwrap();
@@ -129,6 +131,7 @@ impl TestCluster {
             log.entries.push(data);
             async { Ok(response) }
         });
+
         let host = settings.start(signals, propose, barrier_fn(|| true));
         let registry = api::start_registry(Options {
             listen: "127.0.0.1:0".parse().unwrap(),
@@ -140,12 +143,14 @@ impl TestCluster {
             directory: None,
             access_keys: None,
         });
+
         let http = RegistryHttp {
             registry: registry.unwrap(),
             settings: host,
             nodes: Some(self.transport(name, true)),
         };
         http.start_nacos();
+
         let handle = http.registry.clone();
         self.handles.lock().unwrap().insert(name.to_owned(), handle);
         TestNode(http)
@@ -179,12 +184,14 @@ impl TestNode {
             .extension(ConnectInfo(SocketAddr::from(([127, 0, 0, 1], 1))))
             .extension(Principal::unrestricted());
         let request = request.body(Body::empty()).unwrap();
+
         let routes = self
             .0
             .clone()
             .nacos_router()
             .merge(self.0.clone().admin_routes());
         let response = routes.oneshot(request).await.unwrap();
+
         let status = response.status().as_u16();
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
         let text = String::from_utf8(body.unwrap().to_vec()).unwrap();

@@ -9,6 +9,7 @@ use super::*;
 async fn any_node_accepts_heartbeats_and_deregistrations() {
     let nodes = TestCluster::new(&["a", "b", "c"]).start_all().await;
     let [a, b, c] = &nodes[..] else { panic!() };
+
     a.send_ok(&format!(
         "POST {INSTANCE}&weight=4&{}",
         instances::timeout_metadata(100, 600_000)
@@ -23,10 +24,12 @@ async fn any_node_accepts_heartbeats_and_deregistrations() {
     ))
     .await;
     assert_eq!(b.send_ok(&format!("PUT {BEAT}")).await["code"], 10200);
+
     for node in &nodes {
         wait_for_json(json!([true]), async || node.listed_values("healthy").await).await;
         assert_eq!(node.listed_values("weight").await, json!([4.0]));
     }
+
     let clients = c.send_ok("GET /nacos/v2/ns/client/list").await;
     assert_eq!(clients["data"], json!(["127.0.0.5:80#true"]));
 
@@ -42,11 +45,13 @@ async fn instance_that_moved_to_another_node_stays_healthy() {
     let [a, b] = &nodes[..] else { panic!() };
     let mut subscriber = b.connect();
     subscriber.subscribe("").await;
+
     a.send_ok(&format!(
         "POST {INSTANCE}&{}",
         instances::timeout_metadata(1_000, 3_000)
     ))
     .await;
+
     // The second registration must have a later timestamp.
     tokio::time::sleep(Duration::from_millis(5)).await;
     b.send_ok(&format!(
@@ -54,9 +59,11 @@ async fn instance_that_moved_to_another_node_stays_healthy() {
         instances::timeout_metadata(600_000, 600_000)
     ))
     .await;
+
     let leases = async || a.0.registry.status().await.counts.publishers.into();
     wait_for_json(0.into(), leases).await;
     subscriber.wait_for_push("weight", json!([2.0])).await;
+
     while let Ok(push) = subscriber.pushes.try_recv() {
         let push: Value = serde_json::from_slice(push.json()).unwrap();
         assert_eq!(
@@ -64,6 +71,7 @@ async fn instance_that_moved_to_another_node_stays_healthy() {
             json!([true])
         );
     }
+
     wait_for_json(json!([true]), async || a.listed_values("healthy").await).await;
 }
 
@@ -78,6 +86,7 @@ async fn starting_node_returns_503_instead_of_an_incomplete_list() {
 #[tokio::test]
 async fn nodes_list_themselves_only_while_the_service_has_no_other_instances() {
     let nodes = TestCluster::new(&["a", "b"]).start_all().await;
+
     for (port, node) in (1..).zip(&nodes) {
         node.0.registry.register_exclusively(OwnInstance {
             availability: tokio::sync::watch::channel(Default::default()).1,
@@ -90,15 +99,18 @@ async fn nodes_list_themselves_only_while_the_service_has_no_other_instances() {
             conflict: "conflict",
         });
     }
+
     let wait_for_ports = async |ports: Value| {
         for node in &nodes {
             wait_for_json(ports.clone(), async || node.listed_values("port").await).await;
         }
     };
     wait_for_ports(json!([1, 2])).await;
+
     let foreign = nodes[0].connect();
     foreign.register(json!({})).await;
     wait_for_ports(json!([80])).await;
+
     foreign
         .send_instance_request("deregisterInstance", json!({}))
         .await
@@ -109,6 +121,7 @@ async fn nodes_list_themselves_only_while_the_service_has_no_other_instances() {
     let manual = "/nacos/v1/ns/instance?serviceName=orders&ip=127.0.0.1&port=1&cluster=default";
     nodes[0].send_ok(&format!("POST {manual}")).await;
     wait_for_ports(json!([1, 2])).await;
+
     nodes[1].0.registry.stop().await;
     wait_for_json(json!([1]), async || nodes[0].listed_values("port").await).await;
 }

@@ -13,9 +13,11 @@ async fn each_subscription_gets_its_own_clusters() {
     let mut client = node.connect();
     client.subscribe("east,west").await;
     client.subscribe("").await;
+
     node.send_ok(&format!("POST {INSTANCE}1")).await;
     node.send_ok(&format!("POST {INSTANCE}&clusterName=east"))
         .await;
+
     assert_eq!(
         client.wait_for_push("port", json!([80, 801])).await["clusters"],
         ""
@@ -41,6 +43,7 @@ async fn every_list_is_newer_than_the_previous_one() {
     let mut last = client.subscribe("").await["lastRefTime"].as_u64().unwrap();
     // The time is in milliseconds: later than 2020, and earlier than 2200.
     assert!((1_577_836_800_000..7_258_118_400_000).contains(&last));
+
     for weight in 2..100 {
         client.register(json!({ "weight": weight })).await;
         let list = client.send("ServiceQueryRequest", json!({})).await.unwrap();
@@ -56,12 +59,14 @@ async fn receive_udp_push(socket: &UdpSocket, count: usize) -> (Value, Value, So
     loop {
         let received = tokio::time::timeout(wait_timeout(), socket.recv_from(&mut buffer)).await;
         let (length, sender) = received.unwrap().unwrap();
+
         let mut text = Vec::new();
         let mut unzipped = flate2::read::GzDecoder::new(&buffer[..length]);
         if unzipped.read_to_end(&mut text).is_err() {
             assert!(length < 1024);
             text = buffer[..length].to_vec();
         }
+
         let push: Value = serde_json::from_slice(&text).unwrap();
         let list: Value = serde_json::from_str(push["data"].as_str().unwrap()).unwrap();
         if list["hosts"].as_array().unwrap().len() == count {
@@ -78,6 +83,7 @@ async fn a_polling_client_gets_udp_pushes_that_are_repeated_until_acknowledged()
     let list = "/nacos/v1/ns/instance/list?serviceName=DEFAULT_GROUP@@orders&clusters=east";
     node.send_ok(&format!("GET {list}&clientIP=127.0.0.1&udpPort={port}"))
         .await;
+
     node.send_ok(&format!("POST {INSTANCE}&clusterName=east"))
         .await;
     let (push, list, sender) = receive_udp_push(&socket, 1).await;
@@ -86,6 +92,7 @@ async fn a_polling_client_gets_udp_pushes_that_are_repeated_until_acknowledged()
         (&list["name"], &list["clusters"]),
         (&json!("DEFAULT_GROUP@@orders"), &json!("east"))
     );
+
     assert_eq!(receive_udp_push(&socket, 1).await.0, push);
     let ack = json!({ "type": "push-ack", "lastRefTime": push["lastRefTime"].to_string() });
     socket
@@ -99,6 +106,7 @@ async fn a_polling_client_gets_udp_pushes_that_are_repeated_until_acknowledged()
             .await;
     }
     receive_udp_push(&socket, 10).await;
+
     let subscribers = node
         .send_ok("GET /nacos/v1/ns/service/subscribers?serviceName=orders")
         .await;

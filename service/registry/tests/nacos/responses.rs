@@ -56,18 +56,21 @@ async fn read_routes_return_the_same_json_shapes_as_nacos() {
     .await;
     node.send_ok("POST /nacos/v1/ns/service?serviceName=empty")
         .await;
+
     let id = format!("{}_127.0.0.7:1", client.peer.connection);
     let ids = node.send_ok("GET /nacos/v2/ns/client/list").await;
     assert!(
         ids["data"].as_array().unwrap().contains(&json!(id)),
         "{ids}"
     );
+
     for line in EXPECTED.trim().replace("CLIENT", &id).lines() {
         let [route, pointer, expected] = line.split(' ').collect::<Vec<_>>().try_into().unwrap();
         let response = node.send_ok(&format!("GET /nacos/{route}")).await;
         let actual = response.pointer(pointer).expect(line);
         assert_eq!(actual.to_string(), expected, "{route}: {response}");
     }
+
     assert_eq!(
         node.send_ok("GET /nacos/prometheus/namespaceId/other")
             .await,
@@ -79,6 +82,7 @@ async fn read_routes_return_the_same_json_shapes_as_nacos() {
 async fn missing_objects_return_404() {
     let node = TestNode::standalone();
     node.send_ok(&format!("POST {INSTANCE}")).await;
+
     for request in [
         format!("GET {INSTANCE}1"),
         format!("GET {INSTANCE}&clusterName=east"),
@@ -104,6 +108,7 @@ async fn switches_take_effect_and_unknown_ones_are_rejected() {
         let request = format!("PUT {switches}?entry={entry}&value={value}");
         assert_eq!(node.send(&request).await.0, status, "{request}");
     }
+
     assert_eq!(
         node.send_ok(&format!("PUT {BEAT}")).await["clientBeatInterval"],
         2000

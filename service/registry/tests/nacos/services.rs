@@ -8,6 +8,7 @@ async fn a_service_can_be_created_and_changed() {
     let node = cluster.start("a");
     let [v1, v2, v3] = ["v1", "v2", "v3/admin"]
         .map(|api| format!("/nacos/{api}/ns/service?serviceName=orders&groupName=g"));
+
     let (status, error) = node.send(&format!("GET {v2}")).await;
     assert_eq!((status, &error["code"]), (400, &21008.into()), "{error}");
     assert_eq!(node.send(&format!("PUT {v1}")).await.0, 400);
@@ -21,6 +22,7 @@ async fn a_service_can_be_created_and_changed() {
     );
     let (status, error) = node.send(&format!("POST {v2}")).await;
     assert_eq!((status, &error["code"]), (400, &21007.into()), "{error}");
+
     let detail = node.send_ok(&format!("GET {v1}")).await;
     assert_eq!(detail["metadata"], json!({ "a": "1", "b": "2" }));
     assert_eq!(
@@ -31,11 +33,13 @@ async fn a_service_can_be_created_and_changed() {
         ]),
         json!(["orders", "public", 0.8])
     );
+
     assert_eq!(
         node.send_ok(&format!("PUT {v3}&metadata=%7B%22a%22:%222%22%7D"))
             .await["data"],
         "ok"
     );
+
     for invalid in [
         "&metadata=a",
         "&protectThreshold=x",
@@ -72,10 +76,12 @@ async fn only_a_service_without_instances_can_be_deleted() {
     assert!(
         node.send_ok(&format!("GET {service}")).await["data"]["clusterMap"]["DEFAULT"].is_object()
     );
+
     assert_eq!(
         node.send(&format!("DELETE {service}")).await.1["code"],
         21009
     );
+
     node.send_ok(&format!("DELETE {INSTANCE}")).await;
     node.send_ok(&format!("DELETE {service}")).await;
     assert_eq!(node.send(&format!("GET {service}")).await.0, 400);
@@ -93,6 +99,7 @@ async fn at_the_protection_threshold_all_instances_are_listed_as_healthy() {
         instances::timeout_metadata(600_000, 600_000)
     ))
     .await;
+
     subscriber
         .wait_for_push("healthy", json!([false, true]))
         .await;

@@ -141,6 +141,7 @@ impl Simulation {
                 0
             }
         };
+
         let mut simulation = Self {
             now_ms: 1_000_000,
             config: Config {
@@ -189,6 +190,7 @@ impl Simulation {
             trace: std::env::var("TRACE").ok(),
             random,
         };
+
         for client in 0..clients {
             for _ in 0..simulation.random.below(4) {
                 simulation.publish_new(client);
@@ -217,6 +219,7 @@ impl Simulation {
         if !with_faults {
             self.cut_links.clear();
         }
+
         let end = self.now_ms + millis;
         while self.now_ms < end {
             self.now_ms += STEP_MS;
@@ -259,14 +262,17 @@ impl Simulation {
                 self.disconnect(client, wait);
             }
         }
+
         if faults.clocks && self.random.chance(1, 1_000) {
             let node = self.random.below(self.nodes.len() as u64) as usize;
             self.counts.clocks += 1;
             self.nodes[node].clock_ms += self.random.below(4_000) as i64 - 2_000;
         }
+
         if self.now_ms < self.quiet_until {
             return;
         }
+
         if faults.partitions && !self.cut_links.is_empty() {
             // Links recover at different times, because each has its own retransmission timer.
             self.cut_links.retain(|_| self.random.chance(1, 3));
@@ -279,6 +285,7 @@ impl Simulation {
             self.quiet_until = self.now_ms + pause;
             return;
         }
+
         match self.random.below(600) {
             0 if faults.partitions => {
                 self.counts.partitions += 1;
@@ -312,6 +319,7 @@ impl Simulation {
                         }
                     }
                 }
+
                 self.quiet_until = self.now_ms + 500 + self.random.below(18_000);
                 self.trace_event(None, &format!("cut: {:?}", self.cut_links));
             }
@@ -336,6 +344,7 @@ impl Simulation {
         self.trace_event(None, &format!("node {node} stops"));
         self.nodes[node].registry = None;
         self.nodes[node].starts_at = self.now_ms + 100 + self.random.below(6_000);
+
         for client in 0..self.clients.len() {
             if self.clients[client]
                 .connected
@@ -364,11 +373,13 @@ impl Simulation {
             if self.nodes[node].registry.is_some() || self.now_ms < self.nodes[node].starts_at {
                 continue;
             }
+
             let disk = self.nodes[node].disk.iter();
             let recovered = disk.map(|((service, id), instance)| {
                 Publication::new(service.clone(), id.clone(), instance.clone())
             });
             let recovered = recovered.collect();
+
             self.nodes[node].epoch += 1;
             self.nodes[node].serving = false;
             let start = StartState {
@@ -380,6 +391,7 @@ impl Simulation {
                 version: self.nodes[node].version,
                 ref_time_unit: Default::default(),
             };
+
             let mut registry = Registry::start(self.config.clone(), start, self.now(node));
             registry.enable_journaling();
             self.trace_event(None, &format!("node {node} starts"));
@@ -406,15 +418,18 @@ impl Simulation {
         let Some((node, connection)) = self.clients[client].connected else {
             return self.connect(client);
         };
+
         let now = self.now(node);
         let cell = CELL.to_owned();
         let Some(registry) = &mut self.nodes[node].registry else {
             return;
         };
         let client_state = &mut self.clients[client];
+
         // Send one registration at a time, as the Java client does.
         let index = client_state.registered;
         client_state.registered += 1;
+
         if index < client_state.publishes.len() {
             if let Some(((service, id), version)) = client_state.publishes.iter().nth(index) {
                 let publication = Publication {
@@ -473,15 +488,18 @@ impl Simulation {
         if self.now_ms < self.clients[client].connects_at {
             return;
         }
+
         let up = (0..self.nodes.len()).filter(|node| self.nodes[*node].registry.is_some());
         let up: Vec<usize> = up.collect();
         if up.is_empty() {
             return;
         }
+
         let node = *self.random.pick(&up);
         let Some(registry) = &mut self.nodes[node].registry else {
             return;
         };
+
         self.counts.moved += 1;
         let connection = ConnectionId(self.next_connection);
         self.next_connection += 1;
@@ -500,6 +518,7 @@ impl Simulation {
             *packets = rest;
             due
         };
+
         for packet in due(&mut self.packets) {
             let Packet {
                 from,
@@ -535,12 +554,14 @@ impl Simulation {
                             kind: PacketKind::Late(message.clone()),
                         });
                     }
+
                     let response = match &mut self.nodes[to].registry {
                         Some(registry) if !cut => {
                             Some(registry.handle_node_message(message, node_now))
                         }
                         _ => None,
                     };
+
                     // A cut link is detected only by timeout, whereas a stopped node fails the call
                     // almost immediately.
                     let (kind, wait) = match response {
@@ -578,6 +599,7 @@ impl Simulation {
                 }
             }
         }
+
         let (due, rest) = std::mem::take(&mut self.acknowledgements)
             .into_iter()
             .partition::<Vec<_>, _>(|acknowledgement| acknowledgement.due_ms <= now);
@@ -611,6 +633,7 @@ impl Simulation {
         let (Some(registry), epoch) = (registry, *epoch) else {
             return Ok(());
         };
+
         registry.advance(now);
         if registry.is_serving() && !std::mem::replace(serving, true) {
             // The recovered instances have been adopted or are no longer needed, so rewrite the
@@ -625,9 +648,11 @@ impl Simulation {
                 eprintln!("{} node {node} serves", self.now_ms);
             }
         }
+
         let outgoing = registry.take_outgoing_pushes(now);
         *version = registry.version();
         let messages = registry.due_node_messages(now);
+
         for written in registry.take_journal_changes() {
             let key = ((*written.service).clone(), written.id);
             if self
@@ -647,6 +672,7 @@ impl Simulation {
                 None => drop(disk.remove(&key)),
             }
         }
+
         for (to, message) in messages {
             let to = to[1..].parse().unwrap_or(0);
             let due_ms = self.now_ms + 1 + self.random.below(10);
@@ -659,6 +685,7 @@ impl Simulation {
                 kind,
             });
         }
+
         for push in outgoing {
             let Some(&client) = self.nodes[node].connections.get(&push.connection) else {
                 continue;
@@ -671,6 +698,7 @@ impl Simulation {
                 connection: push.connection,
                 push: push.push,
             });
+
             let PushContent::Instances {
                 version, instances, ..
             } = &push.content
@@ -703,6 +731,7 @@ impl Simulation {
                 self.now_ms
             ));
         }
+
         let view = self.clients[client].views.entry(service).or_default();
         if version > view.0 {
             *view = (version, list);
@@ -716,6 +745,7 @@ impl Simulation {
         {
             return;
         }
+
         let listed: Vec<BTreeSet<InstanceKey>> = (0..self.nodes.len())
             .map(|node| self.listed_instances(node))
             .collect();
@@ -745,6 +775,7 @@ impl Simulation {
             .iter()
             .flat_map(|client| client.publishes.keys().cloned())
             .collect();
+
         for node in 0..self.nodes.len() {
             let Some(registry) = &self.nodes[node].registry else {
                 return Err(format!("node {node} is down"));
@@ -752,10 +783,12 @@ impl Simulation {
             if !registry.is_serving() {
                 return Err(format!("node {node} does not serve"));
             }
+
             let states = registry.nodes();
             if states.iter().any(|state| !state.synced || state.behind > 0) {
                 return Err(format!("node {node}: {states:?}"));
             }
+
             // No state of departed clients may remain, and each node may hold at most one copy per
             // origin.
             let counts = registry.counts(self.now(node));
@@ -769,6 +802,7 @@ impl Simulation {
                     "node {node} keeps too much of {live_count}: {counts:?}"
                 ));
             }
+
             let listed = self.listed_instances(node);
             if listed != live {
                 let missing: Vec<_> = live.difference(&listed).collect();
@@ -778,6 +812,7 @@ impl Simulation {
                 ));
             }
         }
+
         for (number, client) in self.clients.iter().enumerate() {
             for service in &client.subscribes {
                 let expected_list: BTreeSet<String> = live
@@ -794,6 +829,7 @@ impl Simulation {
                 }
             }
         }
+
         Ok(())
     }
 

@@ -36,6 +36,7 @@ impl RegistryHarness {
             },
             sent: Vec::new(),
         };
+
         for connection in 0..10 {
             harness.registry.add_connection(ConnectionId(connection));
         }
@@ -53,6 +54,7 @@ impl RegistryHarness {
             version,
             timestamp: 0,
         };
+
         let result = self
             .registry
             .publish(ConnectionId(connection), publication, self.now);
@@ -90,10 +92,12 @@ impl RegistryHarness {
                     self.sent.push(push);
                 }
             }
+
             if elapsed_ms < millis {
                 self.advance_clock(1);
             }
         }
+
         pushes
     }
 

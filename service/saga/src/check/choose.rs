@@ -64,6 +64,7 @@ impl Explorer<'_, '_> {
         let copy = self.program.copy_of(node);
         let name = self.program.qualified_name(node);
         let node_of = |target: StateId| self.program.node(copy, target);
+
         let follow = |explorer: &mut Self, mut scenario: Scenario, target: StateId| {
             // The `Next` of a `Choice` state takes precedence over the chosen branch.
             let target = explorer.program.next(node).unwrap_or(node_of(target));
@@ -71,6 +72,7 @@ impl Explorer<'_, '_> {
             let step = format!("{name} chooses {}", explorer.program.state(target).name);
             explorer.add_scenario(scenario, step);
         };
+
         let mut scenario = scenario;
         for (expression, target) in &choice.choices {
             let condition = self.condition_index(expression);
@@ -79,10 +81,12 @@ impl Explorer<'_, '_> {
                 Some(None) => return self.fail_instance(scenario, copy, true, name),
                 None => scenario.assumed_result(copy, condition),
             };
+
             match holds {
                 Some(true) => return follow(self, scenario, *target),
                 Some(false) => {}
                 None => {
+                    // The condition's value is unknown, so both results are explored.
                     let mut assumed_true = scenario.clone();
                     assumed_true.assume_result(copy, condition, true);
                     follow(self, assumed_true, *target);
@@ -90,6 +94,7 @@ impl Explorer<'_, '_> {
                 }
             }
         }
+
         match choice.default {
             Some(target) => follow(self, scenario, target),
             None => self.fail_instance(

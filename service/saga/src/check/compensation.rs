@@ -13,6 +13,7 @@ impl Explorer<'_, '_> {
         let copy = self.program.copy_of(node);
         let name = self.program.qualified_name(node);
         let machine: &Machine = self.program.copies[copy].machine;
+
         if machine.recover == Some(Recover::Pivot) && scenario.is_past_pivot(self.program, copy) {
             scenario.runs[copy].status = Some(Status::Unknown);
             return self.on_instance_stopped(
@@ -22,6 +23,7 @@ impl Explorer<'_, '_> {
                 format!("{name} is skipped because a credit has run"),
             );
         }
+
         let needs_compensation = self.program.nodes(copy).any(|node| {
             matches!(
                 scenario.marks[node].record,
@@ -31,6 +33,7 @@ impl Explorer<'_, '_> {
                 .task(node)
                 .is_some_and(|task| task.compensate.is_some())
         });
+
         if self.compensate_copy(&mut scenario, copy, &name).is_none() {
             return;
         }
@@ -66,6 +69,7 @@ impl Explorer<'_, '_> {
             ) {
                 continue;
             }
+
             let Some(task) = self.program.task(node) else {
                 continue;
             };
@@ -83,6 +87,7 @@ impl Explorer<'_, '_> {
                 }
                 continue;
             };
+
             let compensation = self.program.node(copy, compensation);
             match self.program.child_copies[node] {
                 None => self.compensate_node(scenario, node, step)?,
@@ -103,6 +108,7 @@ impl Explorer<'_, '_> {
                 }
             }
         }
+
         scenario.runs[copy].is_compensated = true;
         Some(())
     }
@@ -117,6 +123,7 @@ impl Explorer<'_, '_> {
         if matches!(mark.record, None | Some(Status::Failed)) {
             return Some(());
         }
+
         if self.program.money_direction(node) == Some(Money::Credit)
             && mark.done != ActualEffect::No
         {
@@ -129,6 +136,7 @@ impl Explorer<'_, '_> {
             self.report_violation_with_path(Rule::CreditUndone, node, message, path);
             return None;
         }
+
         mark.record = None;
         mark.done = ActualEffect::No;
         Some(())
@@ -138,6 +146,7 @@ impl Explorer<'_, '_> {
     pub fn explore_recovery(&mut self, scenario: Scenario) {
         // Compensation is already covered, because `visit` explores it at every point.
         let strategies = scenario.recovery_directions(self.program);
+
         if scenario.runs[0]
             .last
             .is_some_and(|last| scenario.marks[last].rejection_outcome.is_some())
@@ -152,6 +161,7 @@ impl Explorer<'_, '_> {
                 );
             }
         }
+
         if strategies.0 {
             self.recover_forward(scenario, 0, "recovery retries forward".into());
         }
@@ -171,13 +181,16 @@ impl Explorer<'_, '_> {
             }
             _ => explorer.on_child_end(scenario, copy, true, format!("{step}: rejected")),
         };
+
         let Some(last) = scenario.runs[copy].last else {
             return stuck(self, scenario);
         };
+
         let machine = self.program.copies[copy].machine;
         scenario.runs[copy].status = None;
         scenario.runs[copy].has_failed = false;
         scenario.runs[copy].is_forward = true;
+
         if let Some(mut fork) = machine.fork_of(self.program.state_id(last)) {
             while let Some(outer) = machine.fork_of(fork) {
                 fork = outer;
@@ -185,6 +198,7 @@ impl Explorer<'_, '_> {
             scenario.at = Position::Enter(self.program.node(copy, fork), true);
             return self.add_scenario(scenario, step);
         }
+
         let is_done = matches!(
             scenario.marks[last].record,
             Some(Status::Succeeded | Status::Skipped)

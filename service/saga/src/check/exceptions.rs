@@ -58,6 +58,7 @@ pub(super) fn possible_exceptions(
         classes.extend(superclasses.subclasses(&named));
         classes.extend(UNEXPECTED_CLASSES);
     }
+
     let thrown: Vec<_> = classes
         .iter()
         .map(|item| superclasses.exception(item, ""))
@@ -86,6 +87,7 @@ pub(super) fn possible_exceptions(
         Effect::Unknown,
         "returns too large a result",
     ));
+
     for exception in thrown
         .into_iter()
         .filter(|item| !is_declared_rejection(task, item))
@@ -93,6 +95,7 @@ pub(super) fn possible_exceptions(
         let description = format!("throws {}", exception.class);
         possible.push(possible_exception(exception, Effect::Unknown, description));
     }
+
     possible
 }
 

@@ -78,6 +78,7 @@ pub(super) fn explore_all_paths(
         by_chance: false,
         violations: BTreeMap::new(),
     };
+
     explorer.add_scenario(Scenario::new(program), String::new());
     while explorer.current_scenario < explorer.scenarios.len() {
         let count = explorer.scenarios.len();
@@ -93,6 +94,7 @@ pub(super) fn explore_all_paths(
         explorer.visit(Scenario::clone(&scenario));
         explorer.current_scenario += 1;
     }
+
     explorer.report_conflicting_paths();
     explorer.report_livelock();
     explorer.violations.into_values().collect()
@@ -170,6 +172,7 @@ impl Explorer<'_, '_> {
             self.compensate_saga(scenario.clone(), "the saga times out and is compensated");
             self.by_chance = false;
         }
+
         match scenario.at {
             Position::Enter(node, is_retry) => self.enter_state(scenario, node, is_retry),
             Position::Branches => self.explore_branches(scenario),
@@ -183,6 +186,7 @@ impl Explorer<'_, '_> {
         let copy = self.program.copy_of(node);
         let name = self.program.qualified_name(node);
         let in_branch = scenario.innermost_fork(self.program, copy).is_some();
+
         match &state.kind {
             StateKind::Task(task) => self.explore_task(scenario, node, task, is_retry),
             StateKind::Choice(choice) => self.explore_choice(scenario, node, choice),
@@ -226,12 +230,14 @@ impl Explorer<'_, '_> {
         let Some(open_fork) = scenario.forks.last().cloned() else {
             return;
         };
+
         // The order of branches matters only if they contain both debits and credits.
         let orders = if self.program.has_debit_and_credit(open_fork.node) {
             open_fork.queued_branches.len()
         } else {
             1
         };
+
         for (index, branch) in open_fork.queued_branches.iter().enumerate().take(orders) {
             let StateKind::Fork(fork) = &self.program.state(open_fork.node).kind else {
                 return;
@@ -245,12 +251,14 @@ impl Explorer<'_, '_> {
             started.at = Position::Enter(start, open_fork.resumes);
             self.add_scenario(started, String::new());
         }
+
         if !open_fork.queued_branches.is_empty()
             && !open_fork.has_thrown
             && open_fork.route.is_none()
         {
             return;
         }
+
         scenario.forks.pop();
         let name = format!("{} ends", self.program.qualified_name(open_fork.node));
         match (open_fork.route, open_fork.has_thrown) {
@@ -282,9 +290,11 @@ impl Explorer<'_, '_> {
         let resumes = scenario
             .innermost_fork(self.program, copy)
             .is_some_and(|fork| fork.resumes);
+
         if resumes && scenario.marks[node].record == Some(Status::Succeeded) {
             return self.continue_to_next(scenario, node, name);
         }
+
         match (&task.work, self.program.child_copies[node]) {
             (Work::SubMachine(_), Some(child)) => {
                 self.start_child(scenario, node, child, is_retry, name)
@@ -299,6 +309,7 @@ impl Explorer<'_, '_> {
                 let outcomes = outcomes
                     .or_insert_with(|| outcome::outcomes_of_task(task, machine, self.superclasses))
                     .clone();
+
                 for (number, outcome) in outcomes.iter().enumerate() {
                     let is_same =
                         scenario.marks[node].rejection_outcome.map(usize::from) == Some(number);
@@ -331,10 +342,12 @@ impl Explorer<'_, '_> {
                 outcome.description
             )
         };
+
         let money = self.program.money_direction(node);
         // A participant may reject a call permanently only before the first credit. After that,
         // every call is assumed to succeed eventually.
         let may_reject = money != Some(Money::Credit) && !scenario.is_past_pivot(self.program, 0);
+
         let run = &mut scenario.runs[copy];
         let mark = &mut scenario.marks[node];
         let is_retry = is_retry || run.is_forward;
@@ -342,6 +355,7 @@ impl Explorer<'_, '_> {
             run.kept_failed |= mark.record == Some(Status::Failed);
             run.kept_unknown |= mark.record == Some(Status::Unknown);
         }
+
         let is_network_failure = outcome
             .exception
             .as_ref()
@@ -357,11 +371,15 @@ impl Explorer<'_, '_> {
             // status unknown.
             status = Status::Unknown;
         }
+
         if outcome.is_rejection && mark.done == ActualEffect::Yes {
             // Participants are idempotent, so they do not reject a call that they have already
             // executed.
             return;
         }
+
+        // A participant that has rejected the call rejects it again, unless the call does not reach
+        // it.
         let is_undelivered = is_network_failure && outcome.done == ActualEffect::No;
         if mark
             .rejection_outcome
@@ -370,21 +388,25 @@ impl Explorer<'_, '_> {
         {
             return;
         }
+
         if outcome.is_rejection && may_reject {
             mark.rejection_outcome = u16::try_from(number).ok();
         }
+
         mark.record = Some(status);
         if money.is_some() {
             // An executed call takes effect only once, and a later failed attempt does not undo it.
             mark.done = mark.done.max(outcome.done);
         }
         scenario.runs[copy].last = Some(node);
+
         if outcome.is_engine_error {
             return self.fail_instance(scenario, copy, true, step);
         }
         if outcome.exception.is_none() {
             self.assign_outputs(&mut scenario, copy, task, &outcome.result);
         }
+
         // A loop ignores exceptions that a status rule maps to success.
         let is_ignored = task.repeat.is_some() && status == Status::Succeeded;
         let exception = outcome.exception.as_ref().filter(|_| !is_ignored);
@@ -432,6 +454,7 @@ impl Explorer<'_, '_> {
     ) {
         let copy = self.program.copy_of(node);
         scenario.runs[copy].last = Some(node);
+
         let run = &scenario.runs[child];
         if is_retry && scenario.marks[node].record.is_some() && !run.is_compensated {
             if run.status == Some(Status::Succeeded) {
@@ -439,6 +462,7 @@ impl Explorer<'_, '_> {
             }
             return self.recover_forward(scenario, child, format!("{name} is retried forward"));
         }
+
         scenario.restart_copy(child);
         // The effect of a child saga is unknown until it ends.
         scenario.marks[node].record = Some(Status::Unknown);
@@ -452,12 +476,14 @@ impl Explorer<'_, '_> {
             scenario.leave_branch(false, None, false);
             return self.add_scenario(scenario, step);
         }
+
         let status = if scenario.runs[copy].is_compensated {
             Status::Unknown
         } else {
             scenario.status(self.program, copy, false)
         };
         scenario.runs[copy].status = Some(status);
+
         if copy == 0 {
             self.check_balance_at_rest(&scenario, &step, "the saga reaches its last state");
             self.record_final_transfers(&scenario, &step);
@@ -518,6 +544,7 @@ impl Explorer<'_, '_> {
         let Some(task) = self.program.task(node) else {
             return;
         };
+
         let copy = self.program.copy_of(node);
         scenario.runs[copy].last = Some(node);
         if threw {
@@ -530,6 +557,7 @@ impl Explorer<'_, '_> {
             scenario.marks[node].record = Some(status);
             return self.follow_transition(scenario, node, task, Some(&exception), step);
         }
+
         let status = match (
             &scenario.runs[child].status,
             scenario.runs[child].is_compensated,

@@ -164,6 +164,7 @@ impl fmt::Display for Finding {
             Severity::Error => "error",
             Severity::Warning => "warning",
         };
+
         write!(
             f,
             "{}: {severity}[{}]: {}",
@@ -171,6 +172,7 @@ impl fmt::Display for Finding {
             self.rule.name(),
             self.message
         )?;
+
         if !self.path.is_empty() {
             write!(f, "\n    {}", self.path.join(" > "))?;
         }
@@ -234,6 +236,7 @@ pub fn check_with(
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut loaded = Vec::new();
+
     for source in sources {
         match load_named(Some(source.file), source.text) {
             Ok(machine) => loaded.push(LoadedDefinition {
@@ -262,12 +265,14 @@ pub fn check_with(
             }),
         }
     }
+
     structure::link_child_definitions(&mut loaded, &mut findings);
     // Paths can be explored only if all definitions loaded and none is recursive.
     let can_explore = loaded.len() == sources.len()
         && findings
             .iter()
             .all(|finding| finding.rule != Rule::Recursion);
+
     for definition in &loaded {
         let mut definition_findings = warning_findings(definition);
         structure::check_structure(definition, &mut definition_findings);
@@ -275,6 +280,7 @@ pub fn check_with(
         if !definition.is_started && can_explore {
             definition_findings.extend(path_findings(definition, &loaded, superclasses));
         }
+
         for mut finding in definition_findings {
             let is_lenient = finding.rule.is_error_only_for_money_or_strict()
                 && !definition.moves_money
@@ -285,6 +291,7 @@ pub fn check_with(
             findings.push(finding);
         }
     }
+
     findings.sort_by(|definition, candidate| {
         (definition.severity, &definition.place.file)
             .cmp(&(candidate.severity, &candidate.place.file))
@@ -302,6 +309,7 @@ fn warning_findings(definition: &LoadedDefinition) -> Vec<Finding> {
             | WarningKind::NotSeata(_)
             | WarningKind::Misleading(_) => (Rule::Doubtful, Severity::Warning),
         };
+
         Finding {
             severity,
             rule,
@@ -325,10 +333,12 @@ fn path_findings(
             .find(|candidate| *candidate.machine.name == *name);
         matching.map(|matching| &matching.machine)
     };
+
     let Some(program) = program::Program::new(&definition.machine, find) else {
         let message = "the definition has too many states to be checked".into();
         return vec![definition.finding(Rule::TooLarge, None, message)];
     };
+
     let moves_money = program.moves_money();
     let matching = explore::explore_all_paths(&program, superclasses).into_iter();
     let finding = |violation: explore::Violation| {
@@ -347,5 +357,6 @@ fn path_findings(
         }
         finding
     };
+
     matching.map(finding).collect()
 }

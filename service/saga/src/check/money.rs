@@ -31,6 +31,7 @@ impl Explorer<'_, '_> {
                     let message = format!("`{name}` credits money before any debit has run");
                     self.report_violation(Rule::CreditFirst, node, message);
                 }
+
                 let index = self.current_scenario;
                 self.debits_before_credit
                     .entry(node)
@@ -83,15 +84,18 @@ impl Explorer<'_, '_> {
             // Forward recovery will continue from here.
             return;
         }
+
         let mut path = self.path_to(self.current_scenario);
         if !step.is_empty() {
             path.push(step.into());
         }
+
         let debits = scenario.effective_transfers(self.program, Money::Debit);
         let credits = scenario.effective_transfers(self.program, Money::Credit);
         let partial = credits
             .iter()
             .find(|credit| scenario.marks[**credit].done == ActualEffect::Partly);
+
         if let (Some(debit), true) = (debits.first(), credits.is_empty()) {
             let name = self.program.qualified_name(*debit);
             let message = format!(
@@ -117,6 +121,7 @@ impl Explorer<'_, '_> {
         if !self.program.moves_money() || !self.violations.is_empty() {
             return;
         }
+
         let mut ends = vec![false; self.scenarios.len()];
         let mut pending = std::mem::take(&mut self.resting);
         while let Some(index) = pending.pop() {
@@ -124,6 +129,7 @@ impl Explorer<'_, '_> {
                 pending.extend(&self.predecessors[index]);
             }
         }
+
         if let Some(index) = ends.iter().position(|ends| !ends) {
             let path = self.path_to(index);
             let message =
@@ -148,6 +154,7 @@ impl Explorer<'_, '_> {
                 self.report_violation_with_path(Rule::CreditFirst, credit, message, path);
             }
         }
+
         for (debits, sets) in std::mem::take(&mut self.credits_by_debits) {
             if let Some((subset, superset, (index, step))) = find_proper_subset(&sets) {
                 let node = subset[0];

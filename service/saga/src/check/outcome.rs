@@ -34,6 +34,7 @@ impl KnownValue {
                 .ok()
                 .map(|v| v.into_owned())
         };
+
         match self {
             Self::Whole(value) => Some(evaluate(value)),
             Self::Part(map) => {
@@ -95,6 +96,7 @@ pub(super) fn status_of_exception(task: &Task, exception: &Exception) -> (Status
     } else {
         Status::Failed
     };
+
     let is_async = matches!(&task.work, Work::Service(service) if service.is_async);
     if !is_async {
         for rule in &task.status {
@@ -110,6 +112,7 @@ pub(super) fn status_of_exception(task: &Task, exception: &Exception) -> (Status
             }
         }
     }
+
     if changes_data && exception.kind != Kind::Connect {
         (Status::Unknown, false)
     } else {
@@ -129,6 +132,7 @@ pub(super) fn status_of_result(
     } else {
         Status::Failed
     };
+
     for rule in &task.status {
         let StatusWhen::Expr(expression) = &rule.when else {
             continue;
@@ -140,6 +144,7 @@ pub(super) fn status_of_result(
             Err(_) => return (fallback, true),
         }
     }
+
     match (task.status.is_empty(), preset) {
         (_, Some(preset)) => (preset, false),
         (true, None) => (Status::Succeeded, false),
@@ -153,6 +158,7 @@ pub(super) fn statuses_of_child(task: &Task, status: Status) -> Vec<(Status, Kno
     let name = "_sub_statemachine_execution_status_";
     map.insert(name.into(), status.name().into());
     let facts = KnownValue::Part(map);
+
     let mut statuses = Vec::new();
     for rule in &task.status {
         let StatusWhen::Expr(expression) = &rule.when else {
@@ -167,6 +173,7 @@ pub(super) fn statuses_of_child(task: &Task, status: Status) -> Vec<(Status, Kno
             None => statuses.push((rule.status, facts.clone())),
         }
     }
+
     statuses.push((status, facts));
     statuses
 }
@@ -179,6 +186,7 @@ fn possible_results(task: &Task, choices: &[&Choice]) -> Vec<Value> {
         StatusWhen::Exception(_) => None,
     });
     let chosen = choices.iter().flat_map(|choice| &choice.choices);
+
     let mut values: Vec<Value> = Vec::new();
     let has_result_rule = task
         .status
@@ -200,6 +208,7 @@ fn possible_results(task: &Task, choices: &[&Choice]) -> Vec<Value> {
             }
         }
     }
+
     values
 }
 
@@ -210,6 +219,7 @@ pub(super) fn outcomes_of_task(
     superclasses: &Superclasses,
 ) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
+
     if let Work::Service(service) = &task.work
         && service.is_async
     {
@@ -224,6 +234,7 @@ pub(super) fn outcomes_of_task(
         }
         return outcomes;
     }
+
     let choices: Vec<&Choice> = machine
         .states
         .iter()
@@ -232,13 +243,17 @@ pub(super) fn outcomes_of_task(
             _ => None,
         })
         .collect();
+
     add_result_outcomes(task, &possible_results(task, &choices), &mut outcomes);
     outcomes.extend(exception_outcomes(task, superclasses));
+
     if let Some(repeat) = &task.repeat {
         let all_completed = Expr::parse("[nrOfInstances] == [nrOfCompletedInstances]");
         let ends_early = all_completed.is_ok_and(|all_completed| {
             format!("{all_completed:?}") != format!("{:?}", repeat.completion)
         });
+
+        // A loop can stop part of the way, so that only some of its elements take effect.
         let partial: Vec<Outcome> = outcomes
             .iter()
             .filter(|outcome| {
@@ -258,6 +273,7 @@ pub(super) fn outcomes_of_task(
             .collect();
         outcomes.extend(partial);
     }
+
     outcomes
 }
 
@@ -285,6 +301,7 @@ fn add_result_outcomes(task: &Task, results: &[Value], outcomes: &mut Vec<Outcom
     for returned in results {
         let (status, is_engine_error) = status_of_result(task, returned, None);
         matched.push(status);
+
         let (effects, description): (&[ActualEffect], _) = match status {
             _ if is_engine_error => (
                 &[ActualEffect::Yes, ActualEffect::No],
@@ -298,6 +315,7 @@ fn add_result_outcomes(task: &Task, results: &[Value], outcomes: &mut Vec<Outcom
             ),
             _ => (&[ActualEffect::Yes], "succeeds"),
         };
+
         for done in effects {
             let result = KnownValue::Whole(returned.clone());
             outcomes.push(Outcome {
@@ -306,12 +324,14 @@ fn add_result_outcomes(task: &Task, results: &[Value], outcomes: &mut Vec<Outcom
             });
         }
     }
+
     let mut unseen: Vec<Status> = task
         .status
         .iter()
         .filter(|rule| matches!(rule.when, StatusWhen::Expr(_)) && !matched.contains(&rule.status))
         .map(|rule| rule.status)
         .collect();
+
     if task.status.is_empty() {
         unseen.push(Status::Succeeded);
     } else if results.is_empty() && unseen.is_empty() {
@@ -325,6 +345,7 @@ fn add_result_outcomes(task: &Task, results: &[Value], outcomes: &mut Vec<Outcom
             });
         }
     }
+
     for status in unseen {
         match status {
             Status::Failed => outcomes.push(result_outcome(

@@ -53,6 +53,7 @@ impl<'a> Program<'a> {
         if depth > DEPTH_MAX || first + machine.states.len() > NODES_MAX {
             return None;
         }
+
         self.copies.push(InlinedDefinition {
             machine,
             caller,
@@ -60,6 +61,7 @@ impl<'a> Program<'a> {
         });
         self.copy_by_node.resize(first + machine.states.len(), copy);
         self.child_copies.resize(first + machine.states.len(), None);
+
         for (index, state) in machine.states.iter().enumerate() {
             if let Some(Work::SubMachine(name)) = state.task().map(|task| &task.work)
                 && let Some(child) = find(name)
@@ -68,6 +70,7 @@ impl<'a> Program<'a> {
                 self.child_copies[node] = Some(self.inline(child, Some(node), depth + 1, find)?);
             }
         }
+
         Some(copy)
     }
 
@@ -136,10 +139,12 @@ impl<'a> Program<'a> {
         let StateKind::Fork(fork_state) = &self.state(fork).kind else {
             return false;
         };
+
         let copy = self.copy_by_node[fork];
         let states = fork_state.states.iter().flatten();
         let mut pending: Vec<Node> = states.map(|id| self.node(copy, *id)).collect();
         let mut found = [false; 2];
+
         while let Some(node) = pending.pop() {
             match self.money_direction(node) {
                 Some(Money::Debit) => found[0] = true,
@@ -152,6 +157,7 @@ impl<'a> Program<'a> {
                     .flat_map(|child| self.nodes(child)),
             );
         }
+
         found == [true; 2]
     }
 

@@ -63,6 +63,7 @@ fn unnoticed_refund_failure(
     let is_unnoticed = state.money == Some(Money::Debit)
         && status_of_false(task) == (Status::Failed, false)
         && status_of_false(refund.task()?).0 == Status::Succeeded;
+
     is_unnoticed.then(|| {
         format!(
             "`{}` fails by returning false, but that result of `{}` counts as a refund: if it \

@@ -84,6 +84,7 @@ impl Scenario {
             done: ActualEffect::No,
             rejection_outcome: None,
         };
+
         Self {
             at: Position::Enter(program.start_node(0), false),
             marks: vec![unmarked; program.len()],
@@ -106,6 +107,7 @@ impl Scenario {
                 )
             })
             .collect();
+
         KnownValue::Vars(map)
     }
 
@@ -152,6 +154,7 @@ impl Scenario {
     pub fn copy_with_descendants(&self, program: &Program<'_>, copy: usize) -> Vec<usize> {
         let mut family = vec![copy];
         let mut next = 0;
+
         while let Some(copy) = family.get(next).copied() {
             next += 1;
             for node in program.nodes(copy) {
@@ -163,6 +166,7 @@ impl Scenario {
                 }
             }
         }
+
         family
     }
 
@@ -198,6 +202,7 @@ impl Scenario {
         if run.kept_unknown {
             return Status::Unknown;
         }
+
         let (mut changed, mut failed) = (false, run.kept_failed);
         for node in program.nodes(copy) {
             let Some(task) = program.task(node) else {
@@ -212,6 +217,7 @@ impl Scenario {
                 Some(Status::Skipped) | None => {}
             }
         }
+
         match (failed || threw || run.has_failed, changed) {
             (false, _) => Status::Succeeded,
             (true, true) => Status::Unknown,
@@ -234,6 +240,7 @@ impl Scenario {
         let StateKind::Fork(fork) = &program.state(node).kind else {
             return;
         };
+
         let left = (0..fork.branches.len())
             .filter(|branch| fork.branches[*branch] != fork.join)
             .collect();
@@ -244,6 +251,7 @@ impl Scenario {
             route: None,
             resumes,
         });
+
         self.at = Position::Branches;
     }
 

@@ -15,6 +15,7 @@ pub(super) fn link_child_definitions(loaded: &mut [LoadedDefinition], findings: 
         .rev()
         .map(|index| (loaded[index].machine.name.to_string(), index))
         .collect();
+
     let mut starts = vec![Vec::new(); loaded.len()];
     for (index, definition) in loaded.iter().enumerate() {
         for state in &definition.machine.states {
@@ -39,6 +40,7 @@ pub(super) fn link_child_definitions(loaded: &mut [LoadedDefinition], findings: 
             }
         }
     }
+
     for index in 0..loaded.len() {
         if let Some(recursion) = find_recursion(&starts, index) {
             let names: Vec<String> = recursion
@@ -54,6 +56,7 @@ pub(super) fn link_child_definitions(loaded: &mut [LoadedDefinition], findings: 
             findings.push(finding);
         }
     }
+
     // Propagate `moves_money` in both directions: a parent moves the money of its children, and a
     // child is checked as strictly as its parent.
     for _ in 0..loaded.len() {
@@ -71,6 +74,7 @@ pub(super) fn link_child_definitions(loaded: &mut [LoadedDefinition], findings: 
 fn find_recursion(starts: &[Vec<usize>], start: usize) -> Option<Vec<usize>> {
     let mut seen = vec![false; starts.len()];
     let mut pending = vec![vec![start]];
+
     while let Some(path) = pending.pop() {
         let current = path[path.len() - 1];
         for next in &starts[current] {
@@ -84,6 +88,7 @@ fn find_recursion(starts: &[Vec<usize>], start: usize) -> Option<Vec<usize>> {
             }
         }
     }
+
     None
 }
 
@@ -100,6 +105,7 @@ pub(super) fn check_structure(definition: &LoadedDefinition, findings: &mut Vec<
             }
             findings.push(finding);
         }
+
         if let Some(task) = state.task() {
             check_task_call(definition, state, task, findings);
         }
@@ -110,6 +116,7 @@ pub(super) fn check_structure(definition: &LoadedDefinition, findings: &mut Vec<
             check_transition_target(definition, &format!("`{}`", state.name), next, findings);
         }
     }
+
     if !can_succeed(machine) {
         let start = &machine.state(machine.start).name;
         let message = format!(
@@ -117,6 +124,7 @@ pub(super) fn check_structure(definition: &LoadedDefinition, findings: &mut Vec<
         );
         findings.push(definition.finding(Rule::Unreachable, Some(start), message));
     }
+
     check_transition_target(definition, "StartState", machine.start, findings);
     check_duplicate_money_calls(definition, findings);
     check_compensated_cycles(definition, findings);
@@ -140,6 +148,7 @@ fn reachable_states(machine: &Machine) -> Vec<bool> {
 fn can_succeed(machine: &Machine) -> bool {
     let mut visited = vec![false; machine.states.len()];
     let mut pending = vec![machine.start];
+
     while let Some(current) = pending.pop() {
         if std::mem::replace(&mut visited[usize::from(current.0)], true) {
             continue;
@@ -152,6 +161,7 @@ fn can_succeed(machine: &Machine) -> bool {
             _ => pending.extend(successors(state)),
         }
     }
+
     false
 }
 
@@ -190,9 +200,11 @@ fn check_task_call(
             findings.push(definition.finding(Rule::Retry, Some(name), message));
         }
     }
+
     let Work::Service(service) = &task.work else {
         return;
     };
+
     let is_compensation = task.is_for_compensation;
     let changes_data = (task.is_for_update || state.money.is_some()) && !is_compensation;
     if state.money.is_some() && !is_compensation && !task.is_for_update {
@@ -201,6 +213,7 @@ fn check_task_call(
         );
         findings.push(definition.finding(Rule::Status, Some(name), message));
     }
+
     let succeeds = |rule: &StatusRule| matches!(rule.status, Status::Succeeded | Status::Skipped);
     if (changes_data || is_compensation)
         && !task.status.is_empty()
@@ -209,13 +222,16 @@ fn check_task_call(
         let message = format!("no Status rule of `{name}` maps a result to success");
         findings.push(definition.finding(Rule::Status, Some(name), message));
     }
+
     if !definition.moves_money || !(changes_data || is_compensation) {
         return;
     }
+
     if service.name.is_empty() || service.method.is_empty() {
         let message = format!("`{name}` has an empty ServiceName or ServiceMethod");
         findings.push(definition.finding(Rule::Call, Some(name), message));
     }
+
     if service.is_async {
         let message = format!(
             "`{name}` is asynchronous, so the saga never learns whether the call succeeded"
@@ -235,6 +251,7 @@ fn check_money_state(definition: &LoadedDefinition, state: &State, findings: &mu
         findings.push(definition.finding(Rule::Call, Some(&state.name), message));
         return;
     };
+
     if !matches!(task.work, Work::Service(_)) {
         let message = format!(
             "`{}` is declared to move money but calls no service",
@@ -242,6 +259,7 @@ fn check_money_state(definition: &LoadedDefinition, state: &State, findings: &mu
         );
         findings.push(definition.finding(Rule::Call, Some(&state.name), message));
     }
+
     let declares_amount = |declaring: &State| {
         declaring
             .extensions
@@ -255,6 +273,7 @@ fn check_money_state(definition: &LoadedDefinition, state: &State, findings: &mu
         );
         findings.push(definition.finding(Rule::Call, Some(&state.name), message));
     }
+
     let Some(undo) = task.compensate.map(|undo| definition.machine.state(undo)) else {
         return;
     };
@@ -268,6 +287,7 @@ fn check_money_state(definition: &LoadedDefinition, state: &State, findings: &mu
         );
         findings.push(definition.finding(Rule::Call, Some(&undo.name), message));
     }
+
     let is_service = undo
         .task()
         .is_some_and(|undo| matches!(undo.work, Work::Service(_)));
@@ -276,6 +296,7 @@ fn check_money_state(definition: &LoadedDefinition, state: &State, findings: &mu
         declared(undo, key)
             .is_some_and(|refunded| declared(state, key).is_some_and(|debited| debited != refunded))
     };
+
     let message = if !is_service {
         format!(
             "`{}` calls no service, so it cannot compensate `{}`",
@@ -313,6 +334,7 @@ fn check_money_state(definition: &LoadedDefinition, state: &State, findings: &mu
             _ => return,
         }
     };
+
     findings.push(definition.finding(Rule::Call, Some(&state.name), message));
 }
 
@@ -341,11 +363,13 @@ fn check_compensated_cycles(definition: &LoadedDefinition, findings: &mut Vec<Fi
         let Some(undo) = state.task().and_then(|task| task.compensate) else {
             continue;
         };
+
         let has_input = machine.state(undo).task().is_some_and(|undo| {
             undo.input
                 .iter()
                 .any(|input| !matches!(input, crate::expr::Template::Literal(_)))
         });
+
         if let (Some(path), true) = (find_cycle(machine, index), has_input) {
             let message = format!(
                 "`{}` can run more than once: `{}` compensates every run with the variables of the last run",
@@ -367,6 +391,7 @@ fn find_cycle(machine: &Machine, start: usize) -> Option<Vec<StateId>> {
     let start = StateId(u16::try_from(start).ok()?);
     let mut predecessors = vec![None; machine.states.len()];
     let mut pending = std::collections::VecDeque::from([start]);
+
     while let Some(current) = pending.pop_front() {
         for next in successors(machine.state(current)) {
             if next == start {
@@ -383,5 +408,6 @@ fn find_cycle(machine: &Machine, start: usize) -> Option<Vec<StateId>> {
             }
         }
     }
+
     None
 }

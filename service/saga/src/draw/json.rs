@@ -19,6 +19,7 @@ pub(crate) fn layout_drawing(machine: &Machine) -> SagaDrawing {
         let row = drawing.rows.iter().find(|row| row.lane == Some(lane));
         row.map(|row| row.name.clone())
     };
+
     let state = |row: &Row| {
         let transitions = row.transitions.iter().map(|(when, lane)| DrawnTransition {
             when: when.clone(),
@@ -33,6 +34,7 @@ pub(crate) fn layout_drawing(machine: &Machine) -> SagaDrawing {
             ways: transitions.collect(),
         }
     };
+
     SagaDrawing {
         title: drawing.title.clone(),
         states: drawing.rows.iter().map(state).collect(),

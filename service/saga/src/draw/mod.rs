@@ -64,15 +64,18 @@ impl Drawing {
             .enumerate()
             .map(|(row, id)| (*id, row))
             .collect();
+
         let definition = parse_as_plain_definition(&machine.text)
             .map(|(plain, _)| plain)
             .unwrap_or_default();
+
         let mut lanes: BTreeMap<usize, usize> = BTreeMap::new();
         let mut spans: Vec<(usize, usize)> = Vec::new();
         let mut rows: Vec<Row> = Vec::new();
         for (row, id) in order.iter().enumerate() {
             let mut goes_down = false;
             let mut transitions = Vec::new();
+
             for (label, target) in transitions_of(machine, *id, &definition) {
                 let Some(target) = row_of_state.get(&target).copied() else {
                     continue;
@@ -81,6 +84,7 @@ impl Drawing {
                     goes_down = true;
                     continue;
                 }
+
                 let lane = *lanes.entry(target).or_insert_with(|| {
                     spans.push((target, target));
                     spans.len() - 1
@@ -89,11 +93,14 @@ impl Drawing {
                 *span = (span.0.min(row), span.1.max(row));
                 transitions.push((label, lane));
             }
+
             rows.push(build_row(machine, *id, goes_down, transitions));
         }
+
         for (target, lane) in &lanes {
             rows[*target].lane = Some(*lane);
         }
+
         Self {
             title: drawing_title(machine),
             rows,
@@ -107,6 +114,7 @@ impl Drawing {
 fn assign_lane_columns(spans: &[(usize, usize)]) -> Vec<usize> {
     let mut by_length: Vec<usize> = (0..spans.len()).collect();
     by_length.sort_by_key(|lane| (spans[*lane].1 - spans[*lane].0, *lane));
+
     let mut columns = vec![0; spans.len()];
     let mut occupied: Vec<Vec<(usize, usize)>> = Vec::new();
     for lane in by_length {
@@ -116,6 +124,7 @@ fn assign_lane_columns(spans: &[(usize, usize)]) -> Vec<usize> {
                 .iter()
                 .all(|other| other.1 < span.0 || other.0 > span.1)
         };
+
         let column = occupied.iter().position(is_free).unwrap_or_else(|| {
             occupied.push(Vec::new());
             occupied.len() - 1
@@ -123,6 +132,7 @@ fn assign_lane_columns(spans: &[(usize, usize)]) -> Vec<usize> {
         occupied[column].push(span);
         columns[lane] = column;
     }
+
     columns
 }
 
@@ -143,6 +153,7 @@ fn execution_order(machine: &Machine) -> Vec<StateId> {
     let count = machine.states.len();
     let mut seen = vec![false; count];
     let mut finished = Vec::new();
+
     // Iterative depth-first search: a state is finished after all its successors.
     let mut pending = vec![(machine.start, false)];
     while let Some((id, is_done)) = pending.pop() {
@@ -154,6 +165,7 @@ fn execution_order(machine: &Machine) -> Vec<StateId> {
             pending.extend(transitions.into_iter().map(|(_, target)| (target, false)));
         }
     }
+
     finished.reverse();
     let is_compensation = |state: &State| state.task().is_some_and(|task| task.is_for_compensation);
     for (index, state) in machine.states.iter().enumerate() {
@@ -170,6 +182,7 @@ fn transitions_of(machine: &Machine, id: StateId, definition: &Value) -> Vec<(St
     let state = machine.state(id);
     let text = &definition["States"][&*state.name];
     let mut transitions = Vec::new();
+
     match &state.kind {
         StateKind::Choice(choice) => {
             for (index, (_, target)) in choice.choices.iter().enumerate() {
@@ -188,6 +201,7 @@ fn transitions_of(machine: &Machine, id: StateId, definition: &Value) -> Vec<(St
         StateKind::Succeed | StateKind::Fail { .. } => return transitions,
         _ => {}
     }
+
     transitions.extend(state.next.map(|target| (String::new(), target)));
     for catch in state.task().into_iter().flat_map(|task| &task.catch) {
         let short = |class: &std::sync::Arc<str>| class.rsplit('.').next().unwrap_or("").to_owned();
@@ -198,6 +212,7 @@ fn transitions_of(machine: &Machine, id: StateId, definition: &Value) -> Vec<(St
                 .map(|target| (format!("catch {}", classes.join(", ")), target)),
         );
     }
+
     transitions
 }
 
@@ -219,10 +234,12 @@ fn build_row(
         StateKind::Fail { .. } => Shape::Fail,
         StateKind::Fork(_) | StateKind::Join => Shape::Fork,
     };
+
     let undo = state
         .task()
         .and_then(|task| task.compensate)
         .map(|undo| machine.state(undo));
+
     Row {
         shape,
         name: state.name.to_string(),
@@ -251,6 +268,7 @@ fn describe_state(state: &State) -> String {
                     .map_or_else(|| value.to_string(), str::to_owned)
             })
         };
+
         let (effect, word) = match money {
             Money::Debit => ("debit", "from"),
             Money::Credit => ("credit", "to"),
@@ -263,6 +281,7 @@ fn describe_state(state: &State) -> String {
             .unwrap_or_default();
         parts.push(format!("{effect}{amount}{account}"));
     }
+
     match &state.kind {
         StateKind::Task(task) => parts.extend(describe_task(task)),
         StateKind::CompensationTrigger => parts.push("compensates".into()),
@@ -271,6 +290,7 @@ fn describe_state(state: &State) -> String {
         } => parts.push(code.clone()),
         _ => {}
     }
+
     parts.join(", ")
 }
 
@@ -281,9 +301,11 @@ fn describe_task(task: &Task) -> Vec<String> {
         Work::SubMachine(name) => format!("saga {name}"),
         Work::CompensateSubMachine => "compensates its child saga".into(),
     }];
+
     if task.repeat.is_some() {
         parts.push("for each".into());
     }
+
     let attempts: u32 = task
         .retry
         .iter()
@@ -293,5 +315,6 @@ fn describe_task(task: &Task) -> Vec<String> {
     if attempts > 0 {
         parts.push(format!("up to {attempts} retries"));
     }
+
     parts
 }

@@ -24,9 +24,11 @@ pub fn svg(machine: &Machine) -> String {
         tops.push(y);
         y += BOX_HEIGHT + row.transitions.len() * TRANSITION_HEIGHT + GAP;
     }
+
     let right = LEFT + BOX_WIDTH;
     let lanes = drawing.lane_columns.iter().max().map_or(0, |last| last + 1);
     let width = right + 24 + (lanes + 1) * LANE_WIDTH;
+
     let mut out = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{y}\" viewBox=\"0 0 {width} {y}\" \
          font-family=\"sans-serif\" font-size=\"13\">\n\
@@ -36,6 +38,7 @@ pub fn svg(machine: &Machine) -> String {
          <text x=\"{LEFT}\" y=\"32\" font-weight=\"bold\">{}</text>\n",
         escape_xml(&drawing.title)
     );
+
     let target = |lane: usize| drawing.rows.iter().position(|row| row.lane == Some(lane));
     for (row, top) in drawing.rows.iter().zip(&tops) {
         write_state_box(&mut out, row, *top);
@@ -45,6 +48,7 @@ pub fn svg(machine: &Machine) -> String {
         if row.goes_down {
             write_arrow(&mut out, &format!("M{middle} {bottom}V{}", end - 2));
         }
+
         for (index, (label, lane)) in row.transitions.iter().enumerate() {
             let y = bottom + (index + 1) * TRANSITION_HEIGHT;
             let label = if label.is_empty() { "next" } else { label };
@@ -55,6 +59,7 @@ pub fn svg(machine: &Machine) -> String {
                 y - 4,
                 escape_xml(&truncate(label, 58))
             );
+
             let x = right + 24 + drawing.lane_columns[*lane] * LANE_WIDTH;
             if let Some(target) = target(*lane) {
                 let to = tops[target] + BOX_HEIGHT / 2;
@@ -65,6 +70,7 @@ pub fn svg(machine: &Machine) -> String {
             }
         }
     }
+
     out.push_str("</svg>\n");
     out
 }
@@ -90,12 +96,14 @@ fn write_state_box(out: &mut String, row: &Row, top: usize) {
         Shape::Task | Shape::Machine => 4,
         Shape::Choice | Shape::Trigger | Shape::Fork => 14,
     };
+
     let stroke = if row.shape == Shape::Machine { 3 } else { 1 };
     let _ = writeln!(
         out,
         "<rect x=\"{LEFT}\" y=\"{top}\" width=\"{BOX_WIDTH}\" height=\"{BOX_HEIGHT}\" rx=\"{radius}\" fill=\"{fill}\" \
          stroke=\"#555\" stroke-width=\"{stroke}\"/>"
     );
+
     let undo = row
         .undo
         .as_ref()
@@ -109,6 +117,7 @@ fn write_state_box(out: &mut String, row: &Row, top: usize) {
         escape_xml(&truncate(&row.name, 40)),
         escape_xml(&truncate(&undo, 24))
     );
+
     let _ = writeln!(
         out,
         "<text x=\"{x}\" y=\"{}\" font-size=\"12\" fill=\"#333\">{}</text>",

@@ -21,12 +21,14 @@ pub fn text(machine: &Machine) -> String {
     for row in &drawing.rows {
         push_row_lines(&mut lines, row);
     }
+
     for (number, line) in lines.iter().enumerate() {
         if let Some(lane) = line.lane {
             let span = spans[lane].get_or_insert((number, number));
             *span = (span.0.min(number), span.1.max(number));
         }
     }
+
     let width = lines
         .iter()
         .map(|line| line.text.chars().count())
@@ -34,6 +36,7 @@ pub fn text(machine: &Machine) -> String {
         .unwrap_or(0)
         + 2;
     let columns = drawing.lane_columns.iter().max().map_or(0, |last| last + 1);
+
     let mut out = format!("{}\n\n", drawing.title);
     for (number, line) in lines.iter().enumerate() {
         let mut side = vec![' '; columns * 2];
@@ -42,6 +45,7 @@ pub fn text(machine: &Machine) -> String {
                 side[drawing.lane_columns[lane] * 2] = '│';
             }
         }
+
         let filler = if line.lane.is_some() { '─' } else { ' ' };
         if let Some(lane) = line.lane {
             let column = drawing.lane_columns[lane] * 2;
@@ -55,6 +59,7 @@ pub fn text(machine: &Machine) -> String {
                 _ => '┤',
             };
         }
+
         let mut text = line.text.clone();
         let missing = width - text.chars().count();
         let head = match (line.lane.is_some(), line.is_target) {
@@ -65,8 +70,10 @@ pub fn text(machine: &Machine) -> String {
         text.push_str(head);
         text.extend(std::iter::repeat_n(filler, missing.saturating_sub(1)));
         text.extend(side);
+
         let _ = writeln!(out, "{}", text.trim_end());
     }
+
     out
 }
 
@@ -79,6 +86,7 @@ fn push_row_lines(lines: &mut Vec<Line>, row: &Row) {
         Shape::Succeed | Shape::Fail => ("(", ")"),
         Shape::Fork => ("=", "="),
     };
+
     let mut text = format!("{open}{}{close}", row.name);
     if !row.note.is_empty() {
         let _ = write!(text, "  {}", row.note);
@@ -86,11 +94,13 @@ fn push_row_lines(lines: &mut Vec<Line>, row: &Row) {
     if let Some(undo) = &row.undo {
         let _ = write!(text, "  ↶ {undo}");
     }
+
     lines.push(Line {
         text,
         lane: row.lane,
         is_target: true,
     });
+
     for (index, (label, lane)) in row.transitions.iter().enumerate() {
         let is_last = index + 1 == row.transitions.len() && !row.goes_down;
         let corner = if is_last { '└' } else { '├' };
@@ -101,6 +111,7 @@ fn push_row_lines(lines: &mut Vec<Line>, row: &Row) {
             is_target: false,
         });
     }
+
     let down = if row.goes_down { "  ▼" } else { "" };
     lines.push(Line {
         text: down.into(),

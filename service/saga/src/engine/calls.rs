@@ -28,11 +28,13 @@ pub(super) fn build_pending_call(
     let WaitState::Answer(deadline_ms) = pending.waits else {
         return None;
     };
+
     let record = saga.records.get(pending.record as usize)?;
     let state = machine.state(record.state);
     let Work::Service(service) = &state.task()?.work else {
         return None;
     };
+
     Some(Call {
         id: CallId {
             saga: saga.key,
@@ -92,6 +94,7 @@ impl Step<'_> {
         let Some(mut pending) = self.saga.take_pending(is_awaited) else {
             return false;
         };
+
         // Each new leader resends the calls that have no outcome. A connection failure under one
         // leader does not prove that an earlier leader's call was not executed.
         pending.is_doubtful |= pending.epoch != self.shared.epoch;
@@ -115,6 +118,7 @@ impl Step<'_> {
             }
             Outcome::Exception(exception) => exception,
         };
+
         self.handle_exception(pending, exception);
         true
     }
@@ -142,6 +146,7 @@ impl Step<'_> {
                 .find(|end| exception.message.is_char_boundary(*end));
             exception.message.truncate(end.unwrap_or(0));
         }
+
         let machine = self.machine;
         let state = self.saga.records[pending.record as usize].state;
         let retry = machine.state(state).task().and_then(|task| {
@@ -151,10 +156,12 @@ impl Step<'_> {
                 .position(|retry| retry_applies(retry, &exception))?;
             Some((task, index, &task.retry[index]))
         });
+
         if let Some((task, index, retry)) = retry
             && pending.retries[index] < retry.attempts_max
         {
             pending.is_doubtful |= self.may_have_been_executed(task, &exception);
+
             let until_ms = self
                 .shared
                 .now_ms
@@ -166,6 +173,7 @@ impl Step<'_> {
             self.saga.pending.push(pending);
             return;
         }
+
         self.finish_call(
             pending.record,
             pending.is_detached,
@@ -187,6 +195,7 @@ impl Step<'_> {
             }
             return;
         }
+
         let flow = self.apply_task_result(record, result);
         self.proceed(flow);
     }
@@ -220,6 +229,7 @@ impl Step<'_> {
         if self.saga.pending.is_empty() {
             return;
         }
+
         let mut kept = SmallVec::new();
         for pending in std::mem::take(&mut self.saga.pending) {
             let state = self.saga.records[pending.record as usize].state;
@@ -227,6 +237,7 @@ impl Step<'_> {
                 kept.push(pending);
                 continue;
             }
+
             let record = &mut self.saga.records[pending.record as usize];
             if pending.waits == WaitState::Child
                 && record.compensates.is_none()
@@ -234,6 +245,7 @@ impl Step<'_> {
             {
                 self.shared.work.push_back(Errand::Abandon(child));
             }
+
             let exception = Exception::no_answer();
             let task = self.machine.state(record.state).task();
             let changes_data =
@@ -242,6 +254,7 @@ impl Step<'_> {
             record.ended_ms = Some(self.shared.date_ms());
             record.exception = Some(exception.into());
         }
+
         self.saga.pending = kept;
     }
 }

@@ -69,6 +69,7 @@ impl Sagas {
         let Some(parent_saga) = self.saga_mut(parent) else {
             return;
         };
+
         let tenant = Arc::clone(&parent_saga.tenant);
         let depth = parent_saga.depth + 1;
         let id: Arc<str> = format!("{}:{}", parent_saga.id, parent_saga.sequence).into();
@@ -77,6 +78,7 @@ impl Sagas {
             .business_key
             .clone()
             .map(Into::into);
+
         let created = match self.find_machine(&tenant, machine) {
             None => Err(Refused::NoSuchMachine(machine.into())),
             Some(_) if depth > self.shared.config.depth_max => {
@@ -95,6 +97,7 @@ impl Sagas {
                 )
             }),
         };
+
         match created {
             Ok(child) => {
                 if let Some(parent_saga) = self.saga_mut(parent) {
@@ -121,6 +124,7 @@ impl Sagas {
         let Some(compensation) = compensation else {
             return;
         };
+
         if compensation == Some(Status::Succeeded) {
             // The child was compensated, so start a new one.
             let machine = self.saga(child).map(|child| child.machine);
@@ -130,18 +134,21 @@ impl Sagas {
             }
             return;
         }
+
         if let Some(child) = self.saga_mut(child) {
             child.parent = Some((parent, record));
         }
         if let Err(rejection) = self.check_params_size(params.iter()) {
             return self.notify_parent_if_unchanged(parent, record, child, Some(Err(rejection)));
         }
+
         let outcome = self.with_step_and_children(child, false, |step, child| {
             let flow = step.resume_forward(params, false, child)?;
             let is_unchanged = flow == Flow::Wait;
             step.proceed(flow);
             Ok(is_unchanged)
         });
+
         self.notify_parent_if_unchanged(parent, record, child, outcome);
     }
 
@@ -158,12 +165,14 @@ impl Sagas {
         if let Err(rejection) = self.check_params_size(params.iter()) {
             return self.notify_parent_if_unchanged(parent, record, child, Some(Err(rejection)));
         }
+
         let outcome = self.with_step_and_children(child, false, |step, _| {
             let flow = step.compensate(params)?;
             let is_unchanged = flow == Flow::Wait && !step.saga.is_running;
             step.proceed(flow);
             Ok(is_unchanged)
         });
+
         self.notify_parent_if_unchanged(parent, record, child, outcome);
     }
 
@@ -213,6 +222,7 @@ impl Sagas {
         let Some(parent_saga) = self.saga(parent) else {
             return;
         };
+
         let compensates = parent_saga.records[record as usize].compensates.is_some();
         let is_forward = parent_saga.run.operation == Operation::Forward;
         let result = if child.thrown {
@@ -230,6 +240,7 @@ impl Sagas {
                     _ => Status::Unknown,
                 })
             };
+
             let mut output = child.vars.to_map();
             if let (Some(status), false) = (status, compensates) {
                 output.insert(
@@ -237,6 +248,7 @@ impl Sagas {
                     status.name().into(),
                 );
             }
+
             let output = Value::Object(output);
             let is_too_large = approximate_json_size(&output) > self.shared.config.value_bytes_max;
             if is_too_large && !compensates {
@@ -249,12 +261,14 @@ impl Sagas {
                     status,
                 );
             }
+
             Came {
                 output: (!is_too_large).then(|| output.into()),
                 status,
                 ..Came::default()
             }
         };
+
         self.with_step(parent, |step| step.apply_child_result(record, result));
     }
 }

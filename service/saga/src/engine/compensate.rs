@@ -23,10 +23,12 @@ impl Step<'_> {
             }
             return self.stop();
         }
+
         let stack = match self.records_to_compensate() {
             Ok(stack) => stack,
             Err(message) => return self.throw(Code::CompensationNotFound, message),
         };
+
         if stack.is_empty() {
             if self.saga.run.operation == Operation::Compensate
                 && !matches!(self.saga.status, Status::Succeeded | Status::Failed)
@@ -38,6 +40,7 @@ impl Step<'_> {
             }
             return self.end();
         }
+
         let exception = self.saga.run.exception.take();
         if exception.is_some() {
             self.saga.exception = exception;
@@ -45,6 +48,7 @@ impl Step<'_> {
         if self.saga.status == Status::Running {
             self.saga.status = Status::Unknown;
         }
+
         self.saga.compensation = Some(Status::Running);
         self.saga.run.undoing = Some(ActiveCompensation {
             next,
@@ -65,6 +69,7 @@ impl Step<'_> {
             let Some(task) = self.machine.state(record.state).task() else {
                 continue;
             };
+
             match task.compensate {
                 Some(_) => records.push(number),
                 None if task.is_for_update => {
@@ -79,6 +84,7 @@ impl Step<'_> {
                 None => {}
             }
         }
+
         Ok(records)
     }
 
@@ -107,12 +113,14 @@ impl Step<'_> {
         let Some(undoing) = &mut self.saga.run.undoing else {
             return self.end();
         };
+
         if undoing.has_started
             && (self.saga.run.exception.is_some()
                 || last.is_some_and(|last| last != Status::Succeeded))
         {
             return self.end();
         }
+
         let Some(record) = undoing.stack.pop() else {
             let next = undoing.next;
             self.saga.run.undoing = None;
@@ -121,6 +129,7 @@ impl Step<'_> {
                 None => self.end(),
             };
         };
+
         undoing.has_started = true;
         let state = self.saga.records[record as usize].state;
         match self

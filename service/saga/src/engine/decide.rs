@@ -37,11 +37,13 @@ fn set_compensation_status(saga: &mut Saga) {
     if saga.status == Status::Running {
         saga.status = Status::Unknown;
     }
+
     let Some(undoing) = &saga.run.undoing else {
         // Everything is compensated.
         saga.compensation = Some(Status::Succeeded);
         return;
     };
+
     let mut statuses = undoing
         .done
         .iter()
@@ -58,6 +60,7 @@ fn set_compensation_status(saga: &mut Saga) {
     } else {
         Status::Failed
     };
+
     saga.compensation = Some(status);
 }
 
@@ -71,6 +74,7 @@ fn set_execution_status(
     if saga.status != Status::Running {
         return false;
     }
+
     saga.status = status_from_records(saga, machine, exception);
     if has_failed && saga.status == Status::Succeeded {
         let changed = saga.records.iter().any(|record| {
@@ -87,6 +91,7 @@ fn set_execution_status(
             Status::Failed
         };
     }
+
     true
 }
 
@@ -109,6 +114,7 @@ fn status_from_records(saga: &Saga, machine: &Machine, exception: Option<&Except
             Status::Failed | Status::Running => has_failed = true,
         }
     }
+
     if has_failed {
         return if has_changed {
             Status::Unknown
@@ -116,6 +122,7 @@ fn status_from_records(saga: &Saga, machine: &Machine, exception: Option<&Except
             Status::Failed
         };
     }
+
     match exception {
         None => Status::Succeeded,
         Some(exception) if exception.code == Some(Code::Timeout) || has_changed => Status::Unknown,

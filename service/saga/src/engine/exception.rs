@@ -164,6 +164,7 @@ impl Exception {
         if class == "java.lang.Throwable" || *self.class == *class {
             return true;
         }
+
         let classes = std::iter::once(&self.class).chain(&self.ancestors);
         let mut is_error = false;
         for start in classes {
@@ -180,6 +181,7 @@ impl Exception {
                 return true;
             }
         }
+
         class == "java.lang.Exception" && !is_error
     }
 

@@ -34,6 +34,7 @@ impl Step<'_> {
             .filter(|start| *start != fork.join)
             .collect();
         waiting.reverse();
+
         let count = u32::try_from(waiting.len())
             .unwrap_or(u32::MAX)
             .min(fork.parallel);
@@ -42,12 +43,14 @@ impl Step<'_> {
             self.ready_branches
                 .insert(0, waiting.pop().unwrap_or(fork.join));
         }
+
         let deadline_ms = fork
             .await_timeout_ms
             .map(|timeout_ms| self.shared.now_ms.saturating_add(timeout_ms));
         if let Some(deadline_ms) = deadline_ms {
             self.shared.arm_timer(self.saga, deadline_ms);
         }
+
         self.saga.run.forks.push(ActiveFork {
             fork: id,
             waiting,
@@ -57,6 +60,7 @@ impl Step<'_> {
             is_thrown: false,
             route: None,
         });
+
         if count == 0 {
             return self.end_fork(id);
         }
@@ -70,6 +74,7 @@ impl Step<'_> {
         if self.saga.run.operation != Operation::Forward {
             return start;
         }
+
         let last = self.saga.records.iter().rev().find(|record| {
             record.compensates.is_none()
                 && !record.is_ignored
@@ -79,6 +84,7 @@ impl Step<'_> {
         let Some(last) = last else {
             return start;
         };
+
         // If the branch stopped inside a nested fork, restart that fork.
         let mut resume_state = last.state;
         while let Some(inner) = self
@@ -88,6 +94,7 @@ impl Step<'_> {
         {
             resume_state = inner;
         }
+
         // A loop is complete only if all its elements are.
         let is_done = self
             .latest_records(last.state)
@@ -106,6 +113,7 @@ impl Step<'_> {
         while let Some(outer) = self.machine.fork_of(outermost) {
             outermost = outer;
         }
+
         if let (true, StateKind::Fork(fork)) = (skip, &self.machine.state(outermost).kind) {
             for record in &mut self.saga.records {
                 let is_open = !matches!(record.status, Status::Succeeded | Status::Skipped);
@@ -119,6 +127,7 @@ impl Step<'_> {
                 }
             }
         }
+
         Flow::Next(outermost)
     }
 
@@ -148,6 +157,7 @@ impl Step<'_> {
         let is_trigger =
             |route: StateId| matches!(machine.state(route).kind, StateKind::CompensationTrigger);
         let is_thrown = std::mem::take(&mut self.saga.thrown);
+
         let Some(forked) = self
             .saga
             .run
@@ -157,6 +167,7 @@ impl Step<'_> {
         else {
             return Flow::Wait;
         };
+
         forked.active = forked.active.saturating_sub(1);
         if exception.is_some() || route.is_some() {
             forked.waiting.clear();
@@ -165,10 +176,12 @@ impl Step<'_> {
             forked.exception = exception;
             forked.is_thrown = is_thrown;
         }
+
         // A transition to compensation takes precedence over any other.
         if forked.route.is_none() || route.is_some_and(is_trigger) {
             forked.route = route.or(forked.route);
         }
+
         if let Some(start) = forked.waiting.pop() {
             forked.active += 1;
             self.current_state = Some(start);
@@ -177,6 +190,7 @@ impl Step<'_> {
         if forked.active > 0 {
             return Flow::Wait;
         }
+
         self.end_fork(fork)
     }
 
@@ -229,10 +243,12 @@ impl Step<'_> {
         if fork.output.is_empty() {
             return Ok(());
         }
+
         let results = self.branch_results(fork);
         if approximate_json_size(&results) > self.shared.config.value_bytes_max {
             return Err("the branch results exceed the size or nesting limit".into());
         }
+
         let saga = &mut *self.saga;
         let assignments =
             evaluate_outputs(&fork.output, &results.into(), &saga.id, &mut saga.sequence);
@@ -252,6 +268,7 @@ impl Step<'_> {
         let Some(forked) = index.map(|index| self.saga.run.forks.remove(index)) else {
             return Flow::Wait;
         };
+
         // Continue in the branch that contains the fork itself.
         self.current_state = Some(id);
         match (forked.route, forked.exception) {
@@ -268,6 +285,7 @@ impl Step<'_> {
                 let StateKind::Fork(fork) = &machine.state(id).kind else {
                     return Flow::Wait;
                 };
+
                 if let Err(error) = self.assign_results(fork) {
                     let message = format!("Parallel [{}]: {error}", self.machine.state(id).name);
                     return self.throw(Code::VariablesAssign, message);
@@ -291,6 +309,7 @@ impl Step<'_> {
         let Some(index) = self.saga.run.forks.iter().position(is_due) else {
             return Flow::Wait;
         };
+
         let machine = self.machine;
         let id = self.saga.run.forks[index].fork;
         let StateKind::Fork(fork) = &machine.state(id).kind else {
@@ -301,6 +320,7 @@ impl Step<'_> {
                 .iter()
                 .any(|states| states.binary_search(&state).is_ok())
         };
+
         self.abandon_calls_where(is_in_fork);
         self.saga
             .run
@@ -310,6 +330,7 @@ impl Step<'_> {
             .run
             .forks
             .retain(|forked| forked.fork != id && !is_in_fork(forked.fork));
+
         self.current_state = Some(id);
         let message = format!(
             "Executing fork state [{}]: execution timeout",

@@ -23,6 +23,7 @@ impl Step<'_> {
             Some(_) => None,
             None => self.take_retried_record(state, element.as_ref().map(|(index, _)| *index)),
         };
+
         let overwritten = if let Some(retried) = retries {
             self.overwrites_record(
                 state,
@@ -44,6 +45,7 @@ impl Step<'_> {
         } else {
             None
         };
+
         let date_ms = self.shared.date_ms();
         let records = &mut self.saga.records;
         let retried_record = retries.map(|number| &records[number as usize]);
@@ -68,6 +70,7 @@ impl Step<'_> {
                     || matches!(retried_record.status, Status::Unknown | Status::Running)
             }),
         };
+
         let number = match overwritten {
             Some(number) => {
                 records[number as usize] = record;
@@ -78,6 +81,7 @@ impl Step<'_> {
                 u32::try_from(records.len() - 1).unwrap_or(u32::MAX)
             }
         };
+
         if let Some(compensated) = compensates {
             self.saga.records[compensated as usize].compensation = Some(number);
             if let Some(undoing) = &mut self.saga.run.undoing {
@@ -85,6 +89,7 @@ impl Step<'_> {
                 undoing.done.push((state, number));
             }
         }
+
         number
     }
 
@@ -101,12 +106,14 @@ impl Step<'_> {
         } else {
             config.retry_updates
         };
+
         let configured = self
             .machine
             .state(state)
             .task()
             .and_then(task_setting)
             .or(machine_setting);
+
         let is_long =
             self.saga.run.is_automatic && self.saga.records.len() >= config.recovery_records;
         is_long || configured.unwrap_or(default)
@@ -121,6 +128,7 @@ impl Step<'_> {
         if self.saga.run.operation != Operation::Forward {
             return None;
         }
+
         let is_same_execution = |record: &Record| {
             record.state == state && record.element_index() == index && record.compensates.is_none()
         };
@@ -132,6 +140,7 @@ impl Step<'_> {
             self.saga.records[requested as usize].is_ignored = true;
             return Some(requested);
         }
+
         let number = self.saga.records.iter().rposition(is_same_execution)?;
         let record = &mut self.saga.records[number];
         if record.status == Status::Succeeded {

@@ -31,6 +31,7 @@ impl Step<'_> {
                 return self.throw(Code::VariablesAssign, format!("Loop of [{name}]: {error}"));
             }
         };
+
         let total = match u32::try_from(collection.len()) {
             Ok(total) if collection.len() <= self.shared.config.loop_max => total,
             _ => {
@@ -40,6 +41,7 @@ impl Step<'_> {
                 );
             }
         };
+
         let mut waiting: Vec<u32> = (0..total).rev().collect();
         let mut to_retry = Vec::new();
         let mut completed = 0;
@@ -60,6 +62,7 @@ impl Step<'_> {
                 waiting.retain(|other| *other != index);
             }
         }
+
         let to_start = total.saturating_sub(completed);
         self.saga.run.repeats.push(ActiveLoop {
             state: id,
@@ -98,6 +101,7 @@ impl Step<'_> {
             if repeat.active >= repeat.parallel {
                 return Flow::Wait;
             }
+
             let mut index = repeat.again.pop();
             let has_failed = repeat.has_failed;
             if index.is_none() && !has_failed && !self.check_completion_condition(id) {
@@ -112,6 +116,7 @@ impl Step<'_> {
                 repeat.to_start = 0;
                 break;
             };
+
             repeat.to_start -= 1;
             repeat.active += 1;
             let element = repeat
@@ -124,6 +129,7 @@ impl Step<'_> {
                 return flow;
             }
         }
+
         let mut loops = self.saga.run.repeats.iter();
         match loops.position(|repeat| repeat.state == id && repeat.active == 0) {
             Some(finished) => {
@@ -144,6 +150,7 @@ impl Step<'_> {
         if repeat.is_satisfied {
             return true;
         }
+
         for (name, number) in [
             ("nrOfInstances", repeat.collection.len() as f64),
             ("nrOfActiveInstances", f64::from(repeat.active)),
@@ -151,12 +158,14 @@ impl Step<'_> {
         ] {
             self.saga.vars.set(&name.into(), Value::from(number));
         }
+
         let state = self.machine.state(repeat.state);
         let condition = state.task().and_then(|task| task.repeat.as_ref());
         let holds = match condition {
             Some(condition) => condition.completion.holds(Root::vars(&self.saga.vars)),
             None => Ok(true),
         };
+
         repeat.is_satisfied = repeat.completed as usize >= repeat.collection.len();
         match holds {
             Ok(holds) => repeat.is_satisfied |= holds,
@@ -169,6 +178,7 @@ impl Step<'_> {
                 });
             }
         }
+
         repeat.is_satisfied
     }
 
@@ -193,14 +203,17 @@ impl Step<'_> {
                     Value::Object(map)
                 })
                 .collect();
+
             self.saga
                 .vars
                 .set(&"loopResult".into(), Value::Array(results));
         }
+
         if let Some(error) = repeat.error {
             self.saga.thrown = error.code.is_some();
             return self.fail(error);
         }
+
         if repeat.has_failed {
             let exception = repeat
                 .members
@@ -220,6 +233,7 @@ impl Step<'_> {
                 (None, None) => {}
             }
         }
+
         match state.next {
             Some(next) => Flow::Next(next),
             None => self.end(),

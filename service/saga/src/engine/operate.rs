@@ -37,6 +37,7 @@ impl Step<'_> {
         if self.saga.records.is_empty() {
             return Err(self.cannot_forward("it has not executed any state"));
         }
+
         let mut last = self.last_forward_record(child_compensation)?;
         let machine = self.machine;
         let state = self.saga.records[last as usize].state;
@@ -45,7 +46,10 @@ impl Step<'_> {
             self.saga.status = Status::Running;
             return Ok(self.resume_fork(fork, skip));
         }
+
         let task = machine.state(state).task();
+
+        // A loop resumes at its last element that did not succeed.
         if task.is_some_and(|task| task.repeat.is_some())
             && self.saga.records[last as usize].status == Status::Succeeded
         {
@@ -59,6 +63,7 @@ impl Step<'_> {
                 last = unfinished;
             }
         }
+
         let record = &mut self.saga.records[last as usize];
         let last_status = record.status;
         let next = machine.state(state).next;
@@ -67,12 +72,14 @@ impl Step<'_> {
             // The last state is complete and has no successor, so leave the saga unchanged.
             return Ok(Flow::Wait);
         }
+
         if skip && last_status != Status::Succeeded {
             // A state that definitely failed needs no compensation. Any other may have taken
             // effect.
             record.is_ignored = last_status == Status::Failed;
             record.status = Status::Skipped;
         }
+
         self.start_new_run(params, Operation::Forward);
         self.saga.run.retried = (!continues_after).then_some(last);
         self.saga.status = Status::Running;
@@ -126,10 +133,12 @@ impl Step<'_> {
             if record.compensates.is_some() || record.is_ignored {
                 continue;
             }
+
             let compensation = self.saga.compensation_of(record);
             if compensation == Some(Status::Succeeded) {
                 continue;
             }
+
             let task = self.machine.state(record.state).task();
             let is_child_saga = task.is_some_and(|task| matches!(task.work, Work::SubMachine(_)));
             match if is_child_saga {
@@ -145,6 +154,7 @@ impl Step<'_> {
                 _ => return Ok(u32::try_from(number).unwrap_or(u32::MAX)),
             }
         }
+
         Err(self.cannot_forward("all its states are compensated"))
     }
 }

@@ -73,6 +73,7 @@ impl Step<'_> {
             .saturating_mul(1_u64.checked_shl(tries).unwrap_or(u64::MAX))
             .min(config.recovery_most_ms);
         let due_ms = self.shared.now_ms.saturating_add(pause_ms);
+
         self.saga.recovery = Some(Recovery {
             due_ms,
             tries,
@@ -96,12 +97,14 @@ impl Step<'_> {
         let Some(is_forward) = self.should_recover_forward() else {
             return;
         };
+
         recovery.tries = recovery.tries.saturating_add(1);
         let attempt = if is_forward {
             self.resume_forward(Map::new(), false, child_compensation)
         } else {
             self.compensate(Map::new())
         };
+
         match attempt {
             Ok(Flow::Wait) if !self.saga.is_running => {
                 let rejection = "the saga has no state to resume from".into();
@@ -130,6 +133,7 @@ impl Step<'_> {
             // Without automatic recovery, the saga stops before its next call.
             return Flow::Wait;
         }
+
         let compensates = match self.machine.recover {
             Some(Recover::Forward) => false,
             Some(Recover::Pivot) => !self.is_past_pivot(),
@@ -139,6 +143,7 @@ impl Step<'_> {
         if !compensates || !is_open || self.saga.compensation.is_some() {
             return Flow::Wait;
         }
+
         self.cancel_recovery();
         if self.saga.is_running {
             let message = format!("saga [{}] has timed out", self.saga.id);

@@ -25,6 +25,7 @@ impl Sagas {
             self.notify_parent(key);
             return;
         }
+
         let (status, compensation) = (saga.status, saga.compensation);
         let recovers_ms = self
             .with_step(key, |step| step.schedule_recovery())
@@ -35,12 +36,14 @@ impl Sagas {
             compensation,
             recovers_ms,
         });
+
         let Some(saga) = self.saga(key) else {
             return;
         };
         if recovers_ms.is_some() || !saga.pending.is_empty() {
             return;
         }
+
         let retention_ms = self.shared.config.retention_ms;
         if retention_ms == 0 {
             self.retire_saga(key);
@@ -62,9 +65,11 @@ impl Sagas {
         if stays {
             return;
         }
+
         let Some(saga) = self.remove_saga(key) else {
             return;
         };
+
         let mut children = Vec::new();
         let mut pending = children_of(&saga);
         while let Some(key) = pending.pop() {
@@ -73,6 +78,7 @@ impl Sagas {
                 children.push(*child);
             }
         }
+
         self.shared
             .effects
             .push(Effect::Ended(Ended { saga, children }));
@@ -87,6 +93,7 @@ impl Sagas {
         if self.len() + count > sagas_max {
             return Err(Refused::TooMuch("live sagas", sagas_max));
         }
+
         let mut sagas: Vec<Saga> = std::iter::once(*saga).chain(children).collect();
         for saga in &sagas {
             if self.by_id.contains_key(&saga.id) {
@@ -99,6 +106,7 @@ impl Sagas {
                 return Err(Refused::NotAnEnd(id));
             }
         }
+
         let business_key = sagas[0].business_key.clone();
         let business_key = business_key.map(|key| (Arc::clone(&sagas[0].tenant), key));
         if let Some(key) = business_key
@@ -107,12 +115,15 @@ impl Sagas {
         {
             return Err(Refused::BusinessKeyInUse(key.1.to_string()));
         }
+
+        // The sagas get new slots, so the keys by which they refer to each other are translated.
         let mut keys = BTreeMap::new();
         for saga in &mut sagas {
             let key = self.allocate_slot()?;
             keys.insert(saga.key, key);
             saga.key = key;
         }
+
         let root = sagas[0].key;
         let renamed = |key: SagaKey| keys.get(&key).copied();
         for mut saga in sagas {
@@ -128,9 +139,11 @@ impl Sagas {
             self.by_id.insert(Arc::clone(&saga.id), saga.key);
             self.slots.put(Box::new(saga));
         }
+
         if let Some(key) = business_key {
             self.by_business_key.insert(key, root);
         }
+
         let leaves_ms =
             self.shared.now_ms + self.shared.config.retention_ms.max(RESTORED_RETENTION_MS);
         self.with_step(root, |step| {

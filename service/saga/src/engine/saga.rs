@@ -174,16 +174,19 @@ impl Saga {
         let Some(record) = self.records.get(number as usize) else {
             return String::new();
         };
+
         let count_matching = |origin: &dyn Fn(&Record) -> bool| {
             self.records[..=number as usize]
                 .iter()
                 .filter(|other| origin(other))
                 .count()
         };
+
         if let Some(origin) = record.compensates {
             let count = count_matching(&|other| other.compensates == Some(origin));
             return format!("{}-{count}", self.record_id(origin));
         }
+
         match record.retries {
             Some(_) => {
                 let mut origin = number;

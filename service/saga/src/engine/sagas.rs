@@ -79,12 +79,14 @@ impl Sagas {
         effects: &mut Vec<Effect>,
     ) -> Result<Reply, Refused> {
         self.shared.now_ms = self.shared.now_ms.max(now_ms);
+
         std::mem::swap(&mut self.shared.effects, effects);
         let reply = self.execute_command(command);
         if !self.shared.work.is_empty() {
             self.process_queued_work();
         }
         std::mem::swap(&mut self.shared.effects, effects);
+
         reply
     }
 
@@ -162,12 +164,14 @@ impl Sagas {
             Command::Reload(ended) => self.restore_archived(*ended),
             Command::Forget { saga } => {
                 let key = self.root_saga_key(&saga)?;
+
                 if self
                     .saga(key)
                     .is_some_and(|saga| saga.is_running || saga.waiting() > 0)
                 {
                     return Err(Refused::Running(saga));
                 }
+
                 self.with_step(key, |step| step.cancel_recovery());
                 self.retire_saga(key);
                 Ok(Reply::Done)
@@ -249,12 +253,14 @@ impl Sagas {
         run: impl FnOnce(&mut Step<'_>, operate::ChildCompensation<'_>) -> T,
     ) -> Option<T> {
         let mut saga = self.slots.take(key)?;
+
         let slots = &self.slots;
         let machines = &self.machines;
         let machine = &machines[saga.machine.0 as usize].machine;
         let is_child_past_pivot =
             machine.recover == Some(Recover::Pivot) && children_past_pivot(slots, machines, &saga);
         let child = |record: &Record| slots.get(record.child?)?.compensation;
+
         let mut step = Step {
             saga: &mut saga,
             machine,
@@ -264,6 +270,7 @@ impl Sagas {
             current_state: None,
             ready_branches: Vec::new(),
         };
+
         let result = run(&mut step, &child);
         self.slots.put(saga);
         Some(result)

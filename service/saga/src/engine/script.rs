@@ -31,6 +31,7 @@ impl Step<'_> {
                 bindings.define_if_absent(name);
             }
         }
+
         let result = match script.program.run(&bindings) {
             Ok(Ok(output)) => Ok(output),
             Ok(Err(thrown)) => Err(Exception::business(&thrown.class, thrown.message)),
@@ -39,6 +40,7 @@ impl Step<'_> {
                 error.to_string(),
             )),
         };
+
         let (output, exception) = match result {
             Ok(output) => {
                 let output = Some(output).filter(|value| !value.is_null());
@@ -46,6 +48,7 @@ impl Step<'_> {
             }
             Err(exception) => (None, Some(Box::new(exception))),
         };
+
         let caught = exception
             .as_ref()
             .map(|exception| catch_target(task, exception));
@@ -61,6 +64,7 @@ impl Step<'_> {
             }
             return Flow::Repeat(id);
         }
+
         let saga = &mut *self.saga;
         if let Some(output) = &output
             && let Err(error) =
@@ -68,6 +72,7 @@ impl Step<'_> {
         {
             return self.on_assignment_error(id, &error);
         }
+
         match (exception, caught) {
             (Some(exception), Some(None)) => self.fail(exception),
             (exception, caught) => {

@@ -43,6 +43,7 @@ impl Step<'_> {
         let Some(task) = machine.state(id).task() else {
             return Flow::Wait;
         };
+
         let in_loop = self.loop_member(number);
         let mut exception = result.exception;
         let is_doubtful =
@@ -66,12 +67,14 @@ impl Step<'_> {
             Ok(status) => (status, None),
             Err((status, status_error)) => (status, Some(status_error)),
         };
+
         let record = &mut self.saga.records[number as usize];
         record.status = status;
         record.ended_ms = Some(self.shared.date_ms());
         record.exception = exception.clone();
         record.output = result.output;
         self.saga.run.last = Some(number);
+
         if let Some(status_error) = status_error {
             if let Some(member) = in_loop {
                 return self.leave_loop(member, Some(status_error), None);
@@ -79,6 +82,7 @@ impl Step<'_> {
             self.saga.thrown = true;
             return self.fail(status_error);
         }
+
         let caught = exception
             .as_ref()
             .map(|exception| catch_target(task, exception));
@@ -86,11 +90,13 @@ impl Step<'_> {
             let exception = exception.filter(|_| status != Status::Succeeded);
             return self.leave_loop(member, exception, caught.flatten().flatten());
         }
+
         // Keep a caught exception only for the saga's final status. Seata also lets it turn the
         // next state's success into a failure.
         if status != Status::Succeeded && exception.is_some() {
             self.saga.run.exception.clone_from(&exception);
         }
+
         let saga = &mut *self.saga;
         if let Some(output) = &saga.records[number as usize].output
             && let Err(error) =
@@ -98,6 +104,7 @@ impl Step<'_> {
         {
             return self.on_assignment_error(id, &error);
         }
+
         if let (Some(exception), Some(None)) = (exception.take(), caught) {
             return self.fail(exception);
         }
@@ -149,6 +156,7 @@ impl Step<'_> {
         } else {
             Status::Failed
         };
+
         if !task.status.is_empty() && !is_async {
             let root = Root::Value(output.unwrap_or(&Value::Null));
             for rule in &task.status {
@@ -172,6 +180,7 @@ impl Step<'_> {
                     }
                 }
             }
+
             if exception.is_none() && matches!(status, None | Some(Status::Running)) {
                 let message =
                     "execute finished, but cannot matching status, pls check its status manually";
@@ -179,6 +188,7 @@ impl Step<'_> {
                 return Err((fallback, error.into()));
             }
         }
+
         Ok(match (status, exception) {
             (Some(status), _) if status != Status::Running => status,
             (_, None) => Status::Succeeded,
@@ -209,6 +219,7 @@ pub(super) fn assign_outputs(
         vars.set(name, value);
         return Ok(());
     }
+
     for (name, value) in evaluate_outputs(&task.output, output, saga, sequence)? {
         vars.set(&name, value);
     }

@@ -94,6 +94,7 @@ impl Slots {
                 slot
             }
         };
+
         let generation = self.all[slot as usize].0;
         Some(SagaKey { slot, generation })
     }
@@ -136,9 +137,11 @@ impl Slots {
         if frozen.view.as_ptr() != Arc::as_ptr(&view.0) {
             return None;
         }
+
         let slots = frozen.next..frozen.end.min(frozen.next + count);
         frozen.next = slots.end;
         let changed = &mut frozen.changed;
+
         let kept = slots.map(|slot| {
             changed
                 .remove(&slot)

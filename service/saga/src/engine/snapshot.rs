@@ -94,6 +94,7 @@ impl Sagas {
             digest: defined.machine.digest,
             text: Arc::clone(&defined.machine.text),
         };
+
         Snapshot {
             config: self.shared.config.clone(),
             now_ms: self.shared.now_ms,
@@ -117,6 +118,7 @@ impl Sagas {
         sagas.shared.now_ms = snapshot.now_ms;
         sagas.shared.wall_offset_ms = snapshot.wall_offset_ms;
         sagas.version = snapshot.version;
+
         for (id, definition) in (0_u32..).zip(snapshot.machines) {
             let name = || definition.name.to_string();
             let machine = lang::load_at_version(snapshot.version, None, &definition.text)
@@ -126,6 +128,7 @@ impl Sagas {
             }
             sagas.add_machine(definition.tenant, machine, MachineId(id));
         }
+
         let mut empty_slots = BTreeSet::new();
         for (slot, (generation, saga)) in (0_u32..).zip(&snapshot.slots) {
             if let Some(saga) = saga {
@@ -147,6 +150,7 @@ impl Sagas {
                 empty_slots.insert(slot);
             }
         }
+
         if empty_slots != snapshot.free.iter().copied().collect()
             || empty_slots.len() != snapshot.free.len()
         {
@@ -154,6 +158,7 @@ impl Sagas {
                 "the free list does not match the empty slots",
             ));
         }
+
         sagas.slots = Slots::restore(snapshot.slots, snapshot.free);
         sagas.logs = snapshot.logs;
         Ok(sagas)
@@ -164,6 +169,7 @@ impl Sagas {
         let machine = self.machine(saga.machine).ok_or(RestoreError::Broken(
             "a saga refers to a missing definition",
         ))?;
+
         let is_record = |number: u32| (number as usize) < saga.records.len();
         let records = saga.records.iter().all(|record| {
             usize::from(record.state.0) < machine.states.len()
@@ -172,15 +178,18 @@ impl Sagas {
                     .flatten()
                     .all(is_record)
         });
+
         let pending = saga.pending.iter().all(|pending| is_record(pending.record));
         let undoing = saga.run.undoing.iter().all(|undoing| {
             let done = undoing.done.iter().map(|(_, record)| *record);
             undoing.stack.iter().copied().chain(done).all(is_record)
         });
+
         let members = saga.run.repeats.iter().all(|repeat| {
             usize::from(repeat.state.0) < machine.states.len()
                 && repeat.members.iter().all(|member| is_record(member.record))
         });
+
         let forks = saga.run.forks.iter().all(|forked| {
             machine.states.get(usize::from(forked.fork.0)).is_some()
                 && forked
@@ -188,12 +197,14 @@ impl Sagas {
                     .iter()
                     .all(|state| usize::from(state.0) < machine.states.len())
         });
+
         let run = saga
             .run
             .last
             .into_iter()
             .chain(saga.run.retried)
             .all(is_record);
+
         if records && pending && undoing && members && forks && run {
             Ok(())
         } else {

@@ -22,6 +22,7 @@ impl Sagas {
         let limit = self.shared.config.machines_max;
         let machine = lang::load_at_version(self.version, None, text)
             .map_err(|error| Refused::Machine(Box::new(error)))?;
+
         let existing = self
             .latest
             .get(tenant)
@@ -31,6 +32,7 @@ impl Sagas {
         {
             return Ok(*existing);
         }
+
         let id = match u32::try_from(self.machines.len()) {
             Ok(id) if self.machines.len() < limit => MachineId(id),
             _ => return Err(Refused::TooMuch("saga definitions", limit)),
@@ -64,6 +66,7 @@ impl Sagas {
         let Some(machine) = self.find_machine(tenant, machine) else {
             return Err(Refused::NoSuchMachine(machine.into()));
         };
+
         let tenant = Arc::clone(&self.machines[machine.0 as usize].tenant);
         let business_key: Option<Arc<str>> = business_key
             .filter(|key| !key.trim().is_empty())
@@ -75,6 +78,7 @@ impl Sagas {
         {
             return Err(Refused::BusinessKeyInUse(key.to_string()));
         }
+
         self.check_params_size(params.iter())?;
         let key = self.create_saga(id, machine, tenant, business_key, None, 0, params)?;
         Ok(Reply::Started(key))
@@ -88,6 +92,7 @@ impl Sagas {
         if params.len() > limit {
             return Err(Refused::TooMuch("variables", limit));
         }
+
         let limit = self.shared.config.value_bytes_max;
         let size = params.fold(0_usize, |sum, (key, value)| {
             sum.saturating_add(key.as_ref().len() + 4)
@@ -96,6 +101,7 @@ impl Sagas {
         if size > limit {
             return Err(Refused::TooMuch("size of the parameters in bytes", limit));
         }
+
         Ok(())
     }
 
@@ -114,6 +120,7 @@ impl Sagas {
         mut vars: Vars,
     ) -> Result<SagaKey, Refused> {
         let key = self.allocate_slot()?;
+
         if let Some(business_key) = &business_key {
             vars.set(&"_business_key_".into(), Value::from(&**business_key));
             if parent.is_none() {
@@ -122,6 +129,7 @@ impl Sagas {
             }
         }
         self.by_id.insert(Arc::clone(&id), key);
+
         let now_ms = self.shared.now_ms;
         let deadline_ms = now_ms.saturating_add(self.shared.config.transaction_timeout_ms);
         let saga = Saga {
@@ -151,6 +159,7 @@ impl Sagas {
             run: Run::default(),
             pending: SmallVec::new(),
         };
+
         self.slots.put(Box::new(saga));
         let start = self.machines[machine.0 as usize].machine.start;
         self.with_step(key, |step| {
@@ -160,6 +169,7 @@ impl Sagas {
                 step.shared.arm_timer(step.saga, deadline_ms);
             }
         });
+
         Ok(key)
     }
 

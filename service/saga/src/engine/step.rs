@@ -113,6 +113,7 @@ impl Step<'_> {
                 Flow::Stop => return,
             };
         }
+
         self.saga.run.forks.clear();
         self.ready_branches.clear();
         self.throw(
@@ -132,6 +133,7 @@ impl Step<'_> {
             let exception = self.saga.run.exception.take();
             return self.leave_branch(fork, exception, Some(id));
         }
+
         self.current_state = Some(id);
         match &state.kind {
             StateKind::Task(task) => match &task.repeat {
@@ -165,6 +167,7 @@ impl Step<'_> {
         let state = self.machine.state(id);
         let root = Root::vars(&self.saga.vars);
         let mut chosen = choice.default;
+
         for (expression, target) in &choice.choices {
             match expression.holds(root) {
                 Ok(true) => {
@@ -178,6 +181,7 @@ impl Step<'_> {
                 }
             }
         }
+
         match (state.next, chosen) {
             (Some(next), Some(_)) | (None, Some(next)) => Flow::Next(next),
             (_, None) => {

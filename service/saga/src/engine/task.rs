@@ -30,6 +30,7 @@ impl Step<'_> {
         let Some(task) = state.task() else {
             return self.throw(Code::VariablesAssign, "the state to execute is not a task");
         };
+
         if self.saga.is_timed_out
             && !self.shared.config.recovers
             && self.saga.run.operation == Operation::Start
@@ -41,6 +42,7 @@ impl Step<'_> {
             );
             return self.fail_before_call(id, element, Code::Timeout, message);
         }
+
         // Compensation must not fail because forward states have filled the history.
         let records_max =
             self.shared.config.records_max * if compensates.is_some() { 2 } else { 1 };
@@ -52,6 +54,7 @@ impl Step<'_> {
                 "the saga's history has reached the maximum number of records".into(),
             );
         }
+
         let overrides =
             loop_variable_overrides(self.saga, machine, id, element.as_ref(), compensates);
         let mut sequence = Sequence {
@@ -76,6 +79,7 @@ impl Step<'_> {
                 }
             }
         }
+
         let business_key = sequence.first;
         if size > self.shared.config.value_bytes_max {
             let message = format!(
@@ -84,6 +88,7 @@ impl Step<'_> {
             );
             return self.fail_before_call(id, element, Code::TooLarge, message);
         }
+
         if let Work::Script(script) = &task.work {
             return self.run_script(id, task, script, &input, element);
         }
@@ -91,6 +96,7 @@ impl Step<'_> {
             let name = format!("{}_business_key_", state.name);
             self.saga.vars.set(&name.into(), Value::from(key.as_str()));
         }
+
         let number = self.write_history_record(id, element, compensates, input, business_key);
         if self.saga.records[number as usize].element.is_some() && compensates.is_none() {
             self.join_loop(id, number);
@@ -190,6 +196,7 @@ impl Step<'_> {
             is_detached: false,
             thrown: None,
         });
+
         self.shared.work.push_back(queued);
         Flow::Wait
     }
@@ -213,9 +220,11 @@ pub(super) fn loop_variable_overrides(
             (Arc::clone(&repeat.element), value.clone()),
         ])
     };
+
     if let Some(element) = element {
         return loop_variables(id, element).unwrap_or_default();
     }
+
     let Some(record) = compensates.map(|number| &saga.records[number as usize]) else {
         return Vec::new();
     };
@@ -226,6 +235,7 @@ pub(super) fn loop_variable_overrides(
     else {
         return Vec::new();
     };
+
     if let (Some(task), Some(output)) = (machine.state(record.state).task(), &record.output) {
         overrides
             .extend(evaluate_outputs(&task.output, output, &saga.id, &mut 0).unwrap_or_default());
@@ -244,6 +254,7 @@ pub(super) fn evaluate_outputs(
         next,
         first: None,
     };
+
     templates
         .iter()
         .map(|(name, template)| {

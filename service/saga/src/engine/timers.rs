@@ -68,17 +68,20 @@ impl Timers {
         if armed.take_if(|(armed, _)| *armed == timer).is_none() {
             return;
         }
+
         self.count -= 1;
         let armed = &self.armed;
         let is_active = |timer: &Reverse<Armed>| {
             let slot = timer.0.0.saga.slot as usize;
             armed[slot] == Some(timer.0)
         };
+
         // Compact only when canceled timers outnumber active ones, so the amortized cost is
         // constant.
         if self.heap.len() > 2 * self.count + CANCELED_TIMERS_MAX {
             self.heap.retain(is_active);
         }
+
         while self.heap.peek().is_some_and(|first| !is_active(first)) {
             self.heap.pop();
         }
@@ -156,6 +159,7 @@ impl Sagas {
         let Some(saga) = self.saga_mut(key) else {
             return;
         };
+
         saga.armed_ms = None;
         let calls: Vec<u32> = saga
             .pending
@@ -169,11 +173,13 @@ impl Sagas {
             self.with_step(key, |step| step.on_call_timer(number));
             self.process_queued_work();
         }
+
         self.with_step(key, |step| {
             let flow = step.on_join_timeout();
             step.proceed(flow);
         });
         self.process_queued_work();
+
         self.with_step(key, |step| {
             let saga = &*step.saga;
             if saga.parent.is_none() && !saga.is_timed_out && saga.deadline_ms <= now_ms {
@@ -182,6 +188,7 @@ impl Sagas {
             }
         });
         self.process_queued_work();
+
         self.with_step_and_children(key, true, |step, child| {
             let recovery = step.saga.recovery.as_ref();
             if !step.saga.is_running && recovery.is_some_and(|recovery| recovery.due_ms <= now_ms) {
@@ -189,10 +196,12 @@ impl Sagas {
             }
         });
         self.process_queued_work();
+
         let leaves_ms = self.saga(key).and_then(|saga| saga.leaves_ms);
         if leaves_ms.is_some_and(|leaves_ms| leaves_ms <= now_ms) {
             self.retire_saga(key);
         }
+
         self.with_step(key, |step| {
             if let Some(due_ms) = step.saga.due_ms() {
                 step.shared.arm_timer(step.saga, due_ms);

@@ -54,6 +54,7 @@ pub(super) fn read_number(value: &Value, has_java: bool) -> Option<Num> {
             JavaNumber::Whole(number) => Some(Num::Whole(number)),
         };
     };
+
     let whole = number
         .as_i64()
         .map(i128::from)
@@ -134,6 +135,7 @@ pub(super) fn apply_arithmetic<'a>(
         }
         return Ok(Cow::Owned(text.into()));
     }
+
     let (Some(left_number), Some(right_number)) =
         (read_number(left, has_java), read_number(right, has_java))
     else {
@@ -141,6 +143,7 @@ pub(super) fn apply_arithmetic<'a>(
         let non_numeric = if is_left { left } else { right };
         return Err(EvalError::Type("arithmetic", type_name(non_numeric)));
     };
+
     if let Some(both) = left_number.to_decimal_pair(right_number) {
         let (left_number, right_number) = both?;
         let result = match operator {
@@ -153,6 +156,7 @@ pub(super) fn apply_arithmetic<'a>(
         };
         return Ok(Cow::Owned(result.ok_or(EvalError::TooLarge)?.to_value()));
     }
+
     if let (Num::Whole(left_number), Num::Whole(right_number)) = (left_number, right_number) {
         let result = match operator {
             Operator::Plus => left_number.checked_add(right_number),
@@ -162,6 +166,7 @@ pub(super) fn apply_arithmetic<'a>(
             Operator::Divided => left_number.checked_div(right_number),
             _ => left_number.checked_rem(right_number),
         };
+
         let result = result.ok_or(EvalError::TooLarge)?;
         let is_big = left.is_object() || right.is_object();
         if is_big && i64::try_from(result).is_err() {
@@ -171,6 +176,7 @@ pub(super) fn apply_arithmetic<'a>(
         }
         return integer_value(result);
     }
+
     // Use exact decimal arithmetic for JSON amounts, so that 0.1 + 0.2 is 0.3.
     if has_java
         && let Some((left_number, right_number)) =
@@ -186,6 +192,7 @@ pub(super) fn apply_arithmetic<'a>(
             return float_value(exact.to_f64());
         }
     }
+
     let (left_number, right_number) = (left_number.to_f64(), right_number.to_f64());
     float_value(match operator {
         Operator::Plus => left_number + right_number,
@@ -218,6 +225,7 @@ pub(super) fn convert_number<'a>(value: &Value, to: Method) -> EvalResult<'a> {
         Num::Real(number) => number as i128,
         Num::Decimal(number) => number.truncated(),
     };
+
     match (to, number) {
         (Method::DoubleValue, number) => float_value(number.to_f64()),
         (Method::Signum, Num::Decimal(number)) => integer_value(number.signum().into()),

@@ -30,6 +30,7 @@ impl Parser {
             let (parts, depth) = self.parse_arguments(outer_depth + 1, "]")?;
             return Ok(Some((Node::List(parts), self.check_depth(depth + 1)?)));
         }
+
         if self.take_symbol("#") {
             return if self.take_word("root") {
                 Ok(Some((Node::Root, 1)))
@@ -37,23 +38,28 @@ impl Parser {
                 Err(self.error("in CEL, `#` is valid only in `#root`"))
             };
         }
+
         let Some(Token::Word(word)) = self.peek() else {
             return Ok(None);
         };
         let word = word.clone();
+
         if matches!(word.as_str(), "elContext" | "return") {
             self.take_word(&word);
             return Ok(Some((Node::Root, 1)));
         }
+
         if !matches!(word.as_str(), "size" | "has") {
             return Ok(None);
         }
+
         let start = self.position();
         self.take_word(&word);
         if !self.take_symbol("(") {
             self.rewind_to(start);
             return Ok(None);
         }
+
         let (mut arguments, depth) = self.parse_arguments(outer_depth + 1, ")")?;
         let depth = self.check_depth(depth + 1)?;
         match (word.as_str(), arguments.pop(), arguments.is_empty()) {
@@ -111,6 +117,7 @@ impl<'a> Scope<'a, '_> {
                 .and_then(|value| self.to_condition_result(&value))
         };
         let left = truth(left);
+
         let result = match left {
             Ok(left) if left == deciding => deciding,
             left => match (left, truth(right)) {
@@ -119,6 +126,7 @@ impl<'a> Scope<'a, '_> {
                 (Ok(_), Ok(right)) => right,
             },
         };
+
         Ok(Cow::Owned(result.into()))
     }
 }

@@ -175,6 +175,7 @@ impl<'a> Scope<'a, '_> {
         safe: bool,
     ) -> EvalResult<'a> {
         let target = self.eval(target)?;
+
         if target.is_null() {
             return if safe {
                 Ok(Cow::Borrowed(NULL))
@@ -182,17 +183,20 @@ impl<'a> Scope<'a, '_> {
                 Err(EvalError::OfNull("a method call"))
             };
         }
+
         if let (NameResolution::Members, Method::Size, Value::String(text)) =
             (self.names, method, &*target)
         {
             self.charge_steps(traversal_cost(&target))?;
             return Ok(Cow::Owned(text.chars().count().into()));
         }
+
         let arguments: Result<SmallVec<[_; 1]>, _> = arguments
             .iter()
             .map(|argument| self.eval(argument))
             .collect();
         let arguments = arguments?;
+
         self.charge_steps(match method {
             Method::Contains | Method::Equals | Method::ToString | Method::CompareTo => {
                 traversal_cost(&target)
@@ -200,11 +204,13 @@ impl<'a> Scope<'a, '_> {
             _ if self.has_java => java::lookup_cost(&target),
             _ => 1,
         })?;
+
         if self.has_java
             && let Some(result) = java::call_java_method(&target, method, &arguments)
         {
             return result;
         }
+
         let argument = arguments.first().map_or(NULL, |argument| &**argument);
         call_json_method(target, method, argument, self.has_java)
     }
@@ -266,6 +272,7 @@ impl<'a> Scope<'a, '_> {
                 for (_, value) in vars.iter() {
                     self.charge_steps(traversal_cost(value))?;
                 }
+
                 let mut map = vars.to_map();
                 map.extend(
                     over.iter()
@@ -317,6 +324,7 @@ impl<'a> Scope<'a, '_> {
             Root::Value(value @ Value::Object(_)) => !self.has_java || java::is_plain_map(value),
             Root::Value(_) => false,
         };
+
         if self.is_root(target) && is_map {
             // Look up the entry directly, without building an object of all variables.
             let found = match index {
@@ -334,11 +342,13 @@ impl<'a> Scope<'a, '_> {
             }
             return Ok(Cow::Borrowed(found.unwrap_or(NULL)));
         }
+
         let target = self.eval(target)?;
         if self.has_java {
             if target.is_null() {
                 return Err(EvalError::OfNull("an index"));
             }
+
             let name;
             let index = match index {
                 Node::Name(key)
@@ -349,6 +359,7 @@ impl<'a> Scope<'a, '_> {
                 }
                 index => self.eval(index)?,
             };
+
             if let (Value::Object(map), Value::String(key), NameResolution::Members) =
                 (&*target, &*index, self.names)
                 && !map.contains_key(key)
@@ -356,9 +367,11 @@ impl<'a> Scope<'a, '_> {
             {
                 return Err(EvalError::NoEntry);
             }
+
             self.charge_steps(java::lookup_cost(&target))?;
             return java::index_value(target, &index);
         }
+
         if let (Value::Object(_), Node::Name(key), NameResolution::Properties) =
             (&*target, index, self.names)
         {
@@ -367,6 +380,7 @@ impl<'a> Scope<'a, '_> {
         if target.is_null() {
             return Err(EvalError::OfNull("an index"));
         }
+
         let index = self.eval(index)?;
         match (&*target, &*index) {
             (Value::Object(map), Value::String(key))
@@ -413,9 +427,11 @@ impl<'a> Scope<'a, '_> {
                 Ok(projected.clone())
             })
         };
+
         let entry = |key: &Value, value: &Value| {
             projected(&serde_json::json!({"key": key, "value": value}))
         };
+
         let projected: Result<Vec<Value>, EvalError> = match target {
             Value::Null => return Err(EvalError::OfNull("a projection")),
             Value::Array(list) => list.iter().map(projected).collect(),
@@ -452,18 +468,21 @@ impl<'a> Scope<'a, '_> {
                     ));
                 }
             };
+
             let selected = match which {
                 SelectionKind::First => (!kept.is_empty()).then(|| kept.swap_remove(0)),
                 _ => kept.pop(),
             };
             return Ok(Cow::Owned(selected.unwrap_or_default()));
         }
+
         let keep = |value: &Value| {
             self.eval_with_this(value, predicate, |kept| match kept {
                 Value::Bool(keep) => Ok(*keep),
                 other => Err(EvalError::Type("a selection", type_name(other))),
             })
         };
+
         match target {
             Value::Array(list) => {
                 let mut kept = Vec::new();
@@ -507,6 +526,7 @@ impl<'a> Scope<'a, '_> {
         {
             return self.eval_cel_logic(operator, left, right);
         }
+
         let left = self.eval(left)?;
         match operator {
             Operator::Or if to_boolean(&left)? => return Ok(Cow::Owned(true.into())),
@@ -516,12 +536,14 @@ impl<'a> Scope<'a, '_> {
             }
             _ => {}
         }
+
         let right = self.eval(right)?;
         // Comparison and concatenation traverse the whole value, so charge for its size.
         self.charge_steps(traversal_cost(&left).saturating_add(traversal_cost(&right)))?;
         if self.names == NameResolution::Members {
             cel::check_operand_types(operator, &left, &right)?;
         }
+
         let result = match operator {
             Operator::Equal => values_equal(&left, &right, self.has_java),
             Operator::Unequal => !values_equal(&left, &right, self.has_java),
@@ -614,6 +636,7 @@ fn call_json_method<'a>(
         }
         (_, other, _) => return Err(EvalError::Type("this method", type_name(other))),
     };
+
     Ok(Cow::Owned(result))
 }
 

@@ -96,9 +96,11 @@ pub(super) fn to_java_string(value: &Value) -> Option<Cow<'_, str>> {
     if let Value::String(text) = value {
         return Some(Cow::Borrowed(text));
     }
+
     if let Some(name) = enum_constant_name(value) {
         return Some(Cow::Borrowed(name));
     }
+
     match split_tag(value)? {
         ("map" | "bytes" | "cycle", _) => None,
         ("date", inner) => Some(Cow::Owned(format_instant(inner.as_i64()?))),
@@ -132,6 +134,7 @@ pub(super) fn compare_tagged(left: &Value, right: &Value) -> Option<std::cmp::Or
     if let (Some(left), Some(right)) = (date_ms(left), date_ms(right)) {
         return Some(left.cmp(&right));
     }
+
     match (split_tag(left)?, split_tag(right)?) {
         ((left_tag, Value::String(left)), (right_tag, Value::String(right)))
             if left_tag == right_tag
@@ -150,11 +153,13 @@ pub(super) fn read_property<'a>(target: Cow<'a, Value>, name: &str) -> EvalResul
     if target.is_null() {
         return Err(EvalError::OfNull("a property access"));
     }
+
     if let Some(ms) = date_ms(&target)
         && name == "time"
     {
         return Ok(Cow::Owned(ms.into()));
     }
+
     let missing = || EvalError::NoProperty(name.into());
     if tagged_map_entries(&target).is_some() {
         let key = Value::from(name);
@@ -168,6 +173,7 @@ pub(super) fn read_property<'a>(target: Cow<'a, Value>, name: &str) -> EvalResul
             Err(missing())
         };
     }
+
     let size = match &*target {
         Value::Array(list) => Some(list.len()),
         _ => None,
@@ -177,10 +183,12 @@ pub(super) fn read_property<'a>(target: Cow<'a, Value>, name: &str) -> EvalResul
         (Some(size), "length") => return Ok(Cow::Owned(size.into())),
         _ => {}
     }
+
     let has_field = |name: &str| matches!(&*target, Value::Object(map) if map.contains_key(name));
     if has_field(name) && split_tag(&target).is_none() {
         return Ok(take_part(target, |target| target.get(name)));
     }
+
     // The field behind `isPaid()` may itself be named `isPaid`.
     let mut letters = name.chars();
     let first = letters.next().map(|first| first.to_ascii_uppercase());
@@ -208,6 +216,7 @@ pub(super) fn index_value<'a>(target: Cow<'a, Value>, index: &Value) -> EvalResu
             find_map_entry(tagged_map_entries(target)?, index)
         }));
     }
+
     match (&*target, index) {
         (Value::Null, _) => Err(EvalError::OfNull("an index")),
         (Value::Object(_), Value::String(name)) if is_object(&target) => {
@@ -240,6 +249,7 @@ pub(super) fn call_java_method<'a>(
     let argument = arguments.first().unwrap_or(&null);
     let return_value = |value: Value| Some(Ok(Cow::Owned(value)));
     let type_error = || Some(Err(EvalError::Type("this method", type_name(target))));
+
     if let Some(pairs) = tagged_map_entries(target) {
         return match method {
             Method::Size => return_value(pairs.len().into()),
@@ -250,6 +260,7 @@ pub(super) fn call_java_method<'a>(
             _ => type_error(),
         };
     }
+
     let compared = |holds: fn(std::cmp::Ordering) -> bool| {
         if argument.is_null() {
             return Some(Err(EvalError::OfNull("a comparison")));
@@ -259,6 +270,7 @@ pub(super) fn call_java_method<'a>(
                 .map(|ordering| Cow::Owned(holds(ordering).into())),
         )
     };
+
     match method {
         Method::CompareTo if argument.is_null() => Some(Err(EvalError::OfNull("a comparison"))),
         Method::CompareTo => Some(
@@ -331,6 +343,7 @@ fn call_string_method<'a>(
                     .filter(|position| *position <= units.len());
                 fits.ok_or(EvalError::Beyond(position, units.len()))
             };
+
             let from = checked_index(from)?;
             let to = arguments
                 .get(1)
@@ -362,16 +375,19 @@ impl Decimal {
             Some((number, exponent)) => (number, exponent.parse::<i32>().ok()?),
             None => (text, 0),
         };
+
         let (whole, part) = number.split_once('.').unwrap_or((number, ""));
         let has_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
         if !has_digits(part) || whole.len() + part.len() > 200 {
             return None;
         }
+
         let digits: i128 = format!("{whole}{part}").parse().ok()?;
         let scale = i32::try_from(part.len()).ok()?.checked_sub(exponent)?;
         if digits == 0 && scale < 0 {
             return Some(Self { digits, scale: 0 });
         }
+
         match u32::try_from(scale) {
             Ok(scale) => (scale <= SCALE_MAX).then_some(Self { digits, scale }),
             Err(_) => {
@@ -456,12 +472,14 @@ impl Decimal {
         let left = left.checked_mul(10_i128.checked_pow(scale)?)?;
         let by = by.digits_at_scale(scale)?;
         let (quotient, rest) = (left.checked_div(by)?, left.checked_rem(by)?);
+
         let twice = rest.unsigned_abs().checked_mul(2)?;
         let is_up = match twice.cmp(&by.unsigned_abs()) {
             std::cmp::Ordering::Less => false,
             std::cmp::Ordering::Equal => quotient % 2 != 0,
             std::cmp::Ordering::Greater => true,
         };
+
         let sign = if (left < 0) == (by < 0) { 1 } else { -1 };
         let digits = quotient + if is_up { sign } else { 0 };
         Some(Self { digits, scale })
@@ -502,6 +520,7 @@ mod tests {
     #[test]
     fn decimal_arithmetic_is_exact() {
         let decimal = |text: &str| Decimal::parse(text).unwrap();
+
         for (text, expected) in [
             ("199.90", "199.90"),
             ("-0.05", "-0.05"),
@@ -511,6 +530,7 @@ mod tests {
         ] {
             assert_eq!(decimal(text).to_string(), expected);
         }
+
         assert_eq!(decimal("0.10").plus(decimal("0.2")), Some(decimal("0.30")));
         assert_eq!(
             decimal("10.00").divided(decimal("3")),
@@ -524,12 +544,14 @@ mod tests {
             decimal("1.00").compare(decimal("1")),
             Some(std::cmp::Ordering::Equal)
         );
+
         for text in ["", "1.", "x", "1e99999999", "1.-5", "--1"] {
             assert!(
                 Decimal::parse(text).is_none_or(|parsed| text == "1." && parsed == decimal("1")),
                 "{text}"
             );
         }
+
         assert_eq!(
             format_instant(1_600_000_000_123),
             "2020-09-13T12:26:40.123Z"

@@ -51,6 +51,7 @@ pub(super) fn tokenize(text: &str, is_cel: bool) -> Result<Vec<(usize, Token)>, 
         );
         return Err(ParseError::new(0, message));
     }
+
     let mut tokens = Vec::new();
     let mut offset = 0;
     while let Some(first) = text[offset..].chars().next() {
@@ -82,9 +83,11 @@ pub(super) fn tokenize(text: &str, is_cel: bool) -> Result<Vec<(usize, Token)>, 
                 format!("unexpected `{first}`{hint}"),
             ));
         };
+
         tokens.push((offset, token));
         offset += length;
     }
+
     Ok(tokens)
 }
 
@@ -94,12 +97,14 @@ fn read_number(rest: &str, is_cel: bool) -> Result<(Token, usize), &'static str>
             .find(|c: char| !c.is_ascii_digit())
             .map_or(rest.len(), |end| from + end)
     };
+
     let mut end = digits(0);
     let mut is_real = false;
     if rest[end..].starts_with('.') && rest[end + 1..].starts_with(|c: char| c.is_ascii_digit()) {
         is_real = true;
         end = digits(end + 1);
     }
+
     if rest[end..].starts_with(['e', 'E']) {
         let sign = usize::from(rest[end + 1..].starts_with(['+', '-']));
         if rest[end + 1 + sign..].starts_with(|c: char| c.is_ascii_digit()) {
@@ -107,6 +112,7 @@ fn read_number(rest: &str, is_cel: bool) -> Result<(Token, usize), &'static str>
             end = digits(end + 1 + sign);
         }
     }
+
     let text = &rest[..end];
     let token = if is_real {
         let number: f64 = text.parse().map_err(|_| "invalid number")?;
@@ -117,6 +123,7 @@ fn read_number(rest: &str, is_cel: bool) -> Result<(Token, usize), &'static str>
     } else {
         Token::Whole(text.parse().map_err(|_| "the number is too large")?)
     };
+
     // Java's suffixes: `L` marks an integer, and `F` or `D` a floating-point number.
     match (rest[end..].chars().next(), token) {
         // CEL has only the suffix `u`, for unsigned integers.
@@ -145,6 +152,7 @@ fn read_quoted_string(rest: &str, quote: char) -> Option<(Token, usize)> {
             }
             return Some((Token::Text(text), offset + 1));
         }
+
         match (c, chars.peek()) {
             ('\\', Some((_, next))) if *next == quote || *next == '\\' => {
                 text.push(*next);
@@ -153,6 +161,7 @@ fn read_quoted_string(rest: &str, quote: char) -> Option<(Token, usize)> {
             _ => text.push(c),
         }
     }
+
     None
 }
 
@@ -184,5 +193,6 @@ fn read_cel_string(rest: &str, quote: char) -> Result<(Token, usize), &'static s
             c => text.push(c),
         }
     }
+
     Err("unterminated string")
 }

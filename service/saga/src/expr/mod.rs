@@ -115,6 +115,7 @@ impl Expr {
             Some((kind, _)) => return Err(ParseError::unsupported_kind(kind)),
             None => text,
         };
+
         let dialect = language.dialect;
         let node = parse::parse_expression(body, language)?;
         let variable = match &node {
@@ -129,6 +130,7 @@ impl Expr {
             }
             _ => None,
         };
+
         Ok(Self {
             language,
             node,

@@ -137,6 +137,7 @@ impl Method {
             "endsWith" => (Self::EndsWith, 1),
             _ => return None,
         };
+
         (expected == arguments).then_some(method)
     }
 

@@ -122,14 +122,17 @@ impl Parser {
     pub fn parse_conditional(&mut self, outer_depth: usize) -> Result<NodeWithDepth, ParseError> {
         self.check_depth(outer_depth)?;
         let (condition, depth) = self.parse_binary(outer_depth + 1, 0)?;
+
         if self.has_java && self.mode != Mode::Cel && self.take_symbol("?:") {
             let (otherwise, depth_otherwise) = self.parse_conditional(outer_depth + 1)?;
             let depth = self.check_depth(depth.max(depth_otherwise) + 1)?;
             return Ok((Node::Elvis(Box::new([condition, otherwise])), depth));
         }
+
         if !self.take_symbol("?") {
             return Ok((condition, depth));
         }
+
         let (then, depth_then) = self.parse_conditional(outer_depth + 1)?;
         self.expect(":")?;
         let (otherwise, depth_otherwise) = self.parse_conditional(outer_depth + 1)?;
@@ -145,12 +148,14 @@ impl Parser {
         let Some(operators) = PRECEDENCE_LEVELS.get(level) else {
             return self.parse_unary(outer_depth);
         };
+
         let (mut left, mut depth) = self.parse_binary(outer_depth, level + 1)?;
         while let Some(operator) = self.take_operator(operators)? {
             let (right, depth_right) = self.parse_binary(outer_depth + 1, level + 1)?;
             depth = self.check_depth(depth.max(depth_right) + 1)?;
             left = Node::Binary(operator, Box::new(left), Box::new(right));
         }
+
         let is_relation =
             operators.len() == RELATION_COUNT && matches!(self.peek(), Some(Token::Word(_)));
         if is_relation && self.has_java && self.mode == Mode::Spring {
@@ -165,6 +170,7 @@ impl Parser {
         if self.take_word("matches") {
             return Ok((self.parse_matches(left)?, self.check_depth(depth + 1)?));
         }
+
         for (word, hint) in [
             ("between", "write `x >= 1 and x <= 5`"),
             (
@@ -185,6 +191,7 @@ impl Parser {
         let Some(Token::Text(pattern)) = self.peek() else {
             return Err(self.error("`matches` requires a quoted pattern"));
         };
+
         // Anchor the pattern, because Java's `Matcher.matches` matches the whole string.
         let pattern = RegexBuilder::new(&format!("^(?:{pattern})$"))
             .size_limit(PATTERN_BYTES_MAX)
@@ -195,6 +202,7 @@ impl Parser {
                      are not supported): {message}"
                 ))
             })?;
+
         self.next += 1;
         Ok(Node::Matches {
             of: Box::new(operand),
@@ -218,14 +226,17 @@ impl Parser {
             }
             _ => None,
         };
+
         let Some((.., operator)) = found else {
             return Ok(None);
         };
+
         if self.mode == Mode::Groovy && *operator == Operator::Divided {
             return Err(self.error(
                 "division is not supported in Groovy scripts, where it produces a BigDecimal",
             ));
         }
+
         self.next += 1;
         Ok(Some(*operator))
     }
@@ -236,14 +247,17 @@ impl Parser {
             || self.mode == Mode::Spring
                 && matches!(self.peek(), Some(Token::Word(word)) if word.eq_ignore_ascii_case("not"))
                 && self.skip_token();
+
         if is_negated {
             let (node, depth) = self.parse_unary(outer_depth + 1)?;
             return Ok((Node::Not(Box::new(node)), self.check_depth(depth + 1)?));
         }
+
         if self.take_symbol("-") {
             let (node, depth) = self.parse_unary(outer_depth + 1)?;
             return Ok((Node::Minus(Box::new(node)), self.check_depth(depth + 1)?));
         }
+
         if self.mode != Mode::Cel && self.take_symbol("+") {
             return self.parse_unary(outer_depth + 1);
         }
@@ -262,6 +276,7 @@ impl Parser {
         } else {
             self.parse_primary(outer_depth)?
         };
+
         loop {
             let boxed = |node| Box::new(node);
             let inner_depth;
@@ -299,6 +314,7 @@ impl Parser {
                 if self.mode == Mode::Spring && self.take_symbol("[") {
                     return Err(self.error("`.[` is not valid here: write `[`"));
                 }
+
                 let name = self.expect_word()?;
                 if self.take_symbol("(") {
                     let arguments;
@@ -331,6 +347,7 @@ impl Parser {
             } else {
                 return Ok((node, depth));
             }
+
             depth = self.check_depth(depth.max(inner_depth) + 1)?;
         }
     }
@@ -352,6 +369,7 @@ impl Parser {
             _ => Method::lookup(name, arguments)
                 .or_else(|| Method::lookup_extended(name, arguments).filter(|_| self.has_java)),
         };
+
         method.ok_or_else(|| {
             let hint = match (arguments, name) {
                 (0, "getClass") => String::new(),
@@ -386,11 +404,13 @@ impl Parser {
         if !self.has_java || self.mode == Mode::Cel || arguments > 0 || is_known {
             return None;
         }
+
         let rest = name
             .strip_prefix("get")
             .or_else(|| name.strip_prefix("is"))?;
         let mut letters = rest.chars();
         let first = letters.next().filter(|first| first.is_uppercase())?;
+
         // As in `Introspector.decapitalize`, `getURL` reads `URL`.
         if letters.clone().next().is_some_and(char::is_uppercase) {
             return Some(rest.to_owned());
@@ -405,9 +425,11 @@ impl Parser {
     ) -> Result<(Vec<Node>, usize), ParseError> {
         let mut arguments = Vec::new();
         let mut deepest = 0;
+
         if self.take_symbol(end) {
             return Ok((arguments, deepest));
         }
+
         loop {
             let (argument, depth) = self.parse_conditional(outer_depth)?;
             arguments.push(argument);
@@ -425,15 +447,18 @@ impl Parser {
             self.expect(")")?;
             return Ok(inner);
         }
+
         if self.mode == Mode::Cel
             && let Some(found) = self.parse_cel_primary(outer_depth)?
         {
             return Ok(found);
         }
+
         if self.has_java && self.mode == Mode::Spring && self.take_symbol("{") {
             let (parts, depth) = self.parse_arguments(outer_depth + 1, "}")?;
             return Ok((Node::List(parts), self.check_depth(depth + 1)?));
         }
+
         if self.mode == Mode::Spring && self.take_symbol("#") {
             let node = match self.expect_word()?.as_str() {
                 "root" => Node::Root,
@@ -443,9 +468,11 @@ impl Parser {
             };
             return Ok((node, 1));
         }
+
         if self.mode == Mode::Spring && self.peek() == Some(&Token::Symbol("[")) {
             return Ok((Node::This, 1));
         }
+
         let node = match self.peek() {
             Some(Token::Text(text)) => Node::Literal(text.as_str().into()),
             Some(Token::Whole(number)) => Node::Literal((*number).into()),
@@ -468,6 +495,7 @@ impl Parser {
             }
             None => return Err(self.error("unexpected end of the expression")),
         };
+
         self.next += 1;
         if matches!(
             (&node, self.peek()),

@@ -85,6 +85,7 @@ impl Program {
             has_java: self.has_java,
             steps: &steps,
         };
+
         Ok(match run_block(&self.statements, scope)? {
             BlockResult::On(value) | BlockResult::Returned(value) => Ok(value),
             BlockResult::Thrown(thrown) => Err(thrown),
@@ -98,6 +99,7 @@ fn parse_statement(parser: &mut Parser, depth: usize) -> Result<Statement, Parse
             "the script is nested more than {DEPTH_MAX} levels deep"
         )));
     }
+
     if parser.take_word("if") {
         parser.expect("(")?;
         let condition = parser.parse_conditional(0)?.0;
@@ -111,6 +113,7 @@ fn parse_statement(parser: &mut Parser, depth: usize) -> Result<Statement, Parse
         };
         return Ok(Statement::If(condition, then, otherwise));
     }
+
     if parser.take_word("throw") {
         if !parser.take_word("new") {
             return Err(parser.error("expected `new` after `throw`"));
@@ -119,17 +122,20 @@ fn parse_statement(parser: &mut Parser, depth: usize) -> Result<Statement, Parse
         while parser.take_symbol(".") {
             class = class + "." + &parser.expect_word()?;
         }
+
         parser.expect("(")?;
         let message = match parser.peek() {
             Some(Token::Symbol(")")) => None,
             _ => Some(parser.parse_conditional(0)?.0),
         };
         parser.expect(")")?;
+
         if !class.contains('.') {
             class.insert_str(0, "java.lang.");
         }
         return Ok(Statement::Throw(class, message));
     }
+
     if parser.take_word("return") {
         let has_no_value = matches!(parser.peek(), None | Some(Token::Symbol(";" | "}")));
         let value = if has_no_value {
@@ -139,6 +145,7 @@ fn parse_statement(parser: &mut Parser, depth: usize) -> Result<Statement, Parse
         };
         return Ok(Statement::Return(value));
     }
+
     if let Some(Token::Word(word)) = parser.peek()
         && matches!(
             word.as_str(),
@@ -157,6 +164,7 @@ fn parse_statement(parser: &mut Parser, depth: usize) -> Result<Statement, Parse
         let message = format!("`{word}` is not supported in scripts");
         return Err(parser.error(message));
     }
+
     Ok(Statement::Value(parser.parse_conditional(0)?.0))
 }
 
@@ -208,6 +216,7 @@ fn run_block<'a>(
             }
         }
     }
+
     Ok(BlockResult::On(last))
 }
 

@@ -58,6 +58,7 @@ impl Parts {
             };
             has_null |= value.is_null();
         }
+
         if has_null {
             map.retain(|_, value| !value.is_null());
         }
@@ -138,6 +139,7 @@ impl Template {
             });
             return Self::Literal(Value::Object(map.collect()));
         }
+
         let names = parts.iter().map(|(name, _)| name.clone());
         let blank: Map<_, _> = names.map(|name| (name, Value::Null)).collect();
         debug_assert_eq!(blank.len(), parts.len());
@@ -193,6 +195,7 @@ impl Template {
         if let Some(found) = self.variable_value(root) {
             return Ok(found.cloned().unwrap_or_default());
         }
+
         Ok(Arc::new(match self {
             Self::Map(parts) => Value::Object(parts.eval(root, sequence)?),
             other => other.eval(root, sequence)?,
@@ -257,6 +260,7 @@ pub(super) fn split_type_prefix(text: &str) -> Result<Option<(&str, &str)>, Pars
         );
         return Err(ParseError::new(0, message));
     }
+
     let Some(rest) = text.strip_prefix('$') else {
         return Ok(None);
     };
@@ -266,10 +270,12 @@ pub(super) fn split_type_prefix(text: &str) -> Result<Option<(&str, &str)>, Pars
             "expected `.` or `{` after the expression type",
         ));
     };
+
     let (kind, body) = (&rest[..end], &rest[end + 1..]);
     if rest[end..].starts_with('.') {
         return Ok(Some((kind, body)));
     }
+
     let close = body
         .find('}')
         .ok_or_else(|| ParseError::new(text.len(), "expected `}`"))?;

@@ -155,14 +155,17 @@ mod tests {
     fn variables_serialize_as_one_object_without_nulls() {
         let read = |text: &str| serde_json::from_str::<Holder>(text).unwrap();
         let parsed = read(r#"{"b": 1, "n": null, "a": {"n": null}, "b": 2}"#);
+
         let variables = [("b", 1.into()), ("n", Value::Null), ("b", 2.into())];
         let mut expected: Vars = variables
             .map(|(name, value)| (name.into(), Arc::new(value)))
             .into_iter()
             .collect();
         assert_eq!(expected.len(), 1);
+
         expected.set(&"a".into(), serde_json::json!({"n": null}));
         assert_eq!(parsed, Holder(expected));
+
         let text = serde_json::to_string(&parsed).unwrap();
         assert_eq!(text, r#"{"b":2,"a":{"n":null}}"#);
         assert_eq!(read(&text), parsed);

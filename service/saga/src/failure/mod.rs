@@ -133,6 +133,7 @@ impl Failure {
         message: String,
     ) -> Exception {
         let exception = self.exception(binding, message);
+
         let is_at_risk = task.is_for_update
             && self.effect() == Effect::Unknown
             && is_mapped_to_failed(task, &exception);
@@ -145,6 +146,7 @@ impl Failure {
             ancestors: Vec::new(),
             ..exception.clone()
         };
+
         if is_mapped_to_failed(task, &former) {
             exception
         } else {

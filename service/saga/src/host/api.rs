@@ -131,6 +131,7 @@ fn details_response(saga: SagaView) -> Json<SagaDetails> {
             code: exception.code.map(|code| format!("{code:?}")),
         }),
     };
+
     Json(SagaDetails {
         trace: trace_id(&saga),
         summary: to_api_saga(saga.summary),
@@ -156,6 +157,7 @@ fn parse_start_request(hosts: &Hosts, call: &ApiRequest) -> Result<StartSaga, Ap
     let media_type = content_type.and_then(|value| value.split(';').next());
     let media_type = media_type.unwrap_or_default().trim().to_ascii_lowercase();
     let subtype = media_type.strip_prefix("application/");
+
     if !subtype.is_some_and(|subtype| subtype == "json" || subtype.ends_with("+json")) {
         let message = "the request needs `Content-Type: application/json`";
         return Err(ApiError::with_status(
@@ -163,6 +165,7 @@ fn parse_start_request(hosts: &Hosts, call: &ApiRequest) -> Result<StartSaga, Ap
             message,
         ));
     }
+
     parse_with_variables(hosts, &call.body).map_err(|error| {
         if error.is_data() {
             ApiError::with_status(StatusCode::UNPROCESSABLE_ENTITY, error)
@@ -178,9 +181,11 @@ async fn start_saga(hosts: Hosts, call: ApiRequest) -> Reply<SagaDetails> {
     if let Some(trace) = trace.and_then(|trace| trace.to_str().ok()) {
         request.params.insert(TRACE.to_owned(), trace.into());
     }
+
     if request.id.is_empty() {
         return Err(ApiError::invalid("the saga ID must not be empty"));
     }
+
     let timeout = Duration::from_millis(request.wait_ms.min(WAIT_MS_MAX));
     let start = Start {
         id: request.id,
@@ -202,6 +207,7 @@ struct SagaFilter {
 impl SagaFilter {
     fn matches(&self, saga: &Saga, sagas: &Sagas) -> bool {
         let matches_text = |text: &str| self.query.matches(text);
+
         (!self.criteria.stuck || is_stuck(saga))
             && (!self.criteria.running || saga.is_running)
             && self.period.includes(saga.started_ms)
@@ -223,6 +229,7 @@ impl SagaFilter {
 
     fn live_page(&self, hosts: &Hosts) -> Page<Summary> {
         let (mut items, mut matched, limit) = (Vec::new(), 0, self.query.scan_limit());
+
         for host in hosts.iter() {
             host.shared().scan(|saga, sagas| {
                 if matched == limit {
@@ -237,6 +244,7 @@ impl SagaFilter {
                 ControlFlow::Continue(())
             });
         }
+
         Page {
             items,
             more: matched > self.query.end(),
@@ -249,6 +257,7 @@ impl SagaFilter {
         let matches = move |saga: &Saga, sagas: &Sagas| filter.matches(saga, sagas);
         let (summaries, is_truncated) = hosts.ended(self.query.end().max(1), matches).await?;
         let mut page = self.query.page_of_prefix(summaries, is_truncated);
+
         if self.query.count && page.total.is_none() {
             let mut total = 0;
             for host in hosts.iter() {
@@ -263,6 +272,7 @@ impl SagaFilter {
             }
             page.total = Some(total);
         }
+
         Ok(page)
     }
 }
@@ -275,11 +285,13 @@ async fn list_sagas(hosts: Hosts, call: ApiRequest) -> Reply<SagaList> {
             .list_query()?
             .with_limit_bounds(DEFAULT_LIMIT, usize::MAX),
     };
+
     let page = if filter.criteria.ended {
         Arc::new(filter).archived_page(&hosts).await?
     } else {
         filter.live_page(&hosts)
     };
+
     Ok(Json(SagaList {
         sagas: page.items.into_iter().map(to_api_saga).collect(),
         more: page.more,
@@ -320,11 +332,13 @@ async fn operate_on_saga(hosts: Hosts, call: ApiRequest) -> Reply<SagaId> {
     } else {
         parse_with_variables(&hosts, &call.body).map_err(ApiError::invalid)?
     };
+
     tracing::info!(
         saga = id,
         operation,
         "an operator requested an operation on a saga"
     );
+
     let host = hosts.host_holding(&id).await?;
     match operation {
         "forward" => host.forward(id.clone(), params, false).await?,
@@ -337,5 +351,6 @@ async fn operate_on_saga(hosts: Hosts, call: ApiRequest) -> Reply<SagaId> {
             return Err(ApiError::not_found(message));
         }
     }
+
     Ok(Json(SagaId { id }))
 }

@@ -98,11 +98,13 @@ pub(super) async fn get_machine(hosts: Hosts, call: ApiRequest) -> Reply<SagaDef
         .next()
         .map(|host| host.shared().lock().versions(&tenant, name));
     let versions = first.unwrap_or_default();
+
     let number = number.unwrap_or(versions.len());
     let machine = number
         .checked_sub(1)
         .and_then(|index| versions.get(index))
         .ok_or_else(|| ApiError::missing("machine", name))?;
+
     Ok(Json(SagaDefinition {
         summary: to_api_machine(&tenant, machine),
         text: machine.text.to_string(),
@@ -123,6 +125,7 @@ pub(super) async fn check_definition(hosts: Hosts, call: ApiRequest) -> Reply<Sa
             false,
             &hosts.checks.superclasses,
         );
+
         let findings = findings.into_iter().map(|finding| SagaFinding {
             severity: if finding.severity == Severity::Error {
                 "error"
@@ -136,11 +139,13 @@ pub(super) async fn check_definition(hosts: Hosts, call: ApiRequest) -> Reply<Sa
             message: finding.message,
             path: finding.path,
         });
+
         Ok(Json(SagaCheck {
             findings: findings.collect(),
             drawing: load(text).ok().map(|machine| layout_drawing(&machine)),
         }))
     };
+
     tokio::task::spawn_blocking(check)
         .await
         .map_err(ApiError::internal)?

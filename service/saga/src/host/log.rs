@@ -100,12 +100,14 @@ impl Shared {
             let Some(mut chunk) = sagas.in_slots(first..first + SCAN_CHUNK) else {
                 return;
             };
+
             let next = first + SCAN_CHUNK;
             if chunk.try_for_each(|saga| visit(saga, &sagas)).is_break()
                 || sagas.in_slots(next..next + 1).is_none()
             {
                 return;
             }
+
             drop(chunk);
             drop(sagas);
             // The mutex is not fair. Without a pause the log's thread would not get it.
@@ -167,6 +169,7 @@ impl Serialize for FrozenSagas {
             let next = next.ok_or_else(|| {
                 S::Error::custom("the saga snapshot was superseded while it was being written")
             })?;
+
             if next.is_empty() {
                 return slots.end();
             }
@@ -218,8 +221,10 @@ impl Service for Sagas {
         self.in_version(context.version.min(VERSION));
         self.in_leadership(context.epoch);
         self.set_wall_offset(context.date_offset_ms());
+
         let mut effects = Vec::new();
         let reply = self.apply(context.now.0 / 1_000, command, &mut effects);
+
         for effect in effects {
             match effect {
                 Effect::Call(call) => output.effect(call),
@@ -239,6 +244,7 @@ impl Service for Sagas {
                 }
             }
         }
+
         match reply {
             Ok(_) => CommandResult::default(),
             Err(error) => CommandResult {
@@ -295,10 +301,12 @@ mod tests {
         let apply = |command| shared.lock().apply(0, command, &mut Vec::new()).unwrap();
         let task = r#"{"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "m"}"#;
         let text = format!(r#"{{"Name": "m", "StartState": "A", "States": {{"A": {task}}}}}"#);
+
         apply(Command::Define {
             tenant: "t".into(),
             text,
         });
+
         for number in 0..=SCAN_CHUNK {
             apply(Command::Start {
                 id: number.to_string().into(),
@@ -308,6 +316,7 @@ mod tests {
                 params: serde_json::Map::new().into(),
             });
         }
+
         let mut ids = std::collections::BTreeSet::new();
         shared.scan(|saga, _| {
             assert!(ids.insert(saga.id.clone()));

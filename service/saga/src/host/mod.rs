@@ -113,6 +113,7 @@ pub fn start(options: Options) -> Host {
         propose,
         invoker,
     } = options;
+
     // A string does not reveal whether the entry was applied.
     let proposer = proposer_fn(move |entry, _| {
         let proposal = propose(entry);
@@ -137,6 +138,7 @@ pub fn start_on(
         // The routes of a node pass their own barrier before they read.
         barrier: barrier_fn(|| false),
     };
+
     let call = move |host: &diwan_service_host::Host<Sagas>, call: Call| {
         let (host, id) = (host.clone(), call.id);
         let outcome = invoker.invoke(call);
@@ -146,6 +148,7 @@ pub fn start_on(
             host.submit_repeatedly(returned, OUTCOME_TIMEOUT).await
         });
     };
+
     let stopped = {
         let waiting = waiting.clone();
         move |id: Arc<str>| {
@@ -155,6 +158,7 @@ pub fn start_on(
             }
         }
     };
+
     Host {
         shared,
         host: diwan_service_host::start(options, call, stopped),
@@ -215,6 +219,7 @@ impl Host {
         let id: Arc<str> = start.id.as_str().into();
         // Declared before the receiver, so that it is dropped after it.
         let _cleanup = WaiterCleanup(&self.waiting, &id);
+
         // Register the waiter first, because the saga may stop immediately.
         let (sender, mut stopped) = oneshot::channel();
         {
@@ -222,6 +227,7 @@ impl Host {
             let waiters = waiting.entry(id.clone()).or_default();
             waiters.push(sender);
         }
+
         let result = self
             .submit_command(Command::Start {
                 id: id.clone(),
@@ -231,6 +237,7 @@ impl Host {
                 params: start.params.into(),
             })
             .await?;
+
         match result {
             log::CommandResult {
                 refused: Some(reason),
@@ -246,6 +253,7 @@ impl Host {
             }
             log::CommandResult { refused: None, .. } => {}
         }
+
         let visible = match tokio::time::timeout(timeout, &mut stopped).await {
             Ok(_) => self.find(&id).await,
             Err(_) => {
@@ -257,6 +265,7 @@ impl Host {
                 visible.unwrap_or(Ok(None))
             }
         };
+
         visible?.ok_or_else(|| {
             HostError::Log(format!(
                 "saga `{id}` was started but is not available on this node"
@@ -277,6 +286,7 @@ impl Host {
             if let Some(view) = self.get(id) {
                 return Ok(Some(view));
             }
+
             tokio::select! {
                 () = changed => {}
                 _ = &mut stopped => return self.find(id).await,

@@ -114,12 +114,14 @@ impl Hosts {
                 return Ok(Some(crate::draw::json(&machine)));
             }
         }
+
         let Some(view) = self.find(id).await? else {
             return Ok(None);
         };
         let Some(host) = self.iter().next() else {
             return Ok(None);
         };
+
         let sagas = host.shared().lock();
         let machine = sagas.latest_machine(&view.tenant, &view.machine).cloned();
         drop(sagas);
@@ -203,6 +205,7 @@ impl Hosts {
             summaries.extend(archived);
             more |= has_more;
         }
+
         summaries.sort_by_key(|summary| std::cmp::Reverse(summary.ended_ms));
         more |= summaries.len() > limit;
         summaries.truncate(limit);

@@ -152,6 +152,7 @@ impl Summary {
             .recovery
             .as_ref()
             .and_then(|recovery| recovery.refused.clone());
+
         Self {
             id: saga.id.to_string(),
             machine: machine_name(saga, sagas).to_owned(),
@@ -193,6 +194,7 @@ impl SagaView {
             let retried = saga.retried_calls().find(|call| call.record == number);
             retried.map(|call| call.thrown)
         };
+
         let record = |(number, record): (u32, &crate::engine::Record)| RecordView {
             id: saga.record_id(number),
             state: machine.map_or_else(String::new, |machine| record.name(machine)),
@@ -208,6 +210,7 @@ impl SagaView {
             output: record.output.as_deref().cloned(),
             exception: record.exception.as_deref().or(thrown(number)).cloned(),
         };
+
         Self {
             summary: Summary::new(saga, sagas),
             variables: saga.vars.to_map(),

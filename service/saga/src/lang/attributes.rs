@@ -99,6 +99,7 @@ impl<'a> JsonObject<'a> {
         let Some((list, path)) = self.list(key)? else {
             return Ok(None);
         };
+
         let texts = list
             .iter()
             .enumerate()

@@ -27,15 +27,18 @@ pub(crate) fn parse_as_plain_definition(text: &str) -> Option<(Value, bool)> {
 pub(super) fn convert_diagram(root: &Value) -> Result<Value, Rejection> {
     let root = JsonObject::from_value(root, Path::root())?;
     let nodes = object_list(&root, "nodes")?;
+
     // Allow more nodes than states, because `Catch` and `Start` are also nodes.
     if nodes.len() > 2 * STATES_MAX {
         return Err((root.path, Fault::TooManyStates(nodes.len())));
     }
+
     let mut machine = Map::new();
     let mut states = Map::new();
     for node in &nodes {
         add_node(node, &mut machine, &mut states)?;
     }
+
     let edges = object_list(&root, "edges")?;
     if edges.len() > 4 * STATES_MAX {
         return Err(diagram_error(
@@ -46,6 +49,7 @@ pub(super) fn convert_diagram(root: &Value) -> Result<Value, Rejection> {
     for edge in edges {
         add_edge(&edge, &nodes, &mut machine, &mut states)?;
     }
+
     machine.insert("States".into(), Value::Object(states));
     Ok(Value::Object(machine))
 }
@@ -91,6 +95,7 @@ fn add_node(
             if let Some(properties) = properties {
                 state.extend(properties.map.clone());
             }
+
             let kind = if kind == "Compensation" {
                 "ServiceTask"
             } else {
@@ -105,6 +110,7 @@ fn add_node(
             }
         }
     }
+
     Ok(())
 }
 
@@ -124,19 +130,23 @@ fn add_edge(
             .rev()
             .find(|node| node.get("id").and_then(Value::as_str) == Some(id)))
     };
+
     let Some(source) = node("source")? else {
         return Ok(());
     };
     let Some(target) = node("target")? else {
         return Err(diagram_error(edge, "the edge has no target node"));
     };
+
     let next = Value::from(target.required_text("stateId")?);
     let properties = edge.object("stateProps")?;
     let kind = source.text("stateType")?.unwrap_or_default();
+
     if kind == "Start" {
         machine.insert("StartState".into(), next);
         return Ok(());
     }
+
     let owner = match kind {
         "Catch" => overlapped_task(source, nodes)?,
         _ => source,
@@ -144,6 +154,7 @@ fn add_edge(
     let Some(Value::Object(state)) = states.get_mut(owner.required_text("stateId")?) else {
         return Err(diagram_error(edge, "the source of the edge is not a state"));
     };
+
     match kind {
         "ServiceTask" | "SubStateMachine"
             if target.get("stateType").and_then(Value::as_str) == Some("Compensation") =>
@@ -181,6 +192,7 @@ fn add_edge(
             state.insert("Next".into(), next);
         }
     }
+
     Ok(())
 }
 
@@ -197,6 +209,7 @@ fn overlapped_task<'a, 'b>(
     nodes: &'a [JsonObject<'b>],
 ) -> Result<&'a JsonObject<'b>, Rejection> {
     let (x, y, width, height) = node_bounds(catch)?;
+
     for node in nodes {
         if !matches!(node.text("stateType")?, Some("ServiceTask" | "ScriptTask")) {
             continue;
@@ -208,6 +221,7 @@ fn overlapped_task<'a, 'b>(
             return Ok(node);
         }
     }
+
     Err(diagram_error(
         catch,
         "the Catch node does not overlap a ServiceTask or ScriptTask",
@@ -221,6 +235,7 @@ fn node_bounds(node: &JsonObject<'_>) -> Result<(f64, f64, f64, f64), Rejection>
             .and_then(Value::as_f64)
             .ok_or_else(|| (node.path.clone(), Fault::Missing(key)))
     };
+
     let size = node.required_text("size")?;
     let (width, height) = size
         .split_once('*')
@@ -230,5 +245,6 @@ fn node_bounds(node: &JsonObject<'_>) -> Result<(f64, f64, f64, f64), Rejection>
             let expected = "a size such as `110*48`";
             (node.path.key("size"), Fault::Value { value, expected })
         })?;
+
     Ok((coordinate("x")?, coordinate("y")?, width, height))
 }

@@ -16,10 +16,12 @@ pub(super) fn pair_forks_with_joins(machine: &mut Machine) -> Result<(), Rejecti
         .filter(|(_, state)| matches!(state.kind, StateKind::Fork(_)))
         .map(|(id, _)| StateId(id))
         .collect();
+
     let mut analyses = Vec::new();
     for fork in &fork_ids {
         analyses.push((*fork, analyze_branches(machine, *fork, &mut Vec::new())?));
     }
+
     for (fork, (join, states)) in analyses {
         // A state belongs to the innermost fork, which is itself in a branch of the outer one.
         for state in states.iter().flatten() {
@@ -37,6 +39,7 @@ pub(super) fn pair_forks_with_joins(machine: &mut Machine) -> Result<(), Rejecti
             fork.states = states;
         }
     }
+
     machine.forks = forks;
     Ok(())
 }
@@ -61,16 +64,19 @@ fn analyze_branches(
         let path = Path::root().key("States").key(&machine.state(id).name);
         Err((path, Fault::Fork(reason)))
     };
+
     let StateKind::Fork(fork) = &machine.state(id).kind else {
         return reject("the state is not a fork".into());
     };
     if enclosing.contains(&id) || enclosing.len() > 64 {
         return reject("the fork contains itself or is nested too deeply".into());
     }
+
     enclosing.push(id);
     let mut join = None;
     let mut branch_states = Vec::new();
     let mut seen_before: BTreeSet<StateId> = BTreeSet::new();
+
     for start in &fork.branches {
         let mut seen = BTreeSet::new();
         let mut next = vec![*start];
@@ -89,12 +95,14 @@ fn analyze_branches(
                 }
                 _ => {}
             }
+
             if !seen.insert(current) {
                 continue;
             }
             if seen_before.contains(&current) {
                 return reject(format!("state `{}` is in more than one branch", state.name));
             }
+
             if fork.is_parallel {
                 next.extend(state.next);
             } else if matches!(state.kind, StateKind::Fork(_)) {
@@ -106,9 +114,11 @@ fn analyze_branches(
                 next.extend(successors(state));
             }
         }
+
         seen_before.extend(&seen);
         branch_states.push(seen.into_iter().collect());
     }
+
     enclosing.pop();
     match join {
         Some(join) => Ok((join, branch_states)),

@@ -31,6 +31,7 @@ impl StrictJson {
             last: None,
             objects: Vec::new(),
         };
+
         while reader.offset < text.len() {
             reader.convert_token()?;
         }
@@ -110,6 +111,7 @@ impl LenientReader<'_> {
                 return Ok(());
             }
         }
+
         self.last = Some((first, self.out.json.len()));
         self.copy_bytes(1);
         Ok(())
@@ -125,6 +127,7 @@ impl LenientReader<'_> {
         } else {
             return Err((self.offset, "unexpected `/` that does not start a comment"));
         };
+
         self.offset += length;
         // Emit a space to keep the surrounding tokens apart.
         self.out.json.push(' ');
@@ -138,14 +141,17 @@ impl LenientReader<'_> {
         let first = self.rest().chars().next().map_or(1, char::len_utf8);
         let length = self.rest().find(ends).unwrap_or(self.rest().len());
         let length = length.max(first);
+
         let is_key = self.objects.last() == Some(&true)
             && matches!(self.last, Some((b'{' | b',', _)))
             && !self.rest().starts_with('\\');
         self.last = Some((b'a', self.out.json.len()));
+
         if !is_key {
             self.copy_bytes(length);
             return;
         }
+
         self.out.json.push('"');
         self.record_offsets();
         self.copy_bytes(length);
@@ -157,6 +163,7 @@ impl LenientReader<'_> {
         let start = self.offset;
         self.out.json.push('"');
         self.offset += 1;
+
         while let Some(first) = self.text.as_bytes().get(self.offset).copied() {
             match first {
                 _ if first == quote => {
@@ -184,6 +191,7 @@ impl LenientReader<'_> {
                 }
             }
         }
+
         Err((start, "unterminated string"))
     }
 
@@ -201,6 +209,7 @@ impl LenientReader<'_> {
             (Some(next), _) if next.is_ascii() => return self.copy_bytes(2),
             _ => return self.copy_bytes(1),
         };
+
         let _ = write!(self.out.json, "\\u{character:04x}");
         self.offset += length;
         self.record_offsets();
@@ -220,11 +229,13 @@ mod tests {
     #[test]
     fn lenient_fastjson_syntax_is_accepted() {
         let text = "\u{feff}{// a\n name: 'it\\'s \"it\"', /* b */ 'list': [1,, 2, ], \"deep\":{a-b:true,1:null,},\n\"text\":\"a\nb\\x41\"}";
+
         let parsed = parse_lenient(text).unwrap();
         let expected = serde_json::json!({
             "name": "it's \"it\"", "list": [1, 2], "deep": {"a-b": true, "1": null}, "text": "a\nbA",
         });
         assert_eq!(parsed, expected);
+
         let strict = StrictJson::from_lenient(text).unwrap();
         let offset_of = |needle: &str, haystack: &str| haystack.find(needle).unwrap();
         for needle in ["list", "deep", "true", "null", "text"] {

@@ -126,6 +126,7 @@ impl<'a> JsonCursor<'a> {
         let Some((step, rest)) = path.split_first() else {
             return;
         };
+
         let start = self.offset;
         let mut found = None;
         match (self.peek(), step) {
@@ -157,6 +158,7 @@ impl<'a> JsonCursor<'a> {
             }
             _ => {}
         }
+
         self.offset = found.unwrap_or(start);
         if found.is_some() {
             self.move_to(rest);
@@ -219,6 +221,7 @@ impl<'a> JsonCursor<'a> {
                     }
                 }
             }
+
             if depth == 0 || self.offset >= self.bytes.len() {
                 return;
             }
@@ -242,12 +245,14 @@ pub(super) fn duplicate_keys(text: &str) -> Vec<(Path, String)> {
             Some(OpenContainer::List(index, path)) => path.index(*index),
         }
     }
+
     let mut cursor = JsonCursor {
         bytes: text.as_bytes(),
         offset: 0,
     };
     let mut stack: Vec<OpenContainer> = Vec::new();
     let mut duplicates = Vec::new();
+
     while cursor.offset < cursor.bytes.len() {
         cursor.skip_whitespace();
         match cursor.peek() {
@@ -287,5 +292,6 @@ pub(super) fn duplicate_keys(text: &str) -> Vec<(Path, String)> {
             _ => cursor.offset += 1,
         }
     }
+
     duplicates
 }

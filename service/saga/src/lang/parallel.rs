@@ -25,25 +25,30 @@ pub(super) fn expand_parallel_states(root: &Value) -> Result<Option<(Value, Copi
     let Some(Value::Object(states)) = root.get("States") else {
         return Ok(None);
     };
+
     let is_parallel = |state: &Value| state.get("Type").and_then(Value::as_str) == Some("Parallel");
     if !states.values().any(is_parallel) {
         return Ok(None);
     }
+
     let mut copies = Copies::new();
     let mut copied_bytes = 0_usize;
     let mut originals = BTreeSet::new();
     let mut expanded = Map::new();
     let mut generated = Map::new();
+
     for (name, state) in states {
         let path = Path::root().key("States").key(name);
         let Some(parallel) = state.as_object().filter(|_| is_parallel(state)) else {
             expanded.insert(name.clone(), state.clone());
             continue;
         };
+
         let branches = JsonObject::from_value(state, path.clone())?.string_list("Branches")?;
         let branches = branches.unwrap_or_default();
         let join = format!("_join_of_{name}");
         let mut names = Vec::new();
+
         for (index, branch) in branches.iter().enumerate() {
             let path = path.key("Branches").index(index);
             let Some((original, task)) = states
@@ -52,6 +57,7 @@ pub(super) fn expand_parallel_states(root: &Value) -> Result<Option<(Value, Copi
             else {
                 return Err((path, Fault::NoSuchState(branch.to_string())));
             };
+
             if !matches!(
                 task.get("Type").and_then(Value::as_str),
                 Some("ServiceTask" | "ScriptTask" | "SubStateMachine")
@@ -60,6 +66,7 @@ pub(super) fn expand_parallel_states(root: &Value) -> Result<Option<(Value, Copi
                     format!("`{branch}` is not a task, but every branch of a Parallel must be one");
                 return Err((path, Fault::Fork(reason)));
             }
+
             let text = serde_json::to_string(task).unwrap_or_default();
             // The generated name is stored several times.
             copied_bytes =
@@ -68,6 +75,7 @@ pub(super) fn expand_parallel_states(root: &Value) -> Result<Option<(Value, Copi
                 let reason = "the Parallel states have too many or too large branches";
                 return Err((path, Fault::Fork(reason.into())));
             }
+
             originals.insert(original);
             let mut task = task.clone();
             task.insert("Next".into(), join.as_str().into());
@@ -76,9 +84,11 @@ pub(super) fn expand_parallel_states(root: &Value) -> Result<Option<(Value, Copi
                 let reason = format!("two Parallel branches have the same generated name `{copy}`");
                 return Err((path, Fault::Fork(reason)));
             }
+
             copies.insert(copy.clone(), branch.to_string());
             names.push(copy);
         }
+
         let mut parallel = parallel.clone();
         let mut join_state = Map::new();
         join_state.insert("Type".into(), "Join".into());
@@ -88,17 +98,21 @@ pub(super) fn expand_parallel_states(root: &Value) -> Result<Option<(Value, Copi
         if !names.is_empty() {
             parallel.insert("Branches".into(), json!(names));
         }
+
         generated.insert(join.clone(), join_state.into());
         copies.insert(join, name.clone());
         expanded.insert(name.clone(), parallel.into());
     }
+
     if let Some(name) = generated.keys().find(|name| states.contains_key(*name)) {
         let path = Path::root().key("States").key(name);
         let reason =
             format!("state `{name}` conflicts with the generated name of a Parallel branch");
         return Err((path, Fault::Fork(reason)));
     }
+
     expanded.extend(generated);
+
     // Remove the source tasks that are used only as branches, including those that only such a task
     // refers to.
     let mut kept: BTreeSet<String> = BTreeSet::new();
@@ -110,6 +124,7 @@ pub(super) fn expand_parallel_states(root: &Value) -> Result<Option<(Value, Copi
     let start = root.get("StartState").cloned().unwrap_or_default();
     let start = json!({ "Next": start });
     pending.push(&start);
+
     while let Some(state) = pending.pop() {
         for name in referenced_states(state) {
             if originals.contains(&name) && !kept.contains(&name) {
@@ -118,6 +133,7 @@ pub(super) fn expand_parallel_states(root: &Value) -> Result<Option<(Value, Copi
             }
         }
     }
+
     expanded.retain(|name, _| !originals.contains(name) || kept.contains(name));
     let mut root = root.clone();
     root["States"] = Value::Object(expanded);
@@ -133,6 +149,7 @@ fn referenced_states(state: &Value) -> Vec<String> {
             .into_iter()
             .flatten()
     };
+
     let next = |rule| Value::get(rule, "Next");
     ["Next", "Default", "CompensateState"]
         .iter()

@@ -44,6 +44,7 @@ pub(super) fn parse_lenient_json(text: &str) -> Result<(Value, Option<String>), 
     if let Ok(root) = serde_json::from_str(text) {
         return Ok((root, None));
     }
+
     let strict =
         StrictJson::from_lenient(text).map_err(|(offset, message)| (offset, message.to_owned()))?;
     match serde_json::from_str(&strict.json) {
@@ -71,11 +72,13 @@ pub(crate) fn load_at_version(
     text: &str,
 ) -> Result<Machine, LoadError> {
     let has_java = log_version >= VERSION;
+
     let location = |line, path| Location {
         file: file.map(Into::into),
         line,
         path,
     };
+
     if text.len() > MACHINE_BYTES_MAX {
         let cause = Box::new(Fault::TooLarge(text.len()));
         let location = location(None, Path::root());
@@ -84,6 +87,7 @@ pub(crate) fn load_at_version(
             what: cause,
         });
     }
+
     let (root, strict) = if has_java {
         parse_lenient_json(text).map_err(|(offset, message)| {
             let (line, column) = line_and_column(text, offset);
@@ -101,6 +105,7 @@ pub(crate) fn load_at_version(
         })?;
         (root, None)
     };
+
     // A designer file gets no line numbers, because paths refer to the converted definition.
     let is_drawn = designer::is_designer_format(&root);
     let mut copies = parallel::Copies::new();
@@ -109,6 +114,7 @@ pub(crate) fn load_at_version(
         let line = (!is_drawn).then(|| path.find(text));
         location(line, path)
     };
+
     let mut load_warnings = Warnings::new();
     let machine = read_machine(&root, text, has_java, &mut load_warnings, &mut copies).map_err(
         |(path, cause)| LoadError {
@@ -116,6 +122,7 @@ pub(crate) fn load_at_version(
             what: Box::new(cause),
         },
     )?;
+
     // Limit the line lookups, because each one scans the source.
     let line = |number: usize, path: &Path| {
         (number < LOCATED_WARNINGS_MAX && !is_drawn).then(|| path.find(text))
@@ -137,6 +144,7 @@ pub(crate) fn load_at_version(
             what: cause,
         })
         .collect();
+
     Ok(Machine {
         warnings,
         ..machine
@@ -155,6 +163,7 @@ fn read_machine(
     } else {
         Cow::Borrowed(root)
     };
+
     let root = match parallel::expand_parallel_states(&root)? {
         Some((expanded, generated)) => {
             *copies = generated;
@@ -162,6 +171,7 @@ fn read_machine(
         }
         None => root,
     };
+
     let object = JsonObject::from_value(&root, Path::root())?;
     let unknown = keys::unknown_keys(object.map, &[keys::MACHINE], &object.path);
     warn_about_unknown_keys(unknown, load_warnings);
@@ -172,6 +182,7 @@ fn read_machine(
     if states.map.len() > STATES_MAX {
         return Err((states.path, Fault::TooManyStates(states.map.len())));
     }
+
     let by_name: BTreeMap<Arc<str>, StateId> = (0_u16..)
         .zip(states.map.keys())
         .map(|(id, name)| (name.as_str().into(), StateId(id)))
@@ -188,13 +199,16 @@ fn read_machine(
             None
         },
     };
+
     let mut compiled = Vec::with_capacity(states.map.len());
     for (name, value) in states.map {
         let object = JsonObject::from_value(value, states.path.key(name))?;
         compiled.push(state::read_state(name, &object, names, load_warnings)?);
     }
+
     let start = object.required_text("StartState")?;
     let start = names.find(start, &Path::root().key("StartState"))?;
+
     let mut machine = Machine {
         name: object.required_text("Name")?.into(),
         comment: object.text("Comment")?.map(Into::into),
@@ -213,6 +227,7 @@ fn read_machine(
         copies: copies.clone(),
         warnings: Vec::new(),
     };
+
     add_sub_machine_compensations(&mut machine)?;
     mark_compensation_pairs(&mut machine)?;
     fork::pair_forks_with_joins(&mut machine)?;
@@ -256,6 +271,7 @@ fn read_dialect(object: &JsonObject<'_>) -> Result<Dialect, Rejection> {
     let configured = object
         .get("Extensions")
         .and_then(|extensions| extensions.get("expression"));
+
     match configured {
         None => Ok(Dialect::Spring),
         Some(Value::String(text)) if text.eq_ignore_ascii_case("cel") => Ok(Dialect::Cel),
@@ -287,6 +303,7 @@ fn read_recovery_strategy(
             return Err((path, Fault::Value { value, expected }));
         }
     };
+
     let extension = object
         .get("Extensions")
         .and_then(|extensions| extensions.get("recover"));
@@ -314,11 +331,13 @@ fn add_sub_machine_compensations(machine: &mut Machine) -> Result<(), Rejection>
         })
         .map(|(index, _)| index)
         .collect();
+
     for index in uncompensated {
         let name = format!(
             "_compensate_sub_machine_state_{}",
             machine.states[index].name
         );
+
         let id = u16::try_from(machine.states.len())
             .map_err(|_| (Path::root(), Fault::TooManyStates(machine.states.len())))?;
         machine.by_name.insert(name.as_str().into(), StateId(id));
@@ -330,10 +349,12 @@ fn add_sub_machine_compensations(machine: &mut Machine) -> Result<(), Rejection>
             money: None,
             kind: StateKind::Task(Box::new(Task::new(Work::CompensateSubMachine))),
         });
+
         if let StateKind::Task(task) = &mut machine.states[index].kind {
             task.compensate = Some(StateId(id));
         }
     }
+
     Ok(())
 }
 
@@ -346,6 +367,7 @@ fn mark_compensation_pairs(machine: &mut Machine) -> Result<(), Rejection> {
         .enumerate()
         .filter_map(|(index, state)| Some((index, state.task()?.compensate?)))
         .collect();
+
     for (index, compensation) in pairs {
         let target = usize::from(compensation.0);
         if machine.states[target].task().is_none() {
@@ -357,6 +379,7 @@ fn mark_compensation_pairs(machine: &mut Machine) -> Result<(), Rejection> {
                 Fault::Value { value, expected },
             ));
         }
+
         if let StateKind::Task(task) = &mut machine.states[index].kind {
             task.is_for_update = true;
         }
@@ -364,5 +387,6 @@ fn mark_compensation_pairs(machine: &mut Machine) -> Result<(), Rejection> {
             task.is_for_compensation = true;
         }
     }
+
     Ok(())
 }

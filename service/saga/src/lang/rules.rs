@@ -24,6 +24,7 @@ pub(crate) fn successors(state: &State) -> Vec<StateId> {
         StateKind::Succeed | StateKind::Fail { .. } => next.clear(),
         StateKind::CompensationTrigger | StateKind::Join => {}
     }
+
     next
 }
 
@@ -38,14 +39,17 @@ fn check_finite_termination(machine: &Machine) -> Result<(), Rejection> {
             predecessors[usize::from(target.0)].push(state);
         }
     }
+
     let reached = reachable_from(count, [usize::from(machine.start.0)], |state| {
         next[state]
             .iter()
             .map(|target| usize::from(target.0))
             .collect()
     });
+
     let ends = (0..count).filter(|state| next[*state].is_empty());
     let can_end = reachable_from(count, ends, |state| predecessors[state].clone());
+
     let endless: Vec<String> = (0..count)
         .filter(|state| reached[*state] && !can_end[*state])
         .map(|state| machine.states[state].name.to_string())
@@ -54,6 +58,7 @@ fn check_finite_termination(machine: &Machine) -> Result<(), Rejection> {
         let path = Path::root().key("States").key(first);
         return Err((path, Fault::Endless(endless)));
     }
+
     Ok(())
 }
 
@@ -69,6 +74,7 @@ fn reachable_from(
             pending.extend(next(state));
         }
     }
+
     seen
 }
 

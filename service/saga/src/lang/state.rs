@@ -55,6 +55,7 @@ pub(super) fn read_state(
     let kind = object.required_text("Type")?;
     let unknown = keys::unknown_keys(object.map, &keys::keys_of_state(kind), &object.path);
     let next = names.resolve_attribute(object, "Next")?;
+
     let state_kind = match kind {
         "ServiceTask" => StateKind::Task(task::read_task(
             read_service(name, object, names, warnings)?,
@@ -95,6 +96,7 @@ pub(super) fn read_state(
         "Join" => StateKind::Join,
         other => return Err((object.path.key("Type"), Fault::StateType(other.into()))),
     };
+
     warn_about_unknown_keys(unknown, warnings);
     let extensions = object.object("Extensions")?;
     Ok(State {
@@ -120,11 +122,13 @@ fn read_money_effect(
         Some(Value::String(text)) if text == "credit" => Money::Credit,
         Some(other) => return Err(type_error(&path, "`debit` or `credit`", other)),
     };
+
     for key in ["account", "amount"] {
         if let Some(value) = extensions.get(key) {
             parse_template(names.language, value, &extensions.path.key(key))?;
         }
     }
+
     Ok(Some(effect))
 }
 
@@ -139,6 +143,7 @@ fn read_service(
         .services
         .and_then(|services| services.get(name))
         .and_then(Value::as_str);
+
     // Only warn, because Seata requires these keys only at call time and its own fixtures omit
     // them.
     for key in ["ServiceName", "ServiceMethod"] {
@@ -149,6 +154,7 @@ fn read_service(
             break;
         }
     }
+
     Ok(Work::Service(Arc::new(Service {
         state: state.into(),
         name: mapped.unwrap_or(name).into(),
@@ -173,12 +179,14 @@ fn read_script(
         let path = object.path.key("ScriptType");
         return Err((path, Fault::Unsupported(format!("scripts in {language}"))));
     }
+
     let content = object.required_text("ScriptContent")?;
     let program =
         crate::expr::Program::parse_in_language(names.language, content).map_err(|error| {
             let path = object.path.key("ScriptContent");
             (path, Fault::Script(error.to_string()))
         })?;
+
     Ok(super::Script {
         language: language.into(),
         program,
@@ -201,6 +209,7 @@ fn read_fork(
         .enumerate()
         .map(|(index, name)| names.find(name, &path.index(index)))
         .collect::<Result<_, _>>()?;
+
     let parallel = object.count("Parallel")?.filter(|parallel| *parallel > 0);
     let timeout = object.count("AwaitTimeout")?.filter(|timeout| *timeout > 0);
     Ok(Fork {
@@ -226,6 +235,7 @@ fn read_choice(
     let (list, path) = object
         .list("Choices")?
         .ok_or_else(|| (object.path.clone(), Fault::Missing("Choices")))?;
+
     let mut choices = Vec::with_capacity(list.len());
     for (index, value) in list.iter().enumerate() {
         let entry = JsonObject::from_value(value, path.index(index))?;
@@ -240,6 +250,7 @@ fn read_choice(
             names.find(next, &entry.path.key("Next"))?,
         ));
     }
+
     Ok(Choice {
         choices,
         default: names.resolve_attribute(object, "Default")?,

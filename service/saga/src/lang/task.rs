@@ -50,6 +50,7 @@ pub(super) fn read_task(
     warnings: &mut Warnings,
 ) -> Result<Box<Task>, Rejection> {
     let mut task = Task::new(work);
+
     let compensation = object.non_blank_text("CompensateState")?;
     task.compensate = compensation.and_then(|name| names.by_name.get(name).copied());
     let is_missing = compensation.is_some() && task.compensate.is_none();
@@ -59,6 +60,7 @@ pub(super) fn read_task(
         let path = object.path.key("CompensateState");
         warnings.push((path, WarningKind::NoSuchState(name.into())));
     }
+
     if !matches!(task.work, Work::Script(_)) {
         // These flags are ignored for scripts, which modify nothing (`ScriptTaskStateParser.java`).
         // A `CompensateSubMachine` is always a compensation.
@@ -67,9 +69,11 @@ pub(super) fn read_task(
         task.is_for_update = object.flag("IsForUpdate", warnings) == Some(true);
         task.is_persist = object.flag("IsPersist", warnings) != Some(false);
     }
+
     task.is_for_update |= is_missing;
     task.retry_updates = object.flag("IsRetryPersistModeUpdate", warnings);
     task.compensation_updates = object.flag("IsCompensatePersistModeUpdate", warnings);
+
     task.retry = read_object_list(object, "Retry", |rule| read_retry(rule, warnings))?;
     task.catch = read_object_list(object, "Catch", |rule| read_catch(rule, names, warnings))?;
     if let Some((list, path)) = object.list("Input")? {
@@ -79,8 +83,10 @@ pub(super) fn read_task(
             .map(|(index, value)| parse_template(names.language, value, &path.index(index)))
             .collect::<Result<_, _>>()?;
     }
+
     task.output = read_output(object, names)?;
     task.call = CallSettings::read(object, names.language);
+
     if let Some(rules) = object.object("Status")? {
         task.status = read_status_rules(&rules, names, warnings)?;
     }
@@ -91,6 +97,7 @@ pub(super) fn read_task(
         );
         task.repeat = read_loop(&repeat, names)?;
     }
+
     Ok(Box::new(task))
 }
 
@@ -102,11 +109,13 @@ pub(super) fn read_output(
     let Some(output) = object.object("Output")? else {
         return Ok(Vec::new());
     };
+
     if output.map.len() > OUTPUTS_MAX {
         let value = format!("{} entries", output.map.len());
         let expected = "an Output of at most 1,024 entries";
         return Err((output.path, Fault::Value { value, expected }));
     }
+
     let read_entry = |(name, value): (&String, &Value)| {
         let path = output.path.key(name);
         Ok((
@@ -136,6 +145,7 @@ fn read_retry(object: &JsonObject<'_>, warnings: &mut Warnings) -> Result<Retry,
         keys::unknown_keys(object.map, &[keys::RETRY], &object.path),
         warnings,
     );
+
     Ok(Retry {
         exceptions: object.string_list("Exceptions")?.unwrap_or_default(),
         interval_seconds: object.number("IntervalSeconds")?.unwrap_or(0.0),
@@ -174,6 +184,7 @@ fn read_status_rules(
         let Value::String(text) = value else {
             return Err(type_error(&path, "a status", value));
         };
+
         match parse_status(text, names.language.dialect) {
             Some(status) => {
                 let when = parse_status_condition(when, &path, names, warnings)?;
@@ -193,6 +204,7 @@ fn read_status_rules(
             }
         }
     }
+
     Ok(parsed)
 }
 
@@ -218,6 +230,7 @@ fn parse_status_condition(
             path,
         )?));
     };
+
     if names.language.dialect == Dialect::Cel {
         let class = match class {
             "*" => "java.lang.Throwable",
@@ -225,6 +238,7 @@ fn parse_status_condition(
         };
         return Ok(StatusWhen::Exception(class.into()));
     }
+
     if !exact {
         warnings.push((
             path.clone(),
@@ -254,12 +268,14 @@ fn read_loop(object: &JsonObject<'_>, names: ParseContext<'_>) -> Result<Option<
     let Some(collection) = object.non_blank_text("Collection")? else {
         return Ok(None);
     };
+
     let parallel = match object.get("Parallel") {
         None => 1,
         // Seata also accepts the number as a string.
         Some(Value::String(text)) => text.trim().parse().unwrap_or(1),
         Some(_) => object.count("Parallel")?.unwrap_or(1),
     };
+
     let (language, completion) = match object.non_blank_text("CompletionCondition")? {
         Some(completion) => (names.language, completion),
         None => (
@@ -270,6 +286,7 @@ fn read_loop(object: &JsonObject<'_>, names: ParseContext<'_>) -> Result<Option<
             "[nrOfInstances] == [nrOfCompletedInstances]",
         ),
     };
+
     let collection_path = object.path.key("Collection");
     let collection = match parse_template(
         names.language,
@@ -280,6 +297,7 @@ fn read_loop(object: &JsonObject<'_>, names: ParseContext<'_>) -> Result<Option<
         Template::Literal(_) => return Ok(None),
         other => other,
     };
+
     Ok(Some(Loop {
         parallel: parallel.clamp(1, PARALLEL_MAX),
         collection,

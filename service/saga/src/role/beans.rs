@@ -43,6 +43,7 @@ impl BeanResolver {
         let services = self.registered_services().await;
         let services =
             services.map_err(|error| format!("cannot resolve bean `{name}`: {error}; {hint}"))?;
+
         match services_matching_bean(name, &services).as_slice() {
             [service] => Ok((*service).clone()),
             [] => Err(format!(
@@ -63,6 +64,7 @@ impl BeanResolver {
             .service
             .get()
             .ok_or("the registry on this node is disabled or has not started yet")?;
+
         let path = format!("/registry/v1/services?limit={SERVICES_MAX}");
         let request = Request::get(path)
             .extension(diwan_auth::Principal::unrestricted())
@@ -72,16 +74,19 @@ impl BeanResolver {
             Ok(response) => response,
             Err(never) => match never {},
         };
+
         let body = Limited::new(response.into_body(), LIST_BYTES_MAX)
             .collect()
             .await;
         let body = body.map_err(|error| error.to_string())?.to_bytes();
         let list: Value = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+
         let services = list["services"].as_array().into_iter().flatten();
         let mut names: Vec<String> = services
             .filter(|service| service["instances"].as_u64() > Some(0))
             .filter_map(|service| Some(service["service"].as_str()?.split('@').next()?.to_owned()))
             .collect();
+
         names.sort();
         names.dedup();
         Ok(names)
@@ -92,6 +97,7 @@ fn format_service_list(services: &[&String]) -> String {
     if services.is_empty() {
         return "none".to_owned();
     }
+
     let shown: Vec<&str> = services
         .iter()
         .take(LISTED_MAX)
@@ -112,6 +118,7 @@ fn services_matching_bean<'a>(bean: &str, services: &'a [String]) -> Vec<&'a Str
     let mut letters = bean.chars();
     let first = letters.next().map(|first| first.to_ascii_uppercase());
     let class = format!("{}{}", first.unwrap_or_default(), letters.as_str());
+
     let simple_name = |service: &str| {
         let interface = service.split(':').next().unwrap_or_default();
         interface
@@ -120,6 +127,7 @@ fn services_matching_bean<'a>(bean: &str, services: &'a [String]) -> Vec<&'a Str
             .unwrap_or_default()
             .to_owned()
     };
+
     let is_exact =
         |service: &&String| simple_name(service) == class || simple_name(service) == bean;
     let exact: Vec<&String> = services.iter().filter(is_exact).collect();
@@ -146,6 +154,7 @@ mod tests {
             "com.y.Pay:2.0:a",
         ];
         let services: Vec<String> = services.map(str::to_owned).into();
+
         let matching = |bean: &str| {
             services_matching_bean(bean, &services)
                 .into_iter()
@@ -153,6 +162,7 @@ mod tests {
                 .collect::<Vec<_>>()
                 .join(" ")
         };
+
         assert_eq!(matching("demoService"), "com.x.DemoService:1.0");
         assert_eq!(matching("oldDemoService"), "com.y.OldDemoService:1.0");
         assert_eq!(

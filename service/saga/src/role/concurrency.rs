@@ -66,6 +66,7 @@ impl ConcurrencyLimit {
             let permit = timeout_at(deadline, self.free.acquire()).await.ok()?.ok()?;
             let decrease_count = self.lock_state().decrease_count;
             let result = attempt().await;
+
             let kind = result.as_ref().err().and_then(RpcError::kind);
             let busy = matches!(kind, Some(ErrorKind::Busy | ErrorKind::TooManyCalls));
             if busy {
@@ -74,9 +75,11 @@ impl ConcurrencyLimit {
                 self.increase_limit()
             }
             self.release_permit(permit);
+
             if !busy || Instant::now() + pause >= deadline {
                 return Some(result);
             }
+
             sleep(pause).await;
             pause = (pause * 2).min(BACKOFF_RANGE.1);
         }
@@ -159,6 +162,7 @@ mod tests {
             let started_at = Instant::now();
             let deadline = started_at + Duration::from_secs(60);
             let (local, mut tasks) = (LocalSet::new(), JoinSet::new());
+
             for _ in 0..calls {
                 let service = self.clone();
                 let call = async move {
@@ -167,6 +171,7 @@ mod tests {
                 };
                 tasks.spawn_local_on(call, &local);
             }
+
             let succeeded = local.run_until(tasks.join_all()).await;
             let succeeded = succeeded
                 .into_iter()
@@ -185,6 +190,7 @@ mod tests {
                     message: String::new(),
                 });
             }
+
             self.in_flight.set(self.in_flight.get() + 1);
             sleep(Duration::from_millis(10)).await;
             self.in_flight.set(self.in_flight.get() - 1);

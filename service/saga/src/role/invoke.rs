@@ -128,6 +128,7 @@ impl Participants {
         if !BeanResolver::is_bean(name) || self.locator.registry.is_none() {
             return self.get_or_locate(name);
         }
+
         let resolved_beans = || {
             self.resolved_beans
                 .lock()
@@ -142,6 +143,7 @@ impl Participants {
                 found
             }
         };
+
         self.get_or_locate(&service)
     }
 
@@ -151,6 +153,7 @@ impl Participants {
         if let Some(cached) = services.get(name) {
             return Ok(cached.clone());
         }
+
         let participant = Arc::new(Participant {
             service: self.locator.locate(name)?,
             signatures: SignatureCache::default(),
@@ -192,12 +195,14 @@ impl Invoker for Participants {
         let trace = self.trace_context(&call);
         let is_traced = Tracer::global().is_on();
         let name = is_traced.then(|| format!("saga {}.{}", call.service.name, call.service.method));
+
         let invoked = async move {
             if is_traced {
                 diwan_trace::set("saga.id", call.saga.to_string());
             }
             participants.call_outcome(&call).await
         };
+
         let has_failed = |outcome: &Outcome| matches!(outcome, Outcome::Exception(_));
         match (trace, name) {
             (Some(trace), Some(name)) => {
@@ -332,6 +337,7 @@ impl Participants {
             types: &self.types,
             allows_arity_mismatch: true,
         };
+
         let consumer = &participant.service.consumer;
         let attempt = |signature: Vec<String>, values: Vec<Value<'static>>| async move {
             let signature: Vec<&str> = signature.iter().map(String::as_str).collect();

@@ -61,6 +61,7 @@ impl DiscoverySettings {
                 .map(|error| error.to_string()),
             _ => Some("use nacos://HOST:PORT or zookeeper://HOST:PORT".to_owned()),
         };
+
         if let Some(problem) = problem {
             return Err(ConfigError(format!("saga.discovery: {problem}")));
         }
@@ -126,6 +127,7 @@ impl Locator {
             }
             discovery.url = format!("nacos://{nacos}");
         }
+
         Self {
             registry: local.address.get().copied(),
             discovery,
@@ -145,6 +147,7 @@ impl Locator {
                 binding_of(scheme).ok_or_else(|| format!("`{name}` has an unsupported scheme"))?;
             (authority, service) = rest.split_once('/').unwrap_or((rest, ""));
         }
+
         let is_secure = name.to_ascii_lowercase().starts_with("https://");
         let with_default_port = format!("{authority}:443");
         if is_secure && authority.contains('.') && !authority.contains(':') {
@@ -169,6 +172,7 @@ impl Locator {
             );
             service = service.split(':').next().unwrap_or_default();
         }
+
         let (service, query) = service.split_once('?').unwrap_or((service, ""));
         let (interface, mut options) = parse_service(service, binding);
         options.connection.reconnect = (Duration::from_millis(10), Duration::from_secs(1));
@@ -195,6 +199,7 @@ impl Locator {
                 Consumer::discovered(interface, &registry, options)
             }
         };
+
         Ok(LocatedService {
             interface: interface.to_owned(),
             consumer: consumer.map_err(|error| error.to_string())?,
@@ -209,6 +214,7 @@ impl Locator {
                 "cannot locate service `{name}`: it has no address, and this node does not run the registry"
             )
         };
+
         let registry = self.registry.ok_or_else(missing)?;
         get_or_start_client(&self.bolt, || {
             let options = RegistryOptions {
@@ -226,6 +232,7 @@ impl Locator {
                 "cannot locate service `{name}`: it has no address, this node has no Nacos port, and saga.discovery is not set"
             ));
         }
+
         let start = || -> Result<DubboRegistry, Box<dyn std::error::Error>> {
             if url.starts_with("zookeeper:") {
                 return Ok(DubboRegistry::zookeeper(url.parse()?, options)?);
@@ -235,6 +242,7 @@ impl Locator {
                 (self.discovery.login.clone(), APPLICATION.to_owned());
             Ok(DubboRegistry::nacos(&NacosClient::start(nacos)?, options)?)
         };
+
         get_or_start_client(&self.dubbo, || start().map_err(|error| error.to_string()))
     }
 }

@@ -38,6 +38,7 @@ pub(crate) fn record_metrics(
         ),
     ];
     readings.add_all("diwan_saga_", figures);
+
     for (service, (limit, busy_count)) in participants {
         let labels = [("service", &**service)];
         readings.add(

@@ -190,10 +190,12 @@ impl Role for SagaRole {
         let types = types.transpose();
         let types = types
             .map_err(|error| RoleError::io("saga.types_file")(std::io::Error::other(error)))?;
+
         let config = engine::Config {
             retention_ms: self.table.keep_ended_ms,
             ..engine::Config::default()
         };
+
         let (mut logs, mut specs) = (Vec::new(), Vec::new());
         for &group in &GROUPS[..self.table.logs] {
             let (shared, signals) = Shared::new(config.clone(), Some(storage.archive(group)?));
@@ -205,6 +207,7 @@ impl Role for SagaRole {
                 signals,
             });
         }
+
         Ok(Prepared::new(specs, async |node| {
             self.start(&node, logs, types.unwrap_or_default()).await
         }))
@@ -220,6 +223,7 @@ impl SagaRole {
     ) -> Result<RunningSagas, RoleError> {
         let names: Vec<&'static str> = logs.iter().map(|log| log.group).collect();
         let groups = RouteLogs::new(&*node.cluster, &names);
+
         let beans = BeanResolver {
             table: Arc::new(self.table.services),
             registry: node.registry.clone(),
@@ -233,6 +237,7 @@ impl SagaRole {
             self.headers,
             sagas,
         ));
+
         let mut hosts = Vec::new();
         for log in logs {
             node.open_archive(log.shared.archive())?;
@@ -244,6 +249,7 @@ impl SagaRole {
                 participants.clone(),
             ));
         }
+
         let hosts = Hosts::new(hosts).with_superclasses(participants.superclasses().clone());
         let rejected_count = Arc::<AtomicUsize>::default();
         tokio::spawn(check_definitions(hosts.clone(), rejected_count.clone()));
@@ -252,6 +258,7 @@ impl SagaRole {
             hosts.clone(),
             participants.clone(),
         ));
+
         let read_barrier = middleware::from_fn_with_state(groups, wait_until_current);
         let addr = self.table.listen;
         let login = Login::new(self.users, self.table.login.then(|| node.users.clone()));
@@ -259,11 +266,13 @@ impl SagaRole {
             tracing::warn!(listen = %addr, "the saga port has no authentication, so any client can start and operate on \
                  sagas: set saga.login or saga.users_file");
         }
+
         let router = login.require_by_method(traced_router(&hosts).layer(read_barrier));
         let served = node.serve_http("saga.listen", addr, router).await;
         served.map_err(RoleError::io(format!(
             "saga API at {addr} (change saga.listen, or disable sagas with --no-saga)"
         )))?;
+
         tracing::info!(listen = %addr, "saga engine listening");
         Ok(RunningSagas {
             hosts,
@@ -345,6 +354,7 @@ mod tests {
             let parsed = SpanContext::from_text(text).unwrap();
             assert_eq!((parsed.trace(), parsed.span()), (trace, span), "{name}");
         }
+
         let untraced = translate_trace(Request::default()).await;
         assert!(untraced.headers().is_empty());
     }

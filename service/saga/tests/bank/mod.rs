@@ -54,6 +54,7 @@ impl Bank {
             .unwrap_or(0);
         let args = json!(call.args);
         let key = |operation: &str| format!("{operation} {args}");
+
         let is_done = match &*call.service.method {
             "debit" | "debitOrFalse" => match self.done.get(&key("debit")) {
                 Some(is_done) => *is_done,
@@ -86,6 +87,7 @@ impl Bank {
             }
             _ => true,
         };
+
         self.is_short |= self.credited > self.debited;
         is_done
     }
@@ -123,6 +125,7 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
         transaction_timeout_ms: [800, 20_000, 310_000, 1_800_000][random.below(4)],
         ..Config::default()
     });
+
     let mut effects = Vec::new();
     for machine in machines {
         let (tenant, text) = ("t".into(), machine.to_string());
@@ -130,6 +133,7 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
             .apply(0, Command::Define { tenant, text }, &mut effects)
             .unwrap();
     }
+
     let start = Command::Start {
         id: "s".into(),
         machine: machines[0]["Name"].as_str().unwrap().into(),
@@ -138,6 +142,7 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
         params: random_params(&mut random).into(),
     };
     sagas.apply(0, start, &mut effects).unwrap();
+
     let mut bank = Bank::default();
     let mut late: Vec<Call> = Vec::new();
     let mut faults_left = [0, 1, 2, 4, 8, 20][random.below(6)];
@@ -145,6 +150,7 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
     let rejects = [None, None, None, Some("A"), Some("B"), Some("check")][random.below(6)];
     let mut now_ms = 0;
     let (mut idle, mut ticks) = (0, 0);
+
     loop {
         let mut calls: Vec<Call> = effects
             .drain(..)
@@ -153,14 +159,17 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
                 _ => None,
             })
             .collect();
+
         if faults_left > 0 && random.below(8) == 0 {
             // A new leader takes over and resends all calls.
             sagas = Sagas::restore(sagas.snapshot()).unwrap();
             calls = sagas.outstanding().collect();
         }
+
         while calls.len() > 1 && random.below(2) == 0 {
             calls.rotate_left(1);
         }
+
         for call in calls {
             let is_faulty = faults_left > 0 && random.below(2) == 0;
             faults_left -= i32::from(is_faulty);
@@ -169,6 +178,7 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
                 late.push(call);
                 continue;
             };
+
             if !matches!(&outcome, Outcome::Exception(exception) if exception.is_of_network()) {
                 // Once a participant has responded, it does not execute an earlier attempt of the
                 // same call.
@@ -180,13 +190,16 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
                 .apply(now_ms, Command::Returned { call, outcome }, &mut effects)
                 .unwrap();
         }
+
         if !late.is_empty() && random.below(4) == 0 {
             let call = late.remove(0);
             bank.execute(&call);
         }
+
         if !effects.is_empty() {
             continue;
         }
+
         let saga = sagas.get("s").unwrap();
         let is_finished = !saga.is_running && saga.recovery.is_none();
         idle += usize::from(faults_left == 0);
@@ -194,12 +207,15 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
         if is_finished || idle > 40 || ticks > 200 {
             break;
         }
+
         now_ms = now_ms.max(sagas.due_ms().unwrap());
         sagas.apply(now_ms, Command::Tick, &mut effects).unwrap();
     }
+
     late.iter().for_each(|call| {
         bank.execute(call);
     });
+
     let saga = sagas.get("s").unwrap();
     if std::env::var("HISTORY").is_ok() {
         println!(
@@ -216,6 +232,7 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
             );
         }
     }
+
     // A saga may wait for an operator if it is rejected permanently or has no state to resume from.
     let may_wait = saga
         .recovery
@@ -246,6 +263,7 @@ fn respond(
             ..Exception::business(class, "m")
         }))
     };
+
     let method = &*call.service.method;
     let account = call.args.first().and_then(|value| value.as_str());
     let is_debit = method.starts_with("debit");
@@ -256,6 +274,7 @@ fn respond(
     };
     let is_rejected = rejects.is_some()
         && (is_debit && account == rejects || method == "check" && rejects == Some("check"));
+
     match fault {
         2 => exception(Kind::ReadTimeout, "java.net.SocketTimeoutException"),
         3 => exception(Kind::Connect, "java.net.ConnectException"),

@@ -34,6 +34,7 @@ impl DemoService {
         };
         let mut args: Vec<Value> = call.args.iter().map(|value| Value::clone(value)).collect();
         args.resize(arity, Value::Null);
+
         if method == "complexParameterMethod" {
             args[2] = complete_person(&args[2]);
             args[3] = Value::Array(
@@ -43,6 +44,7 @@ impl DemoService {
                     .collect(),
             );
         }
+
         self.calls.push(json!({"method": method, "input": args}));
         match method {
             "complexParameterMethod" => Outcome::Value(args.swap_remove(2).into()),
@@ -63,6 +65,7 @@ impl DemoService {
             }
             _ => {
                 let input = args.swap_remove(0);
+
                 if input.get("throwException") == Some(&json!("true")) {
                     return Outcome::Exception(demo_exception(&format!("{method} execute failed")));
                 }
@@ -103,6 +106,7 @@ fn complete_person(value: &Value) -> Value {
         None | Some(Value::Null) => Value::Null,
         Some(list) => Value::Array(list_elements(list).iter().map(complete_person).collect()),
     };
+
     let map = match value.get("childrenMap") {
         Some(Value::Object(map)) => Value::Object(
             map.iter()
@@ -112,6 +116,7 @@ fn complete_person(value: &Value) -> Value {
         ),
         _ => Value::Null,
     };
+
     json!({
         "name": value.get("name"), "age": value.get("age"),
         "childrenArray": list("childrenArray"), "childrenList": list("childrenList"), "childrenMap": map,

@@ -85,6 +85,7 @@ impl SagaHarness {
         let mut effects = Vec::new();
         self.log.push((self.now_ms, command.clone()));
         let reply = self.sagas.apply(self.now_ms, command, &mut effects);
+
         let mut queue = VecDeque::from(effects);
         while let Some(effect) = queue.pop_front() {
             match effect {
@@ -96,6 +97,7 @@ impl SagaHarness {
                         self.unanswered.push(call.id);
                         continue;
                     };
+
                     let returned = Command::Returned {
                         call: call.id,
                         outcome,
@@ -110,6 +112,7 @@ impl SagaHarness {
                 Effect::Stopped { .. } => {}
             }
         }
+
         reply
     }
 
@@ -179,6 +182,7 @@ impl SagaHarness {
                 Some(compensation) => format!("{status}/{compensation}"),
                 None => status.to_string(),
             };
+
         let machine = self.sagas.machine(saga.machine).unwrap();
         let states = saga
             .records
@@ -191,6 +195,7 @@ impl SagaHarness {
                 )
             })
             .collect();
+
         (format_statuses(saga.status, saga.compensation), states)
     }
 

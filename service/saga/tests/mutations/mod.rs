@@ -15,6 +15,7 @@ pub struct Mutant {
 pub fn single_mistake_mutants(machines: &[Value]) -> Vec<Mutant> {
     let mut seen = BTreeSet::from([serialize_definitions(machines)]);
     let mut distinct = Vec::new();
+
     for index in 0..machines.len() {
         let name = machines[index]["Name"].as_str().unwrap().to_owned();
         for (description, machine) in mutate_definition(&machines[index]) {
@@ -28,6 +29,7 @@ pub fn single_mistake_mutants(machines: &[Value]) -> Vec<Mutant> {
             }
         }
     }
+
     distinct
 }
 
@@ -41,11 +43,13 @@ fn mutate_definition(machine: &Value) -> Mutations {
     let mut mutations = Mutations::new();
     let states = machine["States"].as_object().unwrap();
     let names: Vec<&String> = states.keys().collect();
+
     let mut add_mutation = |description: String, change: &dyn Fn(&mut Value)| {
         let mut machine = machine.clone();
         change(&mut machine);
         mutations.push((description, machine));
     };
+
     for strategy in ["Compensate", "Forward", ""] {
         add_mutation(format!("recovers by `{strategy}`"), &|machine| {
             let machine = machine.as_object_mut().unwrap();
@@ -56,11 +60,13 @@ fn mutate_definition(machine: &Value) -> Mutations {
             };
         });
     }
+
     for key in ["RecoverStrategy", "StartState"] {
         add_mutation(format!("{key} is misspelt"), &|machine| {
             misspell_key(machine, key)
         });
     }
+
     for name in &names {
         add_mutation(format!("starts at {name}"), &|machine| {
             machine["StartState"] = json!(name)
@@ -68,6 +74,7 @@ fn mutate_definition(machine: &Value) -> Mutations {
         add_mutation(format!("{name} is not there"), &|machine| {
             machine["States"].as_object_mut().unwrap().remove(*name);
         });
+
         let state = &states[*name];
         for pointer in reference_pointers(state) {
             for target in names.iter().map(|name| name.as_str()).chain(["Nowhere"]) {
@@ -78,6 +85,7 @@ fn mutate_definition(machine: &Value) -> Mutations {
                 });
             }
         }
+
         let mut mutate_state = |description: String, change: &dyn Fn(&mut Map<String, Value>)| {
             add_mutation(format!("{name} {description}"), &|machine| {
                 change(machine["States"][name.as_str()].as_object_mut().unwrap());
@@ -96,6 +104,7 @@ fn mutate_definition(machine: &Value) -> Mutations {
                 misspell_key_in(state, key)
             });
         }
+
         if state["Type"] == "ServiceTask" {
             mutate_state("is called on and on".into(), &|state| {
                 let retry = json!([{"Exceptions": ["java.lang.Throwable"], "IntervalSeconds": 1, "MaxAttempts": 1_000_000, "BackoffRate": 1}]);
@@ -117,6 +126,7 @@ fn mutate_definition(machine: &Value) -> Mutations {
                 }
             }
         }
+
         for rule in state["Status"]
             .as_object()
             .into_iter()
@@ -132,11 +142,13 @@ fn mutate_definition(machine: &Value) -> Mutations {
                 state["Status"].as_object_mut().unwrap().remove(rule);
             });
         }
+
         if state.get("Loop").is_some() {
             mutate_state("loops once".into(), &|state| {
                 state["Loop"]["CompletionCondition"] = json!("[nrOfCompletedInstances] >= 1");
             });
         }
+
         for list in ["Choices", "Branches", "Catch"] {
             for index in 0..state[list].as_array().map_or(0, Vec::len) {
                 mutate_state(format!("is without {list}/{index}"), &|state| {
@@ -145,6 +157,7 @@ fn mutate_definition(machine: &Value) -> Mutations {
             }
         }
     }
+
     let money_states = names
         .iter()
         .filter(|name| states[name.as_str()].get("Extensions").is_some());
@@ -174,6 +187,7 @@ fn mutate_definition(machine: &Value) -> Mutations {
             );
         }
     }
+
     // Give each credit a compensation.
     for name in &money_states {
         if states[name.as_str()]["ServiceMethod"] == "credit" {
@@ -188,6 +202,7 @@ fn mutate_definition(machine: &Value) -> Mutations {
             });
         }
     }
+
     mutations
 }
 
@@ -199,14 +214,17 @@ fn reference_pointers(state: &Value) -> Vec<String> {
             pointers.push(format!("/{key}"));
         }
     }
+
     for list in ["Choices", "Catch"] {
         for index in 0..state[list].as_array().map_or(0, Vec::len) {
             pointers.push(format!("/{list}/{index}/Next"));
         }
     }
+
     for index in 0..state["Branches"].as_array().map_or(0, Vec::len) {
         pointers.push(format!("/Branches/{index}"));
     }
+
     pointers
 }
 
@@ -226,6 +244,7 @@ fn swap_states(machine: &mut Value, first_name: &str, second_name: &str, kept_ke
         machine["States"][first_name].clone(),
         machine["States"][second_name].clone(),
     );
+
     let mixed = |work: &Value, original: &Value| {
         let mut mixed = work.as_object().unwrap().clone();
         for key in kept_keys {
@@ -236,6 +255,7 @@ fn swap_states(machine: &mut Value, first_name: &str, second_name: &str, kept_ke
         }
         Value::Object(mixed)
     };
+
     machine["States"][first_name] = mixed(&second, &first);
     machine["States"][second_name] = mixed(&first, &second);
 }

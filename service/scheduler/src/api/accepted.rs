@@ -42,6 +42,7 @@ pub(super) async fn record_accepted_runs(
             Vec::from_iter(runs.extract_if(.., has_ended))
         };
         drop(ended);
+
         while !runs.is_empty() {
             let batch = runs.drain(..runs.len().min(Scheduler::BATCH_MAX));
             let split = |AcceptedRun {
@@ -59,6 +60,7 @@ pub(super) async fn record_accepted_runs(
                     .for_each(|entry| drop(watched.send(entry)));
             });
         }
+
         sleep(RECORD_INTERVAL).await;
     }
 }

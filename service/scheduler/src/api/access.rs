@@ -57,10 +57,12 @@ async fn authorize_request(
                    log in as a user (job.login), or use the admin port";
         return json_rejection(StatusCode::FORBIDDEN, message);
     }
+
     if !access.login.is_enabled() && !access.token.is_empty() {
         AuthError::InvalidToken.counted();
         return json_rejection(StatusCode::UNAUTHORIZED, "invalid access token");
     }
+
     let role = Role::for_method(request.method());
     access
         .login

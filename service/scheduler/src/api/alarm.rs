@@ -32,6 +32,7 @@ pub(super) async fn deliver_alarm(
         queue_for_receivers(&metrics, &alarm),
         mailer.deliver_alarm(&alarm)
     );
+
     let _ = submit_until_applied(&host, Command::Alarmed(alarm.id)).await;
 }
 
@@ -39,6 +40,7 @@ async fn post_to_webhook(caller: &ExecutorClient, alarm: &Alarm) {
     if alarm.url.is_empty() || alarm.url == RECEIVERS_ONLY {
         return;
     }
+
     let body = json!({
         "id": alarm.id,
         "job": alarm.job,
@@ -47,6 +49,7 @@ async fn post_to_webhook(caller: &ExecutorClient, alarm: &Alarm) {
         "run": alarm.run,
         "message": alarm.message,
     });
+
     for attempt in 0..DELIVERY_ATTEMPTS {
         let Err(error) = caller.post(&alarm.url, &body).await else {
             return;
@@ -63,6 +66,7 @@ async fn queue_for_receivers(metrics: &LocalMetrics, alarm: &Alarm) {
         message,
         ..
     } = alarm;
+
     if alarm.url.is_empty() || !metrics.is_enabled.load(Relaxed) {
         if alarm.url == RECEIVERS_ONLY {
             tracing::warn!(
@@ -73,6 +77,7 @@ async fn queue_for_receivers(metrics: &LocalMetrics, alarm: &Alarm) {
         }
         return;
     }
+
     // The label `job` is reserved for the job of a scrape.
     let labels = [
         ("alertname", "DiwanJobAlarm"),
@@ -81,6 +86,7 @@ async fn queue_for_receivers(metrics: &LocalMetrics, alarm: &Alarm) {
         ("severity", "warning"),
     ];
     let notification = diwan_role::Alarm::new(&labels, &format!("Job {job} {kind}: {message}"));
+
     for attempt in 0..DELIVERY_ATTEMPTS {
         let result = match metrics.notifier.get() {
             Some(notifier) => notifier.notify(notification.clone()).await,

@@ -49,12 +49,14 @@ impl LimiterState {
         let Some(peer) = self.peers.get_mut(name) else {
             return;
         };
+
         let has_waiters = self.waiting.remove(&(peer.calls, name.clone()));
         if is_start {
             (peer.calls, self.active) = (peer.calls + 1, self.active + 1)
         } else {
             (peer.calls, self.active) = (peer.calls - 1, self.active - 1)
         }
+
         if has_waiters && !peer.waiting.is_empty() {
             self.waiting.insert((peer.calls, name.clone()));
         } else if peer.calls == 0 {
@@ -69,6 +71,7 @@ impl LimiterState {
             if !self.may_start(calls) {
                 return None;
             }
+
             let next = self.peers.get_mut(&name)?.waiting.pop_front();
             match next.filter(|next| !next.is_closed()) {
                 Some(next) => {
@@ -106,17 +109,20 @@ impl CallLimiter {
                 Some((name, peer)) => (name.clone(), peer.calls, !peer.waiting.is_empty()),
                 None => (name.into(), 0, false),
             };
+
             let may_start = !has_waiters && calls.may_start(count);
             let peer = calls.peers.entry(name.clone()).or_default();
             if may_start {
                 calls.update_counts(&name, true);
                 return Some(self.new_permit(name));
             }
+
             let (next, receiver) = oneshot::channel();
             peer.waiting.push_back(next);
             calls.waiting.insert((count, name));
             receiver
         };
+
         receiver.await.ok()
     }
 }
@@ -157,6 +163,7 @@ mod tests {
     async fn hanging_peers_leave_capacity_for_other_peers() {
         let limiter = CallLimiter::default();
         let mut hanging = Vec::new();
+
         for peer in 0..1_000 {
             let calls = acquire_all(&limiter, &format!("hangs-{peer}")).await;
             assert!(!calls.is_empty());
@@ -169,8 +176,10 @@ mod tests {
                 assert!(count >= minimum.1, "{count} beside {peer}");
             }
         }
+
         assert!(limiter.lock().active < CALLS_MAX + 1_000);
         assert_eq!(acquire_all(&limiter, "answers").await.len(), 1);
+
         hanging.clear();
         assert!(acquire_all(&limiter, "answers").await.len() > 90);
         let calls = limiter.lock();
@@ -185,6 +194,7 @@ mod tests {
         let limiter = CallLimiter::default();
         let mut calls = acquire_all(&limiter, "a").await;
         let count = calls.len();
+
         let waiting: Vec<_> = (0..10)
             .map(|_| {
                 tokio::spawn({
@@ -193,13 +203,16 @@ mod tests {
                 })
             })
             .collect();
+
         tokio::task::yield_now().await;
         waiting[..9].iter().for_each(|task| task.abort());
         tokio::task::yield_now().await;
+
         calls.pop();
         let last = waiting.into_iter().next_back().unwrap().await.unwrap();
         assert!(last.is_some());
         assert_eq!(limiter.lock().active, count);
+
         drop((calls, last));
         assert_eq!(limiter.lock().active, 0);
     }

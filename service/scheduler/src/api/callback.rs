@@ -30,9 +30,11 @@ pub(super) fn parse_callback(body: &[u8]) -> Result<Vec<RunResult>, String> {
     {
         list = wrapped.list;
     }
+
     if !list.get().starts_with('[') {
         return Err("the callback body is not a list of results".to_owned());
     }
+
     let mut invalid = None;
     let results = list.deserialize_seq(ResultsVisitor(&mut invalid));
     results.map_err(|error| invalid.unwrap_or_else(|| error.to_string()))
@@ -80,8 +82,10 @@ fn parse_result(json: &str) -> Result<RunResult, String> {
             Outcome::new(common.handle_code, common.handle_msg.unwrap_or_default()),
         ));
     }
+
     diwan_limits::check_json(json.as_bytes()).map_err(|error| error.to_string())?;
     let entry: Value = serde_json::from_str(json).map_err(|error| error.to_string())?;
+
     let run = entry["logId"].as_u64().ok_or("logId is not a number")?;
     let legacy = &entry["executeResult"];
     let code = entry["handleCode"]
@@ -92,6 +96,7 @@ fn parse_result(json: &str) -> Result<RunResult, String> {
         .into_iter()
         .find(|text| !text.is_null());
     let code = code.ok_or("handleCode is not a number")?;
+
     Ok((
         run,
         Outcome::new(code, message.map_or_else(String::new, result_to_string)),
@@ -113,6 +118,7 @@ mod tests {
                 },
             )
         };
+
         for (body, message) in [
             (r#"[{"logId":7,"logDateTim":1,"handleCode":200}]"#, ""),
             (
@@ -130,6 +136,7 @@ mod tests {
                 "{body}"
             );
         }
+
         for (body, reason) in [
             ("<html>", "expected value at line 1 column 1"),
             ("{}", "the callback body is not a list of results"),
@@ -138,6 +145,7 @@ mod tests {
         ] {
             assert_eq!(parse_callback(body.as_bytes()), Err(reason.into()));
         }
+
         let dense = format!(r#"[{{"handleMsg":[{}]}}]"#, vec!["{}"; 200_000].join(","));
         assert!(
             parse_callback(dense.as_bytes())

@@ -54,12 +54,14 @@ fn queue_key(trigger: &RunDispatch) -> QueueKey {
         | Route::LeastRecentlyUsed
         | Route::ShardingBroadcast => true,
     };
+
     let executor = run.executor.as_ref().filter(|_| is_spread);
     let executor = executor.map_or(0, |address| {
         let mut hasher = DefaultHasher::new();
         address.hash(&mut hasher);
         hasher.finish()
     });
+
     ((run.job, executor), run.send_at_ms, run.id)
 }
 
@@ -99,6 +101,7 @@ impl DispatchGuard {
             runs.waiting.insert(self.key, Some(wake));
             woken
         };
+
         woken.await.unwrap_or_default()
     }
 

@@ -126,12 +126,14 @@ impl ExecutorClient {
             "" => "/",
             path => path,
         };
+
         let (request, body) = (Request::post(path), body.to_string().into());
         let (status, _) = self
             .0
             .client
             .exchange(&endpoint, request, body, LOG_BYTES_MAX)
             .await?;
+
         if status.is_success() {
             Ok(())
         } else {
@@ -153,6 +155,7 @@ impl ExecutorClient {
             peers.insert(address.to_owned(), peer.clone());
             peer
         });
+
         ExecutorHandle {
             caller: &self.0,
             app,
@@ -177,6 +180,7 @@ impl ExecutorHandle<'_> {
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
         };
+
         let (mut protocol, mut changes) = (*peer_protocol(), 0);
         loop {
             let (status, body) = self.exchange(protocol, method, run, body).await?;
@@ -187,6 +191,7 @@ impl ExecutorHandle<'_> {
                     content: Value::Null,
                 });
             }
+
             let json = serde_json::from_slice::<Value>(&body).ok();
             let hessian = json.is_none().then(|| rpc::read_response(&body)).flatten();
             let reply = hessian
@@ -197,6 +202,9 @@ impl ExecutorHandle<'_> {
                 && reply.as_ref().is_some_and(|response| {
                     response.code != 200 && response.message.contains(UNKNOWN_PATH_MARKER)
                 });
+
+            // The response reveals the executor's protocol. The request is repeated if it used
+            // another one.
             let actual = match protocol {
                 _ if hessian.is_some() => Protocol::Hessian,
                 Protocol::Run if has_no_path => Protocol::Trigger,
@@ -208,6 +216,7 @@ impl ExecutorHandle<'_> {
                 *peer_protocol() = actual;
                 continue;
             }
+
             return reply.ok_or_else(|| {
                 self.caller.invalid_responses.fetch_add(1, Relaxed);
                 let message = format!(
@@ -235,6 +244,7 @@ impl ExecutorHandle<'_> {
             .endpoint
             .as_ref()
             .map_err(|message| CallError::NotSent(message.clone()))?;
+
         let token = &*self.caller.token;
         let (path, body) = match protocol {
             Protocol::Hessian => (
@@ -244,6 +254,7 @@ impl ExecutorHandle<'_> {
             Protocol::Trigger if run.is_some() => ("trigger", to_json(body)),
             _ => (method, to_json(body)),
         };
+
         let mut request = Request::post([&endpoint.path, path].join("/"));
         if let Some(headers) = request.headers_mut() {
             headers.reserve(HEADER_CAPACITY);
@@ -252,6 +263,7 @@ impl ExecutorHandle<'_> {
         if let Ok(app) = HeaderValue::from_str(self.app) {
             request = request.header(APP_HEADER, app);
         }
+
         if let Some((job, run)) = run {
             // SOFATracer's HTTP plugins read only Zipkin's B3 headers.
             let parent = traceparent(job, run);
@@ -270,6 +282,7 @@ impl ExecutorHandle<'_> {
                 )
                 .header(const { HeaderName::from_static("traceparent") }, parent);
         }
+
         let bytes_max = if method == "log" {
             LOG_BYTES_MAX
         } else {
@@ -280,6 +293,7 @@ impl ExecutorHandle<'_> {
             .client
             .exchange(endpoint, request, body, bytes_max)
             .await;
+
         if let Err(CallError::NoAnswer(_)) = response {
             self.caller.invalid_responses.fetch_add(1, Relaxed);
         }
@@ -353,6 +367,7 @@ impl ExecutorHandle<'_> {
             None => ("BEAN", ""),
             Some(script) => (&*script.kind, &*script.source),
         };
+
         let request = RunRequest {
             job_id: run.job,
             executor_handler: &spec.handler,
@@ -367,6 +382,7 @@ impl ExecutorHandle<'_> {
             broadcast_index: run.shard,
             broadcast_total: run.shards,
         };
+
         self.call(
             "run",
             Some((run.job.unsigned_abs().into(), run.id)),
@@ -416,10 +432,12 @@ fn parse_executor_response(response: &Value) -> Option<ExecutorResponse> {
         Value::Array(responses) => responses.first()?,
         response => response,
     };
+
     let first_present = |names: [&str; 2]| {
         let values = names.map(|name| &response[name]);
         values.into_iter().find(|value| !value.is_null())
     };
+
     Some(ExecutorResponse {
         code: first_present(["code", "handleCode"])?.as_i64()?,
         message: first_present(["msg", "handleMsg"])
@@ -443,6 +461,7 @@ mod tests {
             let response = parse_executor_response(&serde_json::from_str(text).unwrap_or_default());
             response.map(|response| (response.code, response.message, response.content))
         };
+
         let expected = |code, message: &str, content| Some((code, message.to_owned(), content));
         assert_eq!(
             read(r#"{"code":200,"msg":null}"#),
@@ -467,6 +486,7 @@ mod tests {
         for (path, paths) in [("/run", 1), ("/trigger", 2)] {
             let executor = bind_listener().await;
             let address = format!("http://{}/", executor.local_addr().unwrap());
+
             let served = tokio::spawn(async move {
                 let mut count = 0;
                 loop {
@@ -492,6 +512,7 @@ mod tests {
                     }
                 }
             });
+
             let run = serde_json::json!({
                 "id": 7, "job": 1, "name": "x", "due_ms": 1, "shard": 0, "shards": 1, "attempt": 1,
                 "send_at_ms": 1, "executor": null, "state": "DECIDED", "epoch": 1,
@@ -502,6 +523,7 @@ mod tests {
                 changed_ms: 1,
                 is_repeated: false,
             };
+
             let caller = ExecutorClient::new("", HttpClient::new(None));
             let reply = caller
                 .executor("a", &address)
@@ -518,6 +540,7 @@ mod tests {
         let address = |listener: &TcpListener| format!("http://{}", listener.local_addr().unwrap());
         let caller = ExecutorClient::new("", HttpClient::new(None));
         let timed_out = Arc::new(AtomicU64::new(0));
+
         for _ in 0..HANGING {
             let hanging_listener = bind_listener().await;
             let hanging = address(&hanging_listener);
@@ -527,6 +550,7 @@ mod tests {
                     streams.push(stream);
                 }
             });
+
             for _ in 0..400 {
                 let (caller, hanging, timed_out) =
                     (caller.clone(), hanging.clone(), timed_out.clone());
@@ -536,6 +560,7 @@ mod tests {
                 });
             }
         }
+
         tokio::task::yield_now().await;
         let working_listener = bind_listener().await;
         let working = address(&working_listener);
@@ -546,9 +571,11 @@ mod tests {
                 stream.write_all(response).await.unwrap();
             }
         });
+
         for _ in 0..20 {
             assert!(caller.executor("a", &working).is_alive().await);
         }
+
         // With one queue for all executors, these calls would have waited for a full batch of
         // timeouts.
         let timed_out = timed_out.load(Relaxed);

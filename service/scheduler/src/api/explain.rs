@@ -16,6 +16,7 @@ async fn find_archived_runs(jobs: &Jobs, job: i32, time: u64) -> Vec<Run> {
     let Some(archive) = jobs.archive().cloned() else {
         return Vec::new();
     };
+
     let search = move || {
         let (mut runs, mut before) = (Vec::new(), None);
         for _ in 0..PAGES_MAX {
@@ -34,6 +35,7 @@ async fn find_archived_runs(jobs: &Jobs, job: i32, time: u64) -> Vec<Run> {
         }
         runs
     };
+
     // Reading the archive blocks on disk I/O.
     tokio::task::spawn_blocking(search)
         .await
@@ -45,6 +47,7 @@ fn is_due(job: &Job, time: u64) -> bool {
     let Ok(timing) = job.schedule().timing() else {
         return false;
     };
+
     match timing {
         Timing::Every(period_ms) => {
             let planned = job.planned.first();
@@ -63,11 +66,13 @@ fn explain_runs(runs: &[Run]) -> (&'static str, String) {
     let Some(last) = runs.iter().max_by_key(|run| run.id) else {
         return ("NOT_DUE", String::new());
     };
+
     let message = last.outcome.as_ref().map_or("", |outcome| &outcome.message);
     let reason = match message {
         "" => String::new(),
         message => format!(": {message}"),
     };
+
     match (last.state, &last.executor) {
         (RunState::Decided, _) => ("DECIDED", "the run is being sent to an executor".to_owned()),
         (RunState::Skipped, Some(executor)) => (
@@ -103,11 +108,13 @@ pub(super) async fn explain_due_time(
         )
     });
     let job = job.ok_or_else(|| Rejection::NoJob(name.to_owned()))?;
+
     let runs: Vec<Run> = match &record {
         Ok(DueTimeHistory::Runs(runs)) => runs.iter().map(|run| (**run).clone()).collect(),
         Ok(DueTimeHistory::NotYet) => Vec::new(),
         _ => find_archived_runs(jobs, job.id, time).await,
     };
+
     let (verdict, text) = match record? {
         _ if !runs.is_empty() => explain_runs(&runs),
         DueTimeHistory::TooEarly { .. } => (
@@ -139,6 +146,7 @@ pub(super) async fn explain_due_time(
             "the job was due, but its run is no longer in the archive".to_owned(),
         ),
     };
+
     Ok(Explanation {
         job: name.to_owned(),
         time,

@@ -83,18 +83,22 @@ impl HttpClient {
     ) -> Result<(StatusCode, Bytes), CallError> {
         let (origin, host) = (&endpoint.origin, endpoint.origin.address());
         let _permit = self.shares.acquire(host).await;
+
         let json = const { header::HeaderValue::from_static("application/json;charset=UTF-8") };
         let request = request.header(header::CONTENT_TYPE, json);
+
         let connect_timeout = if origin.is_tls() {
             TLS_CONNECT_TIMEOUT
         } else {
             CONNECT_TIMEOUT
         };
         let limits = Limits::new(RESPONSE_TIMEOUT, bytes_max).with_connect_timeout(connect_timeout);
+
         let error = match self.http.send(origin, request, body.into(), limits).await {
             Ok(response) => return Ok((response.status(), response.into_body())),
             Err(error) => error,
         };
+
         if let Error::Handshake(_) = error {
             self.failed_handshakes.fetch_add(1, Relaxed);
         }

@@ -109,6 +109,7 @@ impl Mailer {
         if server.is_empty() {
             return Ok(Self::default());
         }
+
         let (host, port) = match server.rsplit_once(':').filter(|_| !server.ends_with(']')) {
             Some((host, port)) => (
                 host,
@@ -120,11 +121,13 @@ impl Mailer {
             None => (server, None),
         };
         let host = host.trim_matches(['[', ']']);
+
         let (tls, default_port) = match settings.tls {
             SmtpTls::Starttls => (Tls::Required(settings.tls_parameters(host)?), 587),
             SmtpTls::Tls => (Tls::Wrapper(settings.tls_parameters(host)?), 465),
             SmtpTls::None => (Tls::None, 25),
         };
+
         let mut transport = SmtpTransport::builder_dangerous(host)
             .port(port.unwrap_or(default_port))
             .tls(tls)
@@ -133,6 +136,7 @@ impl Mailer {
             transport =
                 transport.credentials(Credentials::from((settings.user, settings.password)));
         }
+
         let from = if settings.from.is_empty() {
             settings.user
         } else {
@@ -145,6 +149,7 @@ impl Mailer {
                 .map_err(|_| MailError::Sender(from.to_owned()))?,
             connections: Semaphore::new(CONNECTIONS_MAX),
         };
+
         Ok(Self {
             server: Some(Arc::new(server)),
             ..Self::default()
@@ -166,6 +171,7 @@ impl Mailer {
             if attempt > 0 && !pending.is_empty() {
                 sleep(FIRST_RETRY_DELAY * 2_u32.pow(attempt - 1)).await;
             }
+
             for to in std::mem::take(&mut pending) {
                 let Err((error, is_permanent)) = self.send(alarm, to).await else {
                     continue;
@@ -177,6 +183,7 @@ impl Mailer {
                     error,
                     "cannot deliver a job alarm by email"
                 );
+
                 if is_permanent || attempt + 1 == DELIVERY_ATTEMPTS {
                     self.undelivered.fetch_add(1, Relaxed);
                 } else {
@@ -193,6 +200,7 @@ impl Mailer {
             .server
             .clone()
             .ok_or_else(|| permanent(&"job.smtp_server is not set"))?;
+
         let message = Message::builder()
             .from(server.from.clone())
             .to(to.parse().map_err(|error| permanent(&error))?)
@@ -205,6 +213,7 @@ impl Mailer {
             .header(ContentType::TEXT_PLAIN)
             .body(alarm_email_body(alarm))
             .map_err(|error| permanent(&error))?;
+
         let _connection = server.connections.acquire().await;
         let sending = server.clone();
         let sent = tokio::task::spawn_blocking(move || sending.transport.send(&message)).await;

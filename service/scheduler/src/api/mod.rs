@@ -94,11 +94,14 @@ impl Jobs {
         let caller = ExecutorClient::new(token, HttpClient::new(trust));
         let executor_client = caller.clone();
         let queues = DispatchQueues::default();
+
         let thread = Workers::start("diwan-job", Some(1))?;
         let watcher = thread.clone();
+
         let (watched, watched_runs) = mpsc::unbounded_channel();
         let (accepted, accepted_runs) = mpsc::unbounded_channel();
         let (recorded, mails, sender) = (watched.clone(), mailer.clone(), OnceLock::new());
+
         let effects = move |host: &Host<Scheduler>, effect| match effect {
             Effect::Plan(request) => {
                 let host = host.clone();
@@ -141,6 +144,7 @@ impl Jobs {
                 ));
             }
         };
+
         let host = diwan_service_host::start(options, effects, |()| {});
         let (watching, recording, executor_client) = (host.clone(), host.clone(), caller.clone());
         watcher.spawn(0, move || {
@@ -149,6 +153,7 @@ impl Jobs {
         watcher.spawn(0, move || {
             accepted::record_accepted_runs(recording, accepted_runs, recorded)
         });
+
         Ok(Self {
             host,
             caller,

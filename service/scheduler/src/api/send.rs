@@ -64,9 +64,11 @@ impl RunDispatcher {
             let _ = self.watched.send(SentRun::new(&trigger, guard));
             return;
         }
+
         let (state, run, is_repeated) = (self.host.state(), trigger.run.id, trigger.is_repeated);
         let decided_ms = state.lock().now_ms();
         let wait_ms = send_delay_ms(trigger.run.send_at_ms, decided_ms, state.wall_ms());
+
         // Free the memory while sleeping, because many runs may be waiting.
         drop(trigger);
         if wait_ms > 0 {
@@ -78,12 +80,14 @@ impl RunDispatcher {
     /// Dispatches a run and records the outcome, unless its job was changed in the meantime.
     async fn dispatch_and_record(&self, run: u64, is_repeated: bool, guard: DispatchGuard) {
         let due = Instant::now();
+
         // If the previous run found no executor, its search time counts toward this run's timeout.
         let search_start = if guard.wait_for_turn().await {
             due
         } else {
             Instant::now()
         };
+
         let Some(current) = self.host.state().lock().pending_dispatch(run) else {
             return;
         };
@@ -92,6 +96,7 @@ impl RunDispatcher {
             let _ = submit_until_applied(&self.host, Command::Begin(run)).await;
             return;
         }
+
         let trigger = RunDispatch {
             is_repeated,
             ..current
@@ -101,6 +106,7 @@ impl RunDispatcher {
             outcome,
             Some(Command::Refused { executor: None, .. })
         ));
+
         let watch = SentRun::new(&trigger, guard);
         match outcome {
             // If an operator kills the run from now on, the request goes to the right executor.
@@ -118,6 +124,7 @@ impl RunDispatcher {
             Some(outcome) => Box::pin(self.record_outcome(&trigger, outcome)).await,
             None => {}
         }
+
         let _ = self.watched.send(watch);
     }
 
@@ -150,6 +157,7 @@ impl RunDispatcher {
         if run.shards > 1 && spec.block != Block::SerialExecution && run.executor.is_some() {
             return Vec::from_iter(run.executor.clone());
         }
+
         let mut addresses = self
             .host
             .state()
@@ -183,12 +191,14 @@ impl RunDispatcher {
         let (run, app) = (trigger.run.id, &trigger.spec.app);
         let mut deadline = search_start + Duration::from_millis(LATE_MS);
         let (mut was_rejected, mut unavailable) = (false, None);
+
         loop {
             if trigger.is_repeated
                 && let Some(executor) = Box::pin(self.find_executor_with_run(trigger)).await
             {
                 return Some(Command::Sent { run, executor });
             }
+
             let mut pause = EXECUTOR_SEARCH_INTERVAL;
             for address in self.candidate_addresses(trigger) {
                 let (overlap, must_wait) = {
@@ -201,6 +211,7 @@ impl RunDispatcher {
                         scheduler.waits_for_catch_up(&trigger.run),
                     )
                 };
+
                 let block = match overlap {
                     Some(Overlap::OtherShard) => Block::SerialExecution,
                     _ if must_wait => Block::SerialExecution,
@@ -210,6 +221,7 @@ impl RunDispatcher {
                     Route::Busyover if must_wait => Route::Failover,
                     route => route,
                 };
+
                 match offer_run(
                     &self.caller.executor(app, &address),
                     trigger,
@@ -260,10 +272,12 @@ impl RunDispatcher {
                         });
                     }
                 }
+
                 was_rejected = true;
                 deadline = Instant::now() + Duration::from_millis(LATE_MS);
                 break;
             }
+
             if Instant::now() > deadline {
                 let reason =
                     unavailable.unwrap_or_else(|| format!("no executor of {app:?} is registered"));
@@ -273,6 +287,7 @@ impl RunDispatcher {
                     outcome: Outcome::new(500, reason),
                 });
             }
+
             sleep(pause).await;
         }
     }
@@ -287,6 +302,7 @@ async fn offer_run(
 ) -> OfferResult {
     // These calls are boxed, so that the future of an ordinary run stays small.
     let is_busy = || Box::pin(executor.is_busy(trigger.run.job));
+
     let is_available = match route {
         Route::Failover => Box::pin(executor.is_alive()).await,
         Route::Busyover => is_busy().await == Ok(false),
@@ -298,6 +314,7 @@ async fn offer_run(
             executor.address
         ));
     }
+
     if overlap == Some(Overlap::OtherCode)
         && block != Block::CoverEarly
         && is_busy().await == Ok(true)
@@ -307,6 +324,7 @@ async fn offer_run(
             "it has an earlier version of the job".to_owned(),
         ));
     }
+
     match executor.send_run(trigger, block).await {
         Ok(reply) if reply.code == 200 || reply.message.contains(ALREADY_QUEUED_MARKER) => {
             OfferResult::Accepted
@@ -337,6 +355,7 @@ mod tests {
     fn send_delay_is_not_affected_by_clock_jumps() {
         const HOUR_MS: u64 = 3_600_000;
         let (decided_ms, due_ms) = (100 * HOUR_MS, 100 * HOUR_MS + 200);
+
         for (send_at_ms, wall_ms, expected_ms) in [
             // The time spent writing the log is deducted.
             (due_ms, decided_ms + 7, 193),

@@ -72,9 +72,11 @@ pub(super) async fn watch_sent_runs(
     let started_at = Instant::now();
     let tick =
         |after: Duration| ((started_at.elapsed() + after).as_millis() / TICK.as_millis()) as u64;
+
     let (mut waiting, mut polls) = (Wheel::new(0), JoinSet::<Option<SentRun>>::new());
     let mut timer = interval(TICK);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         tokio::select! {
             run = sent.recv() => match run {
@@ -121,6 +123,7 @@ async fn poll_executor(
         let run = scheduler.run(sent.run)?;
         (scheduler.app_of(run).to_owned(), run.executor.clone()?)
     };
+
     let executor = caller.executor(&app, &address);
     let message = match executor.is_busy(sent.job).await {
         Ok(false) => {
@@ -141,10 +144,12 @@ async fn poll_executor(
             "the executor is not responding and reported no result"
         }
     };
+
     if sent.idle_polls < 2 && sent.failed_polls < 3 {
         sent.poll_delay = sent.first_poll_delay();
         return Some(sent);
     }
+
     let run = sent.run;
     let outcome = Outcome {
         code: 500,

@@ -65,6 +65,7 @@ async fn handle_executor_request(
         .get(TOKEN_HEADER)
         .or_else(|| headers.get(TOKEN_OF_2_1));
     let token = token.map_or(&b""[..], |token| token.as_bytes());
+
     let (code, message) = match execute_executor_request(&jobs, &method, token, &body).await {
         Ok(()) => (200, None),
         Err(RequestError::Invalid(reason)) => (500, Some(reason)),
@@ -72,6 +73,7 @@ async fn handle_executor_request(
             return (StatusCode::SERVICE_UNAVAILABLE, reason.to_string()).into_response();
         }
     };
+
     // Some executors require the HTTP status 200, and read the result from `code`.
     let envelope = json!({ "code": code, "msg": message, "content": null, "data": null });
     Json(release.configured_range().trim_envelope(envelope)).into_response()
@@ -87,6 +89,7 @@ async fn handle_hessian_request(State(jobs): State<Jobs>, body: Bytes) -> Respon
         )
             .into_response();
     };
+
     let argument = request.argument.to_string();
     let (code, message) = match execute_executor_request(
         &jobs,
@@ -100,6 +103,7 @@ async fn handle_hessian_request(State(jobs): State<Jobs>, body: Bytes) -> Respon
         Err(RequestError::Invalid(reason)) => (500, Some(reason)),
         Err(RequestError::Log(reason)) => (500, Some(reason.to_string())),
     };
+
     rpc::write_response(&request.id, code, message.as_deref()).into_response()
 }
 
@@ -114,6 +118,7 @@ async fn execute_executor_request(
         jobs.rejected_requests.fetch_add(1, Relaxed);
         return Err(RequestError::Invalid("The access token is wrong.".into()));
     }
+
     let submitted = match method {
         "registry" | "registryRemove" => match parse_registration(body, method == "registry") {
             Ok(command) => Ok(submit_in_batches(jobs, [command].into_iter()).await),
@@ -130,6 +135,7 @@ async fn execute_executor_request(
         },
         _ => Err(format!("unknown API method {method:?}")),
     };
+
     let submitted = submitted.map_err(|reason| {
         tracing::warn!(%method, %reason, "rejected a request from an executor");
         jobs.rejected_requests.fetch_add(1, Relaxed);
@@ -167,6 +173,7 @@ struct Registration {
 fn parse_registration(body: &[u8], is_registering: bool) -> Result<Command, String> {
     let request: Registration = serde_json::from_slice(body).map_err(|error| error.to_string())?;
     let (app, address) = (request.registry_key, request.registry_value);
+
     if request.registry_group != "EXECUTOR" {
         return Err(format!(
             "registryGroup: {:?} is not EXECUTOR",
@@ -176,6 +183,7 @@ fn parse_registration(body: &[u8], is_registering: bool) -> Result<Command, Stri
     if app.is_empty() || app.len().max(address.len()) > NAME_BYTES_MAX {
         return Err("registryKey and registryValue must have 1 to 255 bytes".into());
     }
+
     Endpoint::new(&address).map_err(|reason| format!("registryValue: {reason}"))?;
     Ok(if is_registering {
         Command::Register { app, address }

@@ -129,11 +129,13 @@ impl Cron {
     fn next_following_clock(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let second = SignedDuration::from_secs(1);
         let mut from = Timestamp::from_second(after.as_second()).ok()? + second;
+
         loop {
             let offset = zone.to_offset(from);
             let until = zone.following(from).next().map(|change| change.timestamp());
             let local = self.next_local(offset.to_datetime(from))?;
             let candidate = offset.to_timestamp(local).ok()?;
+
             match until {
                 Some(until) if candidate >= until => {
                     // Skip ahead: no offset can move the match earlier by more than this.
@@ -149,6 +151,7 @@ impl Cron {
         let mut local = zone.to_datetime(after).checked_sub(GAP_MAX).ok()?;
         loop {
             local = self.next_local(local)?;
+
             let with_offset = |offset: Offset| offset.to_timestamp(local).ok();
             let candidate = match zone.to_ambiguous_timestamp(local).offset() {
                 AmbiguousOffset::Unambiguous { offset } => with_offset(offset)?,
@@ -158,6 +161,7 @@ impl Cron {
                     zone.preceding(beyond).next()?.timestamp()
                 }
             };
+
             if candidate > after {
                 return Some(candidate);
             }
@@ -177,6 +181,7 @@ impl Cron {
                 .checked_add(1.second())
                 .ok()?,
         };
+
         let mut date = from.date();
         if self.matches_day(date)
             && let Some((hour, minute, second)) =
@@ -184,8 +189,10 @@ impl Cron {
         {
             return Some(date.at(hour, minute, second, 0));
         }
+
         let last_year = YEAR_MAX.min(date.year().checked_add(SEARCHED_YEARS)?);
         let (hour, minute, second) = self.next_time(0, 0, 0)?;
+
         loop {
             date = date.tomorrow().ok()?;
             while !self.matches_month(date) {
@@ -194,6 +201,7 @@ impl Cron {
                     return None;
                 }
             }
+
             if date.year() > last_year {
                 return None;
             }
@@ -240,6 +248,7 @@ impl Cron {
                 return Some((hour, minute, first(self.seconds)));
             }
         }
+
         let hour = first_at_least(self.hours, hour + 1)?;
         Some((hour, first(self.minutes), first(self.seconds)))
     }

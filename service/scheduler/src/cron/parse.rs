@@ -94,15 +94,18 @@ impl FieldValues {
             is_last_weekday: false,
             nth_weekday: None,
         };
+
         let has_several = text.contains('L') && text.contains(',') || text.matches('#').count() > 1;
         if field == Field::Weekday && has_several {
             return Err(field.error(text, "can name only one day with `L` or `#`"));
         }
+
         for item in text.split(',').filter(|item| !item.is_empty()) {
             values
                 .add_item(item)
                 .map_err(|reason| field.error(item, reason))?;
         }
+
         // Without days or years, the expression is valid but never due.
         let may_be_empty = matches!(field, Field::Day | Field::Year) || values.is_unspecified;
         if values.numbers.is_empty() && !may_be_empty {
@@ -150,6 +153,7 @@ impl FieldValues {
             }
             _ => return Err(NOT_A_VALUE),
         };
+
         match self.field {
             Field::Day => {
                 let days = days.filter(|days| *days <= 30).ok_or(OUT_OF_RANGE)?;
@@ -162,6 +166,7 @@ impl FieldValues {
             Field::Weekday => _ = self.numbers.insert(7),
             _ => {}
         }
+
         Ok(())
     }
 
@@ -222,15 +227,18 @@ impl FieldValues {
             self.is_unspecified |= step == 0;
             return Ok(());
         }
+
         let is_valid = (min..=max).contains(&start) && end.is_none_or(|end| end <= max);
         if !is_valid && start != ALL && self.field != Field::Year {
             return Err(OUT_OF_RANGE);
         }
+
         let (start, end, step) = match (start, step) {
             (ALL, _) => (min, end.unwrap_or(max).min(max), step.max(1)),
             (_, 0) => (start, start, 1),
             _ => (start, end.unwrap_or(max), step),
         };
+
         if self.field == Field::Year {
             if end < start {
                 return Err("is a range that ends before it starts");
@@ -239,6 +247,7 @@ impl FieldValues {
                 .extend((start..=end.min(max)).step_by(step as usize));
             return Ok(());
         }
+
         let count = max - min + 1;
         let end = if end < start { end + count } else { end };
         let values = (start..=end).step_by(step as usize);
@@ -277,6 +286,7 @@ impl std::str::FromStr for Cron {
             .split_first_chunk::<6>()
             .filter(|(_, rest)| rest.len() <= 1)
             .ok_or(CronError::Fields(fields.len()))?;
+
         let of_month = FieldValues::parse(Field::Day, day)?;
         let of_week = FieldValues::parse(Field::Weekday, weekday)?;
         let days = match (of_month.is_unspecified, of_week.is_unspecified) {
@@ -287,10 +297,12 @@ impl std::str::FromStr for Cron {
                 return Err(Field::Weekday.error(weekday, reason));
             }
         };
+
         let years = rest.first().filter(|years| **years != "*");
         let years = years
             .map(|years| FieldValues::parse(Field::Year, years))
             .transpose()?;
+
         let times = [second, minute, hour];
         Ok(Self {
             seconds: FieldValues::parse(Field::Second, second)?.to_bit_set(),

@@ -14,6 +14,7 @@ pub(crate) fn record_metrics(jobs: &Jobs, readings: &Readings) {
     });
     let [count, open] = counts.map(|count| count as u64);
     let executors = executors.count() as u64;
+
     let figures = [
         ("jobs", "Scheduled jobs", count),
         ("executors", "Registered job executors", executors),
@@ -80,5 +81,6 @@ pub(crate) fn record_metrics(jobs: &Jobs, readings: &Readings) {
             jobs.undelivered_mails(),
         ),
     ];
+
     readings.add_all("diwan_scheduler_", figures);
 }

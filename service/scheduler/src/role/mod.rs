@@ -137,6 +137,7 @@ fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
              receive runs and report results; set job.access_token here and on the executors"
         )));
     }
+
     let is_plain = |byte: u8| byte.is_ascii_graphic();
     if !table.access_token.bytes().all(is_plain) {
         return Err(ConfigError(
@@ -145,6 +146,7 @@ fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
                 .to_owned(),
         ));
     }
+
     table.time_zone()?;
     table.release()?;
     table.mailer()?;
@@ -204,6 +206,7 @@ impl Config {
         let trust = trust.transpose();
         let trust = trust
             .map_err(|error| RoleError::Config(ConfigError(format!("job.ca_file: {error}"))))?;
+
         let jobs = Jobs::start(
             spans::with_run_tracing(options, node.traces.clone()),
             &self.access_token,
@@ -212,18 +215,21 @@ impl Config {
             self.mailer().map_err(RoleError::Config)?,
         );
         let jobs = jobs.map_err(RoleError::io("the scheduler's thread"))?;
+
         let access = JobAccess {
             users: node.users.clone(),
             login: Login::for_cluster_users(&node.users, self.login),
             token: self.access_token.as_str().into(),
             token_manages_jobs: self.token_manages_jobs,
         };
+
         let zone = self.time_zone().map_err(RoleError::Config)?;
         let release = self.release().map_err(RoleError::Config)?;
         let web = xxl_web::web_api_router(jobs.clone(), access.clone(), zone, release);
         let router = api::executor_api_router(jobs.clone(), release)
             .merge(web)
             .merge(access.protect_routes(jobs.clone().admin_router()));
+
         let served = node
             .ports
             .serve_under("job.listen", addr, &PATHS, router)
@@ -231,6 +237,7 @@ impl Config {
         let served = served.map(drop);
         node.ports
             .served("job scheduler", ("job.listen", addr), served)?;
+
         tracing::info!(%addr, "job scheduler listening");
         Ok(jobs)
     }

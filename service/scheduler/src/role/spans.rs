@@ -29,6 +29,7 @@ pub(crate) fn with_run_tracing(
         propose,
         barrier,
     } = options;
+
     let (forward, forwarded) = mpsc::unbounded_channel();
     let scheduler = state.clone();
     tokio::spawn(async move {
@@ -53,6 +54,7 @@ pub(crate) fn with_run_tracing(
             }
         }
     });
+
     Options {
         state,
         signals: forwarded,
@@ -80,6 +82,7 @@ impl OpenRuns {
             Signal::Follows(_) => return self.0.clear(),
             Signal::Events(_) => return,
         };
+
         self.0.extend(runs.into_iter().map(|run| (run.id, run)));
     }
 
@@ -105,6 +108,7 @@ fn run_span(run: &Run) -> FinishedSpan {
         integer("job.run", run.id as i64),
         integer("job.attempt", run.attempt.into()),
     ];
+
     if run.shards > 1 {
         attributes.push(integer("job.shard", run.shard.into()));
     }
@@ -115,6 +119,7 @@ fn run_span(run: &Run) -> FinishedSpan {
     if let Some(outcome) = outcome {
         attributes.push(integer("result.code", outcome.code.into()));
     }
+
     let failed = !matches!(run.state, RunState::Succeeded | RunState::Skipped);
     let message = outcome.filter(|outcome| failed && !outcome.message.is_empty());
     let start_ms = run.started_ms();

@@ -44,15 +44,18 @@ impl Scheduler {
         let Some(job) = self.jobs.get(job) else {
             return;
         };
+
         let spec = &job.template;
         if spec.alarm.is_none() && spec.alarm_emails.is_empty() {
             return;
         }
+
         let head = &mut self.head;
         if head.alarms.len() >= PENDING_ALARMS_MAX {
             head.totals.alarms_lost += 1;
             return;
         }
+
         head.last_alarm += 1;
         let alarm = Alarm {
             id: head.last_alarm,
@@ -65,6 +68,7 @@ impl Scheduler {
             message: message.to_owned(),
             epoch: head.epoch,
         };
+
         head.alarms.insert(alarm.id, alarm.clone());
         output.effect(Effect::Alarm(Box::new(alarm)));
     }

@@ -48,18 +48,22 @@ impl Scheduler {
         let head = &mut self.head;
         let is_new_leader = head.epoch != context.epoch;
         (head.epoch, head.version) = (context.epoch, context.version);
+
         let offset_before = head.ahead_ms;
         head.ahead_ms.update(context, reported_ms);
         let now_ms = head.ahead_ms.wall_ms(context.now);
         let has_jumped = head.ahead_ms.0.saturating_sub(offset_before.0) > JUMP_MS;
+
         if context.wall.is_some() && now_ms + LATE_MS < head.now_ms {
             self.handle_clock_set_back(now_ms);
         }
         self.head.now_ms = self.head.now_ms.max(now_ms);
+
         if is_new_leader || has_jumped {
             // Executors had no chance to register during the time that was skipped.
             self.head.leads_since_ms = self.head.now_ms;
         }
+
         if context.wall.is_some_and(|wall| wall.is_repair) {
             self.start_correction(None);
         }
@@ -90,6 +94,7 @@ impl Scheduler {
                 self.head.corrections.pop_front();
                 continue;
             };
+
             budget -= 1;
             correction.remaining = id + 1..=last;
             if !correction.corrected.remove(&id) {
@@ -97,6 +102,7 @@ impl Scheduler {
                 self.correct_job(id, set_back_to_ms, output);
             }
         }
+
         for index in 0..self.head.corrections.len() {
             let Some(id) = self.job_affected_by(command) else {
                 return;
@@ -157,6 +163,7 @@ impl Scheduler {
             Some(now_ms) => job.has_time_after(now_ms),
             None => job.rare_state().ran_early_until_ms > 0,
         });
+
         let Some(job) = is_affected.then(|| self.jobs.get_mut(id)).flatten() else {
             return;
         };
@@ -176,11 +183,13 @@ impl Scheduler {
         self.head.now_ms = now_ms;
         self.head.leads_since_ms = now_ms;
         self.head.taken_back.retain(|_, run| run.due_ms <= now_ms);
+
         for (deadline_ms, run) in std::mem::take(&mut self.head.lost) {
             self.head
                 .lost
                 .insert((deadline_ms.saturating_sub(step_ms), run));
         }
+
         for presence in Arc::make_mut(&mut self.executors).values_mut() {
             presence.seen_ms = presence.seen_ms.min(now_ms);
         }
@@ -189,6 +198,7 @@ impl Scheduler {
                 Arc::make_mut(run).send_at_ms = run.send_at_ms.saturating_sub(step_ms).max(now_ms);
             }
         }
+
         self.start_correction(Some(now_ms));
     }
 }
@@ -217,6 +227,7 @@ impl Job {
     fn periods_run_after(&self, now_ms: u64) -> Vec<(u64, u64)> {
         let mut from_ms = now_ms.max(self.since_ms) + 1;
         let mut periods = Vec::new();
+
         for gap in &self.rare_state().gaps {
             let ran_first_time =
                 gap.reason == GapReason::Missed && self.template.misfire == Misfire::FireOnceNow;
@@ -224,6 +235,7 @@ impl Job {
             periods.push((from_ms, until_ms.min(self.last_due_ms)));
             from_ms = from_ms.max(gap.until_ms.map_or(u64::MAX, |until_ms| until_ms + 1));
         }
+
         periods.push((from_ms, self.last_due_ms));
         periods.retain(|(from_ms, until_ms)| from_ms <= until_ms);
         periods
@@ -236,15 +248,18 @@ impl Job {
             Some(_) => Vec::new(),
             None => self.periods_run_after(now_ms),
         };
+
         // A fixed rate keeps its phase.
         let phase_ms = schedule.every_ms.map_or(0, |period_ms| {
             (now_ms % period_ms + period_ms - self.decided_until_ms % period_ms) % period_ms
         });
+
         self.discard_plan();
         self.decided_until_ms = now_ms.saturating_sub(phase_ms);
         self.since_ms = self.since_ms.min(now_ms);
         let last_due_ms = self.last_due_ms;
         self.last_due_ms = last_due_ms.min(now_ms);
+
         self.update_rare_state(|rare| {
             rare.ran_early_until_ms = rare.ran_early_until_ms.max(last_due_ms);
             (rare.start.at_ms, rare.start.catch_up_until_ms) = (0, 0);

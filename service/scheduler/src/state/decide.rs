@@ -73,6 +73,7 @@ impl Scheduler {
         let Some(job) = self.jobs.get(id) else {
             return;
         };
+
         if job.is_paused {
         } else if let Some(delay_ms) = job.template.schedule.delay_ms {
             if job.open == 0 && job.planned.is_empty() {
@@ -91,6 +92,7 @@ impl Scheduler {
                 job.update_rare_state(|rare| rare.planning = Some(epoch));
             }
         }
+
         self.jobs.update_due_index(id);
     }
 
@@ -98,6 +100,7 @@ impl Scheduler {
     pub(super) fn decide_due_runs(&mut self, id: i32, output: &mut Output<Self>) {
         let now_ms = self.head.now_ms;
         let mut late = None;
+
         while !self.is_full()
             && let Some(due_ms) = self.jobs.get(id).and_then(Job::next_due)
             && let due_ms = due_ms.get()
@@ -114,6 +117,7 @@ impl Scheduler {
                 job.update_rare_state(|rare| rare.start.catch_up_until_ms = 0);
                 break;
             }
+
             job.planned.pop_first();
             // A due time must never be decided twice.
             assert!(
@@ -122,6 +126,7 @@ impl Scheduler {
                 job.name()
             );
             job.decided_until_ms = due_ms;
+
             late = late.or(is_late.then_some(due_ms));
             let is_catch_up = due_ms <= job.rare_state().start.catch_up_until_ms
                 || late.is_some() && job.template.misfire == Misfire::FireAll;
@@ -133,6 +138,7 @@ impl Scheduler {
                 self.create_runs(id, &new_run, output);
             }
         }
+
         if let Some(due_ms) = late {
             self.raise_alarm(
                 id,
@@ -141,6 +147,7 @@ impl Scheduler {
                 output,
             );
         }
+
         self.request_plan_if_needed(id, output);
     }
 
@@ -151,6 +158,7 @@ impl Scheduler {
         let Some(job) = self.jobs.get_mut(id) else {
             return true;
         };
+
         if job.early_period_containing(due_ms).is_some() {
             return true;
         }
@@ -159,11 +167,13 @@ impl Scheduler {
         if is_new {
             return false;
         }
+
         let (spec, changed_ms) = (job.spec(), job.script_ms());
         let withdrawn = self.head.taken_back.values();
         let withdrawn =
             withdrawn.filter(|run| run.job == id && !run.is_orphan && run.due_ms == due_ms);
         let withdrawn: Vec<u64> = withdrawn.map(|run| run.id).collect();
+
         for &run_id in &withdrawn {
             self.reinstate_run(run_id);
             if let Some(run) = self.run_mut(run_id) {
@@ -178,6 +188,7 @@ impl Scheduler {
                 resend.into_iter().for_each(|effect| output.effect(effect));
             }
         }
+
         let is_same =
             |run: &Arc<Run>| !run.is_orphan && run.due_ms == due_ms && run.request_id.is_none();
         !withdrawn.is_empty() || self.runs_of(id, 0).rev().any(is_same)
@@ -204,6 +215,7 @@ impl Scheduler {
         {
             return;
         }
+
         let is_early = |run: &Run| {
             run.state == RunState::Decided
                 && run.due_ms > now_ms
@@ -249,6 +261,7 @@ impl Scheduler {
             "a run of job {id} was created too early for its due time {}",
             new_run.due_ms
         );
+
         let job = self.jobs.get(id)?;
         let (spec, app) = (job.spec(), &job.template.app);
         let addresses = self.candidates(app, &new_run.addresses);
@@ -258,9 +271,11 @@ impl Scheduler {
             (None, Route::ShardingBroadcast) => (0..count).map(|shard| (shard, count)).collect(),
             _ => vec![(0, 1)],
         };
+
         let starts_firing =
             new_run.attempt == 1 && !spec.children.is_empty() && self.head.version >= VERSION_3;
         let mut first = None;
+
         for (shard, shards) in shards {
             let head = &mut self.head;
             // Start IDs at the current time, because executors may still hold results from a
@@ -271,6 +286,7 @@ impl Scheduler {
             };
             head.totals.decided += 1;
             let run_id = head.last_run;
+
             let position = if self.has_version_3() {
                 // The retries of a shard whose executor is unreachable try the other executors.
                 shard.wrapping_add(if new_run.was_undelivered {
@@ -281,10 +297,12 @@ impl Scheduler {
             } else {
                 shard
             };
+
             let job = self.jobs.get_mut(id)?;
             let executor_index = job.choose_executor(&addresses, run_id, position);
             job.open += 1;
             job.runs += 1;
+
             let run = Run {
                 id: run_id,
                 job: id,
@@ -316,6 +334,7 @@ impl Scheduler {
                 is_orphan: false,
                 deleted_jobs: BTreeMap::new(),
             };
+
             let run = Arc::new(run);
             first = first.or(Some(run.id));
             send_effect(&run, false)
@@ -335,12 +354,14 @@ impl Scheduler {
     ) -> CommandResult {
         let (request_id, job) = (&new_run.request_id, self.job_by_name_mut(name)?);
         let (id, open) = (job.id, job.open);
+
         if let Some(run) = request_id
             .as_ref()
             .and_then(|key| self.requests.find_run(id, key))
         {
             return Ok(run);
         }
+
         // Triggers from before version 3 are only in the history of runs.
         let is_same = |run: &&Arc<Run>| !run.is_orphan && run.request_id == *request_id;
         if request_id.is_some()
@@ -348,9 +369,11 @@ impl Scheduler {
         {
             return Ok(run.id);
         }
+
         if open >= OPEN_MAX || self.is_full() {
             return Err(Rejection::TooManyRuns(open));
         }
+
         let run = self.create_runs(id, &new_run, output);
         let run = run.ok_or_else(|| Rejection::NoJob(name.to_owned()))?;
         if let Some(request_id) = new_run
@@ -373,11 +396,13 @@ impl Scheduler {
     ) {
         let now_ms = self.head.now_ms;
         let fires_once = |job: &Job| job.template.misfire == Misfire::FireOnceNow;
+
         // The missed time may already have a run if the clock jumped just as a job with a run
         // decided ahead was changed.
         let has_run = self.head.version >= CLOCK_MIN_VERSION
             && self.jobs.get(id).is_some_and(fires_once)
             && missed_ms.is_some_and(|due_ms| self.is_decided(id, due_ms, output));
+
         let Some(job) = self.jobs.get_mut(id) else {
             return;
         };
@@ -392,6 +417,7 @@ impl Scheduler {
             let next_ms = times.first().copied().unwrap_or(now_ms).min(now_ms);
             job.begin_gap(due_ms, Some(next_ms.saturating_sub(1)), GapReason::Missed);
         }
+
         let misfire = job.template.misfire;
         job.planned.extend(times);
         if let Some(due_ms) = missed_ms {
@@ -412,6 +438,7 @@ impl Scheduler {
                 output,
             );
         }
+
         self.decide_due_runs(id, output);
     }
 }

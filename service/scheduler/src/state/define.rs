@@ -35,6 +35,7 @@ impl Scheduler {
         if self.is_cycle(&name, &spec) {
             return Err(Rejection::Cycle(name));
         }
+
         for step in spec.steps.iter() {
             if let Some(job) = step
                 .job
@@ -44,6 +45,7 @@ impl Scheduler {
                 return Err(Rejection::InvalidStepJob(step.name.clone(), job.clone()));
             }
         }
+
         let id = match self.jobs.find_by_name(&name) {
             Some(job) => job.id,
             None => {
@@ -53,6 +55,7 @@ impl Scheduler {
                 id
             }
         };
+
         if let Some(is_paused) = paused {
             self.set_paused(id, is_paused);
         }
@@ -97,10 +100,12 @@ impl Scheduler {
         let Some(job) = self.jobs.get(id).filter(is_changed) else {
             return;
         };
+
         let is_same_schedule = job.schedule() == spec.schedule;
         if !is_same_schedule {
             self.withdraw_early_runs(id);
         }
+
         let Some(job) = self.jobs.get_mut(id) else {
             return;
         };
@@ -109,16 +114,20 @@ impl Scheduler {
             has_version_3 && spec.script.is_some() && job.template.script == spec.script;
         let script_ms = if keeps_script { job.script_ms() } else { 0 };
         job.update_rare_state(|rare| (rare.planning, rare.script_ms) = (None, script_ms));
+
         if !is_same_schedule {
             job.restart_schedule_at(now_ms);
             job.update_rare_state(|rare| rare.ran_early.clear());
         }
+
         job.record_script_version(spec.script.as_ref(), now_ms);
         job.record_graph_version(&spec.steps, now_ms);
         job.changed_ms = now_ms;
+
         self.links.remove(job);
         job.set_spec(spec, &mut self.templates);
         self.links.add(job);
+
         if is_same_schedule {
             // Runs that were decided ahead keep their time and get the new definition.
             let (spec, script_ms) = (job.spec(), job.script_ms());
@@ -140,9 +149,11 @@ impl Scheduler {
         while self.is_name_reserved(&name) {
             name = format!("{name} ({})", self.head.last_job + 1);
         }
+
         if spec.description == name {
             spec.description.clear();
         }
+
         let id = self.put_job(name.clone(), spec, Some(true), output)?;
         let now_ms = self.head.now_ms;
         self.job_by_name_mut(&name)?
@@ -155,6 +166,7 @@ impl Scheduler {
         if job.is_none_or(|job| job.is_paused == is_paused) {
             return;
         }
+
         let now_ms = self.head.now_ms;
         self.withdraw_early_runs(id);
         if let Some(job) = self.jobs.get_mut(id) {
@@ -179,6 +191,7 @@ impl Scheduler {
         let id = self.job_by_name_mut(name)?.id;
         self.set_paused(id, is_paused);
         self.request_plan_if_needed(id, output);
+
         if !is_paused {
             self.wake_waiting_workflow(id, output);
         }

@@ -41,6 +41,7 @@ impl Scheduler {
             let mut steps = run.spec.iter().flat_map(|spec| spec.steps.iter());
             steps.any(|step| step.job.as_deref() == Some(job.name()))
         };
+
         let ids = Vec::from_iter(
             self.runs
                 .values()

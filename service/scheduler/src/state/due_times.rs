@@ -113,6 +113,7 @@ impl FromIterator<u64> for DueTimes {
                 _ => steps.push((step_ms, 1)),
             }
         }
+
         Self::new(first_ms, steps)
     }
 }
@@ -145,6 +146,7 @@ impl TryFrom<Vec<u64>> for DueTimes {
                 .checked_add(ahead_ms)
                 .filter(|_| (1..=COUNT_MAX).contains(count) && *step_ms > 0)
         });
+
         match (NonZeroU64::new(*first), end_ms) {
             (Some(first), Some(_)) if rest.is_empty() => {
                 let steps = steps.iter().map(|&[step_ms, count]| (step_ms, count));
@@ -169,15 +171,19 @@ mod tests {
             .filter(|at_ms| at_ms / DAY_MS % 7 < 5)
             .collect();
         let uneven = vec![1, 2, 4, 300, 90_000, now_ms, u64::MAX / 2];
+
         for times in [vec![], vec![now_ms], daily, weekdays, uneven] {
             let mut due: DueTimes = times.iter().copied().collect();
             assert!(due.steps.len() < 64, "{}", due.steps.len());
+
             let (first, rest) = times.split_at(times.len() / 2);
             let mut extended: DueTimes = first.iter().copied().collect();
             extended.extend(rest.iter().copied());
             assert_eq!(extended, due);
+
             let numbers = Vec::from(due.clone());
             assert_eq!(DueTimes::try_from(numbers), Ok(due.clone()));
+
             for remaining in (0..=times.len()).map(|from| &times[from..]) {
                 assert_eq!(due.iter().collect::<Vec<_>>(), remaining);
                 assert_eq!(
@@ -204,6 +210,7 @@ mod tests {
         for numbers in steps {
             assert!(DueTimes::try_from(numbers.clone()).is_err(), "{numbers:?}");
         }
+
         assert_eq!([7, 7, 3, 9].into_iter().collect::<DueTimes>().len(), 2);
     }
 }

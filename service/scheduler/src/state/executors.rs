@@ -51,6 +51,7 @@ impl Scheduler {
                 !presence.has_left && groups.addresses(&executor.app).is_empty()
             });
             let mut sorted = Vec::from_iter(present.map(|(executor, _)| executor.clone()));
+
             for group in groups.iter() {
                 let executor = |address: &String| Executor {
                     app: group.app.clone(),
@@ -58,6 +59,7 @@ impl Scheduler {
                 };
                 sorted.extend(group.addresses.iter().map(executor));
             }
+
             sorted.sort();
             sorted
         })
@@ -67,6 +69,7 @@ impl Scheduler {
     pub fn addresses<'a>(&'a self, app: &'a str) -> impl Iterator<Item = &'a str> {
         let static_addresses = self.head.groups.addresses(app);
         let app = self.head.groups.appname(app);
+
         let first = Executor {
             app: app.to_owned(),
             address: String::new(),
@@ -76,6 +79,7 @@ impl Scheduler {
             .take_while(move |(executor, _)| executor.app == app && static_addresses.is_empty());
         let present = executors.filter(|(_, presence)| !presence.has_left);
         let registered = present.map(|(executor, _)| &*executor.address);
+
         static_addresses
             .iter()
             .map(String::as_str)
@@ -100,6 +104,7 @@ impl Scheduler {
                     .map_or((&spec.handler, 0), |script| (&script.kind, run.changed_ms)),
             )
         }
+
         let count = self
             .jobs
             .get(run.job)
@@ -112,6 +117,7 @@ impl Scheduler {
         let others = open
             .take(count as usize)
             .filter(|other| other.executor.as_deref() == Some(address));
+
         let overlaps = others.filter_map(|other| {
             if other.id < run.id
                 && other.send_at_ms <= run.send_at_ms
@@ -145,6 +151,7 @@ impl Scheduler {
         if run.spec.as_ref()?.block == Block::CoverEarly {
             return None;
         }
+
         let due_after_ms = accepted_ms.saturating_add(AHEAD_MS);
         let mut first_running = None;
         for candidate in self.runs_of(run.job, run.id) {
@@ -182,6 +189,7 @@ impl Scheduler {
         let expired = self.executors.iter();
         let expired = expired.filter(|(_, presence)| self.expiry_ms(presence) <= now_ms);
         let expired: Vec<Executor> = expired.map(|(executor, _)| executor.clone()).collect();
+
         for executor in expired {
             Arc::make_mut(&mut self.executors).remove(&executor);
             let address = Some(&executor.address);
@@ -189,6 +197,7 @@ impl Scheduler {
                 |run: &Run| run.state == RunState::Running && run.executor.as_ref() == address;
             let lost = self.runs.values().filter(|run| runs_on_executor(run));
             let lost: Vec<u64> = lost.map(|run| run.id).collect();
+
             for run in lost {
                 let outcome = Outcome {
                     code: 500,
@@ -226,6 +235,7 @@ impl Job {
                 .min_by_key(|(_, address)| key(address))
                 .map_or(0, |(index, _)| index)
         };
+
         let route = self.template.route;
         let index = match route {
             Route::First | Route::Failover | Route::Busyover => 0,
@@ -244,6 +254,7 @@ impl Job {
             Route::LeastFrequentlyUsed => index_of_min(&|address| usage(address).runs),
             Route::LeastRecentlyUsed => index_of_min(&|address| usage(address).last),
         };
+
         let is_counted = matches!(route, Route::LeastFrequentlyUsed | Route::LeastRecentlyUsed);
         if is_counted && let Some(address) = addresses.get(index) {
             self.update_rare_state(|rare| {

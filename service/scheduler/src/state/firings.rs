@@ -66,9 +66,11 @@ impl Scheduler {
                 ids.entry((run.job, run.due_ms)).or_insert(run.id);
             }
         }
+
         if ids.is_empty() {
             return;
         }
+
         for run in Arc::make_mut(&mut self.runs).values_mut() {
             if let (None, Some(&id)) = (run.firing, ids.get(&(run.job, run.due_ms))) {
                 Arc::make_mut(run).firing = Some(id);

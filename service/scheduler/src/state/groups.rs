@@ -68,6 +68,7 @@ impl Groups {
                 "there can be at most {GROUPS_MAX} executor groups"
             )));
         }
+
         if group.id == 0 {
             group.id = current.unwrap_or(self.last_id + 1);
         }
@@ -75,6 +76,7 @@ impl Groups {
         if id < FIRST_DERIVED_ID {
             self.last_id = self.last_id.max(id);
         }
+
         Arc::make_mut(&mut self.by_app).insert(group.app.clone(), group);
         Ok(id.unsigned_abs().into())
     }
@@ -117,7 +119,10 @@ impl Scheduler {
             group.app.clone(),
             renames.filter(|old_app| *old_app != group.app),
         );
+
+        // The changes go to a copy, so that an error leaves the stored groups unchanged.
         let mut groups = self.head.groups.clone();
+
         if let Some(old_app) = &old_app {
             if groups.get(&new_app).is_some() {
                 return Err(Rejection::Conflict(format!(
@@ -126,8 +131,10 @@ impl Scheduler {
             }
             groups.remove(old_app);
         }
+
         let id = groups.put(group)?;
         self.head.groups = groups;
+
         if let Some(old_app) = old_app {
             for job in self.jobs().iter().filter(|job| job.app() == old_app) {
                 self.replace_definition(

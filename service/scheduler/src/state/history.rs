@@ -86,10 +86,12 @@ impl Scheduler {
         let job = self
             .job(name)
             .ok_or_else(|| Rejection::NoJob(name.into()))?;
+
         let runs = self.runs_of(job.id, 0).filter(|run| run.due_ms == at_ms);
         let runs: Vec<Arc<Run>> = runs.cloned().collect();
         let contains_time =
             |gap: &&Gap| (gap.from_ms..=gap.until_ms.unwrap_or(u64::MAX)).contains(&at_ms);
+
         Ok(if !runs.is_empty() {
             DueTimeHistory::Runs(runs)
         } else if let Some(gap) = job.rare_state().gaps.iter().rev().find(contains_time) {

@@ -88,9 +88,11 @@ impl Scheduler {
                 }
             }
         }
+
         for group in renumbered {
             self.head.groups.put(group)?;
         }
+
         let ids = import.jobs.iter().map(|job| job.id);
         self.head.last_job = ids.fold(self.head.last_job, i32::max);
         for job in &import.jobs {
@@ -116,12 +118,14 @@ impl Scheduler {
             .filter(|group| self.changes_addresses(group))
         {
             let app = &group.app;
+
             let (replaced, others): (Vec<&Job>, Vec<&Job>) = self
                 .jobs
                 .pages()
                 .iter()
                 .filter(|job| job.app() == app)
                 .partition(|job| names.contains(job.name()));
+
             if replaced.iter().any(|job| job.is_from_xxl_job()) {
                 continue;
             }
@@ -200,8 +204,10 @@ impl Scheduler {
             }
             _ => {}
         }
+
         self.put_job(name.to_owned(), spec, Some(!keeps_running), output)?;
         let source_id = self.has_version_4().then_some(imported.id);
+
         let job = self.job_by_name_mut(name)?;
         let is_new = job.version == 1 && job.runs == 0;
         job.update_rare_state(|rare| {
@@ -215,6 +221,7 @@ impl Scheduler {
                     (imported.is_stopped, imported.phase_ms);
             }
         });
+
         if imported.is_paused || keeps_running {
             return Ok(0);
         }

@@ -41,6 +41,7 @@ impl Scheduler {
         let replaced = self.replaced_jobs(&import.jobs);
         let mut assigned = BTreeSet::new();
         let mut new_names = BTreeMap::new();
+
         for (job, replaced) in import.jobs.iter_mut().zip(replaced) {
             let mut name = replaced.map_or(&*job.name, Job::name).to_owned();
             if replaced.is_none() {

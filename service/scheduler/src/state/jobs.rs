@@ -125,15 +125,18 @@ impl Jobs {
         let Some(job) = self.pages.get(id) else {
             return;
         };
+
         if let Some(due_ms) = job.armed_ms {
             self.armed.remove(&(due_ms, id));
         }
+
         let hash = self.hash.hash_one(job.name());
         if let Ok(entry) =
             self.names[name_table_index(hash)].find_entry(hash, |entry_id| *entry_id == id)
         {
             entry.remove();
         }
+
         let page_number = id >> PAGE_BITS;
         if let Some(page) = self.pages.0.get_mut(&page_number) {
             let page = Arc::make_mut(page);
@@ -143,6 +146,7 @@ impl Jobs {
                 self.pages.0.remove(&page_number);
             }
         }
+
         self.len -= 1;
     }
 
@@ -151,16 +155,19 @@ impl Jobs {
         let Some(job) = self.get(id) else {
             return;
         };
+
         let (indexed_due, current_due) = (job.armed_ms, job.next_due());
         if indexed_due == current_due {
             return;
         }
+
         if let Some(due_ms) = indexed_due {
             self.armed.remove(&(due_ms, id));
         }
         if let Some(due_ms) = current_due {
             self.armed.insert((due_ms, id));
         }
+
         if let Some(job) = self.get_mut(id) {
             job.armed_ms = current_due;
         }
@@ -173,12 +180,14 @@ impl Jobs {
         // Reserve slightly more than the average table size.
         let table_capacity = self.len / NAME_TABLES * 9 / 8;
         self.names = vec![HashTable::with_capacity(table_capacity); NAME_TABLES];
+
         for page in self.pages.0.values_mut() {
             for job in Arc::make_mut(page) {
                 job.armed_ms = job.next_due();
                 armed.extend(job.armed_ms.map(|due_ms| (due_ms, job.id)));
             }
         }
+
         for job in self.pages.iter() {
             let hash = self.hash.hash_one(job.name());
             let name = |id: &i32| self.pages.get(*id).map_or("", Job::name);

@@ -22,17 +22,21 @@ impl Scheduler {
         let has_version_4 = self.has_version_4();
         let run = self.run_mut(id).ok_or(Rejection::NoRun(id))?;
         let previous_state = run.state;
+
+        // Only a lost run can end a second time, when its result arrives late.
         if !previous_state.is_open()
             && (previous_state != RunState::Unknown || state == RunState::Unknown)
         {
             return Err(Rejection::NoRun(id));
         }
+
         run.state = state;
         run.outcome = Some(outcome);
         run.ended_ms = Some(now_ms);
         if has_version_4 {
             run.invocation = run.invocation().map(Box::new);
         }
+
         let is_resumable = run.progress.is_some() && state != RunState::Succeeded;
         let spec = if state == RunState::Unknown || is_resumable {
             run.spec.clone()
@@ -50,6 +54,7 @@ impl Scheduler {
             RunState::Unknown => &mut totals.unknown,
             _ => &mut totals.failed,
         } += 1;
+
         if previous_state == RunState::Unknown {
             totals.unknown -= 1;
         } else {
@@ -127,6 +132,7 @@ impl Scheduler {
         if !is_complete {
             return;
         }
+
         for child in children {
             if self.is_unlinked(run.job, child) {
                 continue;
@@ -137,6 +143,7 @@ impl Scheduler {
                 self.raise_alarm(run.job, ("FAILED", run.due_ms, None), &message, output);
                 continue;
             };
+
             let id = job.id;
             // The request ID prevents a duplicate result from triggering the child twice.
             let new_run = NewRun {

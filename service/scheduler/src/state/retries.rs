@@ -81,6 +81,7 @@ impl Scheduler {
             && run.started_ms() <= self.head.now_ms
             && self.retries_like_xxl_job(&run)
             && self.is_retried(&run, spec, RunState::Failed);
+
         if !is_retried {
             return None;
         }

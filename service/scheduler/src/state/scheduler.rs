@@ -354,6 +354,7 @@ impl Service for Scheduler {
         self.update_clock(context, wall_ms);
         self.correct_jobs(&command, output);
         let now_ms = self.head.now_ms;
+
         let response = match command {
             // An executor can report any ID, but none has received the run of a workflow.
             _ if let Some(run) = command.executed_run()
@@ -529,6 +530,7 @@ impl Service for Scheduler {
                 Ok(0)
             }
         };
+
         while !self.is_full()
             && self.head.corrections.is_empty()
             && let Some((due_ms, id)) = self.jobs.next_due()
@@ -566,6 +568,7 @@ impl Service for Scheduler {
         let start = i32::try_from(chunk_index * CHUNK)
             .ok()
             .filter(|id| *id <= self.head.last_job)?;
+
         let is_earlier =
             |planning: Option<u64>| planning.is_some_and(|planning_epoch| planning_epoch < epoch);
         let jobs = self.jobs.pages().starting_at(start);
@@ -575,6 +578,7 @@ impl Service for Scheduler {
         if chunk_index > 0 {
             return Some(plans.collect());
         }
+
         let runs = self.runs.values();
         let runs = runs.filter(|run| run.state.is_open() && run.epoch < epoch);
         let alarms = self.head.alarms.values();

@@ -106,6 +106,7 @@ impl LegacyJob {
             is_over: self.is_over,
             ..Job::new(self.id, &self.name, self.changed_ms)
         };
+
         job.set_spec(Arc::unwrap_or_clone(self.spec), templates);
         job.update_rare_state(|rare| {
             *rare = RareState {
@@ -146,13 +147,16 @@ impl FrozenState {
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
         serde_json::to_writer(&mut out, &self.head)?;
+
         let mut write_line = |write_line: LineRef<'_>| {
             out.write_all(b"\n")?;
             serde_json::to_writer(&mut out, &write_line).map_err(io::Error::from)
         };
+
         for (executor, presence) in self.executors.iter() {
             write_line(LineRef::Executor(executor, presence))?;
         }
+
         let mut templates = HashMap::new();
         for job in self.jobs.iter() {
             // A member may still run a release that reads only the old format.
@@ -160,6 +164,7 @@ impl FrozenState {
                 write_line(LineRef::Job(Box::new(LegacyJob::new(job))))?;
                 continue;
             }
+
             let next_index = templates.len();
             let template_index = *templates
                 .entry(Arc::as_ptr(&job.template))
@@ -169,6 +174,7 @@ impl FrozenState {
             }
             write_line(LineRef::Timer(template_index, job))?;
         }
+
         for run in self.runs.values() {
             write_line(LineRef::Run(run))?;
         }
@@ -178,6 +184,7 @@ impl FrozenState {
         for request in self.requests.iter() {
             write_line(LineRef::Request(request))?;
         }
+
         out.write_all(b"\n")?;
         out.flush()
     }
@@ -191,6 +198,7 @@ pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Scheduler> {
         head: serde_json::from_slice(&line)?,
         ..Scheduler::default()
     };
+
     let mut templates = Vec::new();
     loop {
         line.clear();
@@ -223,6 +231,7 @@ pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Scheduler> {
             }
         }
     }
+
     state.jobs.rebuild_indexes();
     for job in state.jobs.pages().iter() {
         state.links.add(job);

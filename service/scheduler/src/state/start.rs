@@ -51,6 +51,7 @@ impl Job {
     fn start_schedule(&mut self, from_ms: u64, now_ms: u64) {
         // The due times that ran before the pause do not run again.
         let from_ms = from_ms.max(self.last_due_ms.min(self.since_ms).min(now_ms) + 1);
+
         let phase_ms = self.rare_state().start.phase_ms;
         self.update_rare_state(|rare| {
             let pause = rare.gaps.pop_back_if(|gap| {
@@ -68,8 +69,10 @@ impl Job {
                 catch_up_until_ms: if from_ms > now_ms { 0 } else { now_ms },
             };
         });
+
         self.is_paused = false;
         self.restart_schedule_at(from_ms - 1);
+
         if let Some(period_ms) = self.template.schedule.every_ms {
             let phase_ms = if phase_ms == 0 { from_ms } else { phase_ms };
             let first_ms =
@@ -99,6 +102,7 @@ impl Scheduler {
         if !job.is_dormant(now_ms) {
             return Ok(0);
         }
+
         let id = job.id;
         self.withdraw_early_runs(id);
         self.job_by_name_mut(name)?.start_schedule(from_ms, now_ms);

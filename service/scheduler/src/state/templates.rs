@@ -22,6 +22,7 @@ impl Templates {
         if let Some(existing) = self.interned.get(&spec) {
             return existing.clone();
         }
+
         if self.interned.len() >= self.cleanup_threshold {
             self.interned
                 .retain(|template| Arc::strong_count(template) > 1);
@@ -30,6 +31,7 @@ impl Templates {
             }
             self.cleanup_threshold = (self.interned.len() * 2).clamp(16, TEMPLATES_MAX);
         }
+
         let spec = Arc::new(spec);
         self.interned.insert(spec.clone());
         spec
@@ -47,6 +49,7 @@ mod tests {
             handler: handler.to_string(),
             ..Spec::default()
         };
+
         let first = templates.intern(spec(0));
         for handler in 1..1_000 {
             templates.intern(spec(handler));
@@ -57,6 +60,7 @@ mod tests {
             templates.interned.len()
         );
         assert!(Arc::ptr_eq(&first, &templates.intern(spec(0))));
+
         let retained: Vec<_> = (0..3 * TEMPLATES_MAX as u32)
             .map(|handler| templates.intern(spec(handler)))
             .collect();

@@ -73,6 +73,7 @@ fn describe_ended(global: &Global, log_ms: u64, date_ms: Option<u64>) -> Transac
         next_try_ms: None,
         ..describe_transaction(global, log_ms * 1_000, ended_ms)
     };
+
     // The last failure matters only if an operator has abandoned the transaction.
     if global.status != GlobalStatus::Finished {
         transaction.trouble.clear();
@@ -92,6 +93,7 @@ fn with_branches(global: &Global, transaction: Transaction) -> Transaction {
         lock_key: branch.lock_key.to_string(),
         data: branch.application_data.to_string(),
     };
+
     let branches = global
         .finished_branches
         .iter()
@@ -144,10 +146,12 @@ impl TransactionFilter {
             self.matches(&global)
                 .then(|| describe_ended(&global, record.ended_ms, ended_ms))
         };
+
         let listing = archive.list(None, self.query.end().max(1), describe_if_matching)?;
         let mut page = self
             .query
             .page_of_prefix(listing.entries, listing.more.is_some());
+
         if self.query.count && page.total.is_none() {
             page.total = Some(archive.count(&|record| describe_if_matching(record).is_some())?);
         }
@@ -160,6 +164,7 @@ impl TransactionFilter {
             let state = handle.state().lock();
             (state.freeze(), now_us(handle, &state))
         };
+
         // The heap holds only the IDs up to the end of the page.
         let (mut oldest, mut total) = (BinaryHeap::new(), 0);
         for global in state.globals() {
@@ -171,6 +176,7 @@ impl TransactionFilter {
                 }
             }
         }
+
         let date_ms = handle.state().wall_ms();
         let ids = oldest.into_sorted_vec().into_iter().skip(self.query.offset);
         let globals = ids.filter_map(|id| state.global(id));
@@ -197,6 +203,7 @@ async fn list_transactions(handle: Handle, call: ApiRequest) -> Reply<Transactio
             .transpose()
             .map_err(|()| ApiError::invalid("unknown transaction status"))?,
     };
+
     let open = handle.state().lock().len();
     let page = if params.ended {
         let page = read_archive(&handle, move |archive| filter.list_ended(archive)).await?;
@@ -204,6 +211,7 @@ async fn list_transactions(handle: Handle, call: ApiRequest) -> Reply<Transactio
     } else {
         filter.list_open(&handle, params.stuck)
     };
+
     Ok(Json(TransactionList {
         transactions: page.items,
         more: page.more,
@@ -220,9 +228,11 @@ async fn get_transaction(handle: Handle, call: ApiRequest) -> Reply<Transaction>
         let global = state.global(id);
         global.map(|global| with_branches(global, describe_transaction(global, now_us, date_ms)))
     };
+
     if let Some(transaction) = open {
         return Ok(Json(transaction));
     }
+
     let record = read_archive(&handle, move |archive| archive.get(&id.to_string())).await?;
     let ended = record.flatten().and_then(|record| {
         let (global, ended_ms) = Global::from_bytes(&record.value)?;
@@ -254,6 +264,7 @@ async fn apply_decision(handle: Handle, call: ApiRequest) -> Reply<DecisionResul
             return Err(ApiError::not_found(message));
         }
     };
+
     let operate = Operate {
         transaction: transaction_id_from_path(&call)?,
         decision: decision as u32,
@@ -261,6 +272,7 @@ async fn apply_decision(handle: Handle, call: ApiRequest) -> Reply<DecisionResul
         resource: target.resource,
         row: target.row,
     };
+
     let status = handle.submit_decision(operate).await?.map(str::to_owned);
     Ok(Json(DecisionResult { status }))
 }
@@ -277,10 +289,12 @@ async fn list_locks(handle: Handle, call: ApiRequest) -> Reply<LockList> {
             parse_transaction_id(xid).ok_or_else(|| ApiError::invalid_field("xid", "invalid XID"))
         })
         .transpose()?;
+
     let (state, locked, now_us) = {
         let state = handle.state().lock();
         (state.freeze(), state.locked_rows(), now_us(&handle, &state))
     };
+
     let mut matches = state.locks().filter(|lock| {
         let (table, key) = lock.row.split_once(':').unwrap_or((&lock.row, ""));
         holder.is_none_or(|id| id == lock.transaction)
@@ -295,9 +309,11 @@ async fn list_locks(handle: Handle, call: ApiRequest) -> Reply<LockList> {
             && params.key.as_ref().is_none_or(|expected| expected == key)
             && (query.matches(&lock.row) || query.matches(&lock.resource))
     });
+
     let mut page = query.scan(&mut matches);
     page.items
         .sort_by_key(|lock| Reverse((lock.transaction, lock.branch)));
+
     let locks = page.items.into_iter().map(|lock| {
         let holder = state.global(lock.transaction);
         RowLock {
@@ -310,6 +326,7 @@ async fn list_locks(handle: Handle, call: ApiRequest) -> Reply<LockList> {
             age_ms: holder.map(|global| now_us.saturating_sub(global.begun_us) / 1_000),
         }
     });
+
     Ok(Json(LockList {
         locks: locks.collect(),
         more: page.more,

@@ -165,6 +165,7 @@ impl Channel {
         } else {
             Message::BranchRollback(end)
         };
+
         self.write(Kind::Request, self.encoding.get(), id, &message);
         let pending = PendingCall {
             branch,
@@ -201,6 +202,7 @@ impl Channel {
             if first.get().deadline > now {
                 return Some(first.get().deadline);
             }
+
             let expired = first.remove();
             drop(pending);
             self.is_silent.set(true);
@@ -298,6 +300,7 @@ impl ResourceChannels {
                 None => return None,
             }
         };
+
         let has_all_parts = |channel: &Rc<Channel>| {
             let registered = channel.resources.borrow();
             let mut parts = other_parts
@@ -312,14 +315,17 @@ impl ResourceChannels {
             .iter()
             .filter(|candidate| has_all_parts(candidate));
         let channels: Vec<&Rc<Channel>> = channels.collect();
+
         if end.branch_type == BranchType::Saga {
             let responsive = channels.iter().rfind(|channel| !channel.is_silent());
             return responsive.or(channels.last()).copied().cloned();
         }
+
         let mut parts = client.splitn(2, ':');
         let application = parts.next().unwrap_or_default();
         let address = parts.next().unwrap_or_default();
         let ip = address.rsplit_once(':').map_or("", |(ip, _)| ip);
+
         let rank = |channel: &Rc<Channel>| {
             let is_same_application = channel.client.borrow().application == application;
             let remote = channel.connection.remote();
@@ -334,6 +340,7 @@ impl ResourceChannels {
                 (end.branch_type == BranchType::At).then_some(0)
             }
         };
+
         let ranked = channels
             .into_iter()
             .filter_map(|channel| Some(((!channel.is_silent(), rank(channel)?), channel)));

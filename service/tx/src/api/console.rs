@@ -81,12 +81,14 @@ impl Handle {
                 "/api/v1/console/globalLock/delete",
                 delete(release_row_lock),
             );
+
         let queries = Router::new()
             .route("/metadata/v1/cluster", get(get_cluster))
             .route("/metadata/v1/watch", post(watch_leader))
             .route("/api/v1/console/globalSession/query", get(query_sessions))
             .route("/api/v1/console/globalLock/query", get(query_locks))
             .route("/api/v1/console/globalLock/check", get(check_branch_exists));
+
         Router::new()
             .route("/api/v1/auth/login", post(log_in))
             .route("/health", get(async || "ok\n"))
@@ -150,6 +152,7 @@ async fn get_cluster(
     } else {
         &query.group
     };
+
     let (nodes, leadership) = console.handle.cluster_nodes().await;
     let node = |member: &(String, Ports)| {
         let (name, ports) = member;
@@ -164,6 +167,7 @@ async fn get_cluster(
             "metadata": {},
         })
     };
+
     let nodes: Vec<Value> = nodes.iter().map(node).collect();
     Json(json!({ "nodes": nodes, "storeMode": "raft", "term": leadership.epoch })).into_response()
 }
@@ -178,11 +182,13 @@ async fn watch_leader(
     let timeout = timeout
         .map_or(WATCH_TIMEOUT, Duration::from_millis)
         .min(WATCH_TIMEOUT);
+
     let client_terms: Vec<u64> = terms
         .iter()
         .filter(|(name, _)| *name != "timeout")
         .filter_map(|(_, term)| term.parse().ok())
         .collect();
+
     let mut leadership = console.handle.leadership();
     let changed = leadership.wait_for(|current| {
         current.leader.is_some() && client_terms.iter().any(|term| *term != current.epoch)
@@ -254,6 +260,7 @@ async fn query_sessions(
         .map(|global| global.id)
         .collect();
     ids.sort_unstable();
+
     let size = query.page_size.clamp(1, 1_000);
     let from = query.page_num.saturating_sub(1).saturating_mul(size);
     let items = ids.iter().skip(from).take(size);
@@ -261,6 +268,7 @@ async fn query_sessions(
     let items = items
         .map(|global| session_json(global, query.with_branch))
         .collect();
+
     page_response(items, ids.len(), query.page_num, size)
 }
 
@@ -277,6 +285,7 @@ fn session_json(global: &Global, with_branches: bool) -> Value {
             "applicationData": entry.application_data,
         })
     };
+
     let branches: Vec<Value> = if with_branches {
         global.branches.iter().map(branch).collect()
     } else {
@@ -319,9 +328,11 @@ impl Default for LocksQuery {
 
 async fn query_locks(State(console): State<Console>, Query(query): Query<LocksQuery>) -> Response {
     let state = console.handle.state().lock().freeze();
+
     let size = query.page_size.clamp(1, 1_000);
     let from = query.page_num.saturating_sub(1).saturating_mul(size);
     let (mut total, mut items) = (0, Vec::new());
+
     for lock in state.locks() {
         let (table, key) = lock.row.split_once(':').unwrap_or((&lock.row, ""));
         let xid = state.global(lock.transaction).map(Global::xid);
@@ -345,6 +356,7 @@ async fn query_locks(State(console): State<Console>, Query(query): Query<LocksQu
         }
         total += 1;
     }
+
     page_response(items, total, query.page_num, size)
 }
 
@@ -469,6 +481,7 @@ async fn apply_decision(
     let Some(id) = parse_transaction_id(&query.xid) else {
         return error_response(StatusCode::BAD_REQUEST, "400", "invalid XID");
     };
+
     let status = console
         .handle
         .state()
@@ -482,6 +495,7 @@ async fn apply_decision(
         );
         return error_response(StatusCode::BAD_REQUEST, "400", reason);
     }
+
     let mut operate = Operate {
         transaction: id,
         decision: decision as u32,
@@ -492,6 +506,7 @@ async fn apply_decision(
         operate.resource.clone_from(&query.resource_id);
         operate.row = format!("{}:{}", query.table_name, query.pk);
     }
+
     match console.handle.submit_decision(operate).await {
         Ok(status) => success_response(status),
         Err(error) => {

@@ -126,12 +126,14 @@ impl Handle {
     async fn cluster_nodes(&self) -> (Vec<(String, Ports)>, Leadership) {
         let own_name = self.nodes.as_ref().map_or("", |nodes| &*nodes.name);
         let mut members = vec![(own_name.to_owned(), self.ports.clone())];
+
         if let Some(nodes) = &self.nodes {
             let peer_names = nodes.members.borrow().clone();
             for peer in peer_names.into_iter().filter(|peer| *peer != nodes.name) {
                 let request = PeerRequest {
                     kind: Some(PeerOperation::Ports(true)),
                 };
+
                 let response_future = nodes.caller.request(&peer, request.encode_to_vec().into());
                 let response = tokio::time::timeout(PORTS_TIMEOUT, response_future).await;
                 let response = response.ok().and_then(Result::ok);
@@ -139,6 +141,7 @@ impl Handle {
                 members.extend(response.and_then(|response| Some((peer, response.ports?))));
             }
         }
+
         (members, self.leadership.borrow().clone())
     }
 
@@ -171,6 +174,7 @@ impl Handle {
             locked_rows: state.locked_rows() as u64,
             ..Status::default()
         };
+
         let frozen = state.freeze();
         drop(state);
         for global in frozen.globals() {
@@ -211,6 +215,7 @@ pub fn start_coordinator(options: Options) -> io::Result<Handle> {
     let (tasks, task_receiver) = mpsc::unbounded_channel();
     let mut server = options.server.clone();
     server.workers = Some(1);
+
     let (listen, shared) = (options.listen, options.shared.clone());
     let (nodes, ports) = (
         options.nodes.clone(),
@@ -219,12 +224,14 @@ pub fn start_coordinator(options: Options) -> io::Result<Handle> {
             control: options.control.clone(),
         },
     );
+
     let (leadership, leadership_receiver) = watch::channel(Leadership::default());
     let protocol: Arc<dyn Protocol> = Arc::new(SeataProtocol {
         startup: Mutex::new(Some((options, task_receiver, leadership))),
         tasks: tasks.clone(),
     });
     let server = Server::start(listen, vec![protocol], server)?;
+
     Ok(Handle {
         addr: server.local_addr(),
         tasks,
@@ -265,6 +272,7 @@ impl Protocol for SeataProtocol {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
+
         // There is only one worker, so this runs once.
         let queue = startup.map(|(options, task_receiver, leadership)| {
             let (queue, signals) = RequestQueue::new(options, self.tasks.clone(), leadership);

@@ -171,6 +171,7 @@ pub(super) fn handle_request(queue: &Rc<RequestQueue>, content: &Bytes, reply_to
     let request = PeerRequest::decode(&content[..])
         .ok()
         .and_then(|request| request.kind);
+
     match request {
         Some(PeerOperation::Operation(operation)) => {
             queue.submit(operation, ReplyTo::Peer(reply_to))
@@ -187,6 +188,7 @@ pub(super) fn handle_request(queue: &Rc<RequestQueue>, content: &Bytes, reply_to
                 resource_id: call.resource,
                 application_data: call.application_data,
             };
+
             match queue.select_channel(&end, &call.client) {
                 Some(channel) => channel.call_branch(
                     call.commit,

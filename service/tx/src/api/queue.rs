@@ -133,6 +133,7 @@ impl RequestQueue {
             is_tick_pending: Cell::new(false),
             malformed: Cell::new(0),
         });
+
         (queue, options.signals)
     }
 
@@ -147,6 +148,7 @@ impl RequestQueue {
             Instant::now() + FIRST_UNDO_LOG_DELETE_DELAY,
             UNDO_LOG_DELETE_INTERVAL,
         );
+
         loop {
             tokio::select! {
                 biased;
@@ -207,6 +209,7 @@ impl RequestQueue {
             );
             return None;
         }
+
         let timeout = match &reply_to {
             ReplyTo::Client(_, shape) if shape.rejection() == Rejection::Silence => {
                 self.decision_timeout
@@ -258,16 +261,19 @@ impl RequestQueue {
             }
             ReplyTo::Client(..) | ReplyTo::Here(_) => {}
         }
+
         let leader = self.leadership.borrow().leader.clone();
         let (Some(nodes), Some(leader)) = (&self.nodes, leader) else {
             return self.retry_later(peer_operation, request, "the coordinator has no leader");
         };
+
         let message = PeerRequest {
             kind: Some(peer_operation.clone()),
         };
         let response_future = nodes
             .caller
             .request(&leader, message.encode_to_vec().into());
+
         let queue = self.clone();
         tokio::task::spawn_local(async move {
             let response = match response_future.await {
@@ -280,6 +286,7 @@ impl RequestQueue {
                 }
                 Err(error) => Err(error.to_string()),
             };
+
             match response {
                 Ok(PeerResponse {
                     answer: Some(result),
@@ -314,6 +321,7 @@ impl RequestQueue {
             ),
             PeerOperation::Read(_) | PeerOperation::Call(_) | PeerOperation::Ports(_) => true,
         };
+
         if may_be_applied && !is_idempotent {
             self.reject(request.reply_to, reason, true)
         } else {
@@ -330,6 +338,7 @@ impl RequestQueue {
         if Instant::now() > request.deadline {
             return self.reject(request.reply_to, reason, false);
         }
+
         let queue = self.clone();
         tokio::task::spawn_local(async move {
             tokio::time::sleep(RETRY_DELAY).await;
@@ -343,6 +352,7 @@ impl RequestQueue {
 
     fn reject(&self, reply_to: ReplyTo, reason: &str, may_be_applied: bool) {
         self.pending_count.set(self.pending_count.get() - 1);
+
         match reply_to {
             ReplyTo::Own => {}
             ReplyTo::Peer(reply) | ReplyTo::Here(reply) => peers::send_reply(
@@ -359,6 +369,7 @@ impl RequestQueue {
                     Rejection::Silence => return responder.end_connection(),
                     Rejection::Status(status) => status.byte().into(),
                 };
+
                 let result = CommandResult {
                     refused: Some(reason.to_owned()),
                     code: ExceptionCode::FailedStore.byte().into(),
@@ -398,6 +409,7 @@ impl RequestQueue {
             let done = self.log_reply_callback(move |result| LogReply::Batch(batch_id, result));
             self.propose.propose_locally(entry, done);
         }
+
         let reads = std::mem::take(&mut *self.reads.borrow_mut());
         if !reads.is_empty() {
             let batch_id = self.allocate_batch_id();
@@ -452,6 +464,7 @@ impl RequestQueue {
                         ),
                     }
                 }
+
                 self.is_tick_pending.set(false);
             }
             LogReply::Batch(batch_id, Err(error)) => {
@@ -465,6 +478,7 @@ impl RequestQueue {
                         may_be_applied,
                     );
                 }
+
                 self.is_tick_pending.set(false);
             }
             LogReply::Read(batch_id, is_confirmed) => {
@@ -510,8 +524,10 @@ impl RequestQueue {
         let Some(Kind::Commit(transaction) | Kind::Rollback(transaction)) = operation.kind else {
             return self.respond(request.reply_to, result);
         };
+
         self.deciding.borrow_mut().remove(&transaction);
         let settled = self.settled.borrow_mut().remove(&transaction);
+
         let has_ended = result.status == u32::from(GlobalStatus::Finished.byte());
         if has_ended && matches!(operation.kind, Some(Kind::Commit(_))) {
             return self.respond_from_archive(transaction, request, result);
@@ -519,6 +535,7 @@ impl RequestQueue {
         if !result.waiting {
             return self.respond(request.reply_to, result);
         }
+
         match settled {
             Some(status) => self.respond(request.reply_to, status_result(status)),
             None => {
@@ -542,12 +559,14 @@ impl RequestQueue {
         let Some(archive) = self.shared.archive().cloned() else {
             return self.respond(request.reply_to, result);
         };
+
         let queue = self.clone();
         tokio::task::spawn_local(async move {
             let id = transaction.to_string();
             let record = tokio::task::spawn_blocking(move || archive.get(&id)).await;
             let record = record.ok().and_then(Result::ok).flatten();
             let ended = record.and_then(|record| Some(Global::from_bytes(&record.value)?.0));
+
             if ended.is_some_and(|ended| ended.status == GlobalStatus::Committed) {
                 result = status_result(GlobalStatus::Committed);
             }
@@ -558,11 +577,13 @@ impl RequestQueue {
     fn on_signal(self: &Rc<Self>, signal: Signal) {
         // Sample the clock now, so that it advances from this entry instead of from the next tick.
         self.shared.clock();
+
         match signal {
             Signal::Leads { epoch } => {
                 self.is_leader.set(true);
                 let leader = self.nodes.as_ref().map(|nodes| nodes.name.clone());
                 self.leadership.send_replace(Leadership { leader, epoch });
+
                 let frozen = self.shared.lock().freeze();
                 let outstanding = frozen.outstanding_calls();
                 tracing::info!(
@@ -582,8 +603,10 @@ impl RequestQueue {
                     }
                     None => leadership.leader = None,
                 });
+
                 self.deciding.borrow_mut().clear();
                 self.settled.borrow_mut().clear();
+
                 // Retry the waiting requests at the new leader.
                 let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
                 for (operation, request) in waiting.into_values().flatten() {
@@ -649,6 +672,8 @@ impl RequestQueue {
         let on_ended = move |result: CallResult| {
             queue.submit_call_result(transaction, branch, commit, result);
         };
+
+        // A responsive local connection is preferred. Otherwise the other nodes are asked in turn.
         let local_channel = self.select_channel(&end, &client);
         if let Some(channel) = local_channel
             .as_ref()
@@ -656,6 +681,7 @@ impl RequestQueue {
         {
             return channel.call_branch(commit, end, Box::new(on_ended));
         }
+
         let queue = self.clone();
         tokio::task::spawn_local(async move {
             let mut result = None;
@@ -678,6 +704,8 @@ impl RequestQueue {
                     }
                 }
             }
+
+            // An unresponsive local connection is the last resort.
             if let (None, Some(local_channel)) = (&result, local_channel) {
                 return local_channel.call_branch(commit, end, Box::new(on_ended));
             }
@@ -711,6 +739,7 @@ impl RequestQueue {
                 (None, reason)
             }
         };
+
         let ended = Kind::Ended(Ended {
             transaction,
             branch,

@@ -63,6 +63,7 @@ impl Responder {
             Self::Part { merged, index } => {
                 merged.responses.borrow_mut()[index] = Some(message);
                 merged.remaining.set(merged.remaining.get() - 1);
+
                 if merged.remaining.get() == 0
                     && let Some(parent) = merged.parent.take()
                 {
@@ -238,6 +239,7 @@ impl RequestQueue {
                 return;
             }
         };
+
         self.submit(operation.into(), ReplyTo::Client(responder, response_kind));
     }
 }
@@ -306,10 +308,12 @@ pub(super) fn to_seata_response(
         failure: result.refused.clone(),
         code: code.and_then(ExceptionCode::from_byte).unwrap_or_default(),
     };
+
     let status = u8::try_from(result.status).ok();
     let status = status.and_then(GlobalStatus::from_byte);
     let status = status.unwrap_or(GlobalStatus::UnKnown);
     let succeeded = outcome.failure.is_none();
+
     match response_kind {
         ResponseKind::Begin => Spoken::GlobalBeginResult {
             xid: if succeeded {

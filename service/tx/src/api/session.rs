@@ -58,6 +58,7 @@ impl SeataSession {
                 body::decode_with_size(frame.encoding, frame.body)
             }
         };
+
         let (message, encoding, decoded_bytes) = match decoded {
             Ok(decoded) => decoded,
             Err(error) => {
@@ -66,6 +67,7 @@ impl SeataSession {
                 return;
             }
         };
+
         self.channel.encoding.set(encoding);
         match message {
             Message::RegisterTm(identify) if !is_within_limits(&identify, "") => {
@@ -116,6 +118,7 @@ impl SeataSession {
                     Stats::add(&connection.stats().requests_busy, 1);
                     return self.channel.close_after_delay();
                 };
+
                 let responder = Responder::Here {
                     channel: PendingRequestGuard::new(&self.channel, reservation),
                     encoding,
@@ -188,6 +191,7 @@ impl Session for SeataSession {
                 }
             }
         };
+
         Stats::add(&self.channel.connection.stats().frames_in, frames);
         outcome
     }

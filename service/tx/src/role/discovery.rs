@@ -42,6 +42,7 @@ pub(super) fn register_coordinator(node: &Node, table: &Tx, advertise: &str) {
     if table.register == Some(false) || node.registry.address.get().is_none() {
         return;
     }
+
     // An existing installation may have a Seata server of its own under this name. The coordinator
     // must not take its clients while that server restarts.
     if table.register.is_none() && node.is_upgraded {
@@ -51,6 +52,7 @@ pub(super) fn register_coordinator(node: &Node, table: &Tx, advertise: &str) {
         );
         return;
     }
+
     let address = advertise.rsplit_once(':');
     let Some((host, Ok(port))) = address.map(|(host, port)| (host, port.parse())) else {
         tracing::warn!(
@@ -59,6 +61,7 @@ pub(super) fn register_coordinator(node: &Node, table: &Tx, advertise: &str) {
         );
         return;
     };
+
     let instance = OwnInstance {
         namespace: table.registry_namespace.clone(),
         group: table.registry_group.clone(),
@@ -69,6 +72,7 @@ pub(super) fn register_coordinator(node: &Node, table: &Tx, advertise: &str) {
         conflict: CONFLICT_MESSAGE,
         availability: node.view.watch_availability(super::GROUP),
     };
+
     let registry = node.registry.clone();
     tokio::spawn(async move {
         loop {

@@ -29,12 +29,14 @@ pub(crate) fn record_metrics(status: &Status, readings: &Readings) {
         ),
     ];
     readings.add_all("diwan_tx_", figures);
+
     let add_seata_metric = |status: &str, count: u64| {
         let labels = [("role", "tc"), ("meter", "counter"), ("status", status)];
         let help = "Open and ended global transactions, under Seata's metric name";
         readings.add("seata_transaction", help, &labels, count as f64);
     };
     add_seata_metric("active", status.open.values().sum());
+
     for (status, count) in &status.open {
         let (labels, help) = (
             [("status", status.name())],
@@ -42,6 +44,7 @@ pub(crate) fn record_metrics(status: &Status, readings: &Readings) {
         );
         readings.add("diwan_tx_open", help, &labels, *count as f64);
     }
+
     for (status, count) in &status.ended {
         let labels = [("status", status.name())];
         let help = "Global transactions ended since this process loaded its state, by final status";

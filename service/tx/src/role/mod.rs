@@ -156,6 +156,7 @@ impl Config {
         let Tx { listen, http, .. } = table;
         let advertise = node.advertised("tx", listen, table.advertise.as_deref());
         node.open_archive(shared.archive())?;
+
         let members = node.watch_members(GROUP).await;
         let coordinator = api::start_coordinator(api::Options {
             listen,
@@ -179,6 +180,7 @@ impl Config {
         .map_err(RoleError::io(format!(
             "transaction coordinator at {listen} (change tx.listen, or disable it with --no-tx)"
         )))?;
+
         let peer_handler = coordinator.clone();
         node.cluster.serve(
             TX_CLASS,
@@ -186,6 +188,7 @@ impl Config {
                 peer_handler.handle_peer_request(content, reply);
             }),
         );
+
         let wait_for_current_state = middleware::from_fn_with_state(
             RouteLogs::new(&*node.cluster, &[GROUP]),
             await_current_state_for_console,
@@ -198,6 +201,7 @@ impl Config {
         let served = node.serve_http("tx.http", http, console).await;
         node.ports
             .served("transaction coordinator", ("tx.http", http), served)?;
+
         discovery::register_coordinator(node, &table, &advertise);
         tracing::info!(%listen, %http, "transaction coordinator listening");
         Ok(coordinator)

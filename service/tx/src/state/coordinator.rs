@@ -150,6 +150,7 @@ impl Coordinator {
     /// Applies an operation at the log time `now_us`, in microseconds.
     pub fn apply(&mut self, operation: Operation, now_us: u64) -> CommandResult {
         self.now_us = self.now_us.max(now_us);
+
         match operation.kind {
             Some(Kind::Begin(begin)) => self.begin(begin),
             Some(Kind::Register(register)) => self.register(register),
@@ -281,6 +282,7 @@ impl Coordinator {
             );
             return CommandResult::rejected(ExceptionCode::BeginFailed, reason);
         }
+
         self.begun += 1;
         let id = self.next_id();
         let origin = self.pools.origins.intern(Origin {
@@ -301,10 +303,12 @@ impl Coordinator {
         let Some(global) = self.globals.get(&id) else {
             return transaction_not_found(id);
         };
+
         let branch_type = u8::try_from(register.branch_type).ok();
         let Some(branch_type) = branch_type.and_then(BranchType::from_byte) else {
             return reject_branch("unknown branch type");
         };
+
         // A saga registers branches even during compensation.
         if branch_type != BranchType::Saga && global.status != GlobalStatus::Begin {
             let reason = format!(
@@ -314,6 +318,7 @@ impl Coordinator {
             );
             return CommandResult::rejected(ExceptionCode::GlobalTransactionNotActive, reason);
         }
+
         let Config {
             branches_max,
             rows_max,
@@ -330,6 +335,8 @@ impl Coordinator {
                 "its application data exceeds {data_bytes_max} bytes"
             ));
         }
+
+        // Only AT branches take global row locks.
         let locks = match branch_type {
             BranchType::At => register.lock_key.as_str(),
             BranchType::Tcc | BranchType::Saga | BranchType::SagaAnnotation | BranchType::Xa => "",
@@ -340,12 +347,14 @@ impl Coordinator {
         if let Some(owner) = self.locks.find_conflict(&register.resource, locks, id) {
             return self.reject_lock_conflict(owner, &register.application_data);
         }
+
         let branch_id = self.next_id();
         let owner = LockOwner {
             transaction: id,
             branch: branch_id,
         };
         self.locks.lock(&register.resource, locks, owner);
+
         let branch = Branch {
             id: branch_id,
             branch_type,
@@ -359,6 +368,7 @@ impl Coordinator {
         if let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) {
             global.branches.push(branch);
         }
+
         CommandResult::with_id(branch_id)
     }
 
@@ -376,6 +386,7 @@ impl Coordinator {
             xid.as_deref().unwrap_or("?"),
             owner.branch
         );
+
         let is_rolling_back = matches!(
             self.status(owner.transaction),
             GlobalStatus::Rollbacking
@@ -396,18 +407,22 @@ impl Coordinator {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return transaction_not_found(id);
         };
+
         let Some(branch) = global.branch_mut(report.branch) else {
             let reason = format!("transaction {id} has no branch {}", report.branch);
             return CommandResult::rejected(ExceptionCode::BranchTransactionNotExist, reason);
         };
+
         let status = u8::try_from(report.status).ok();
         let Some(status) = status.and_then(BranchStatus::from_byte) else {
             let reason = format!("invalid branch status {}", report.status);
             return CommandResult::rejected(ExceptionCode::BranchReportFailed, reason);
         };
+
         if !report.application_data.is_empty() {
             branch.application_data = report.application_data.into();
         }
+
         // Ignore the reported status once the branch has been called, because the call's result
         // takes precedence.
         if branch.call == CALL_NOT_SENT {
@@ -420,6 +435,7 @@ impl Coordinator {
         let Some(global) = self.globals.get(&id) else {
             return CommandResult::with_status(GlobalStatus::Finished);
         };
+
         match global.status {
             GlobalStatus::Begin if global.deadline_us() < self.now_us => {
                 self.decide(id, GlobalStatus::TimeoutRollbacking);
@@ -462,12 +478,14 @@ impl Coordinator {
             let reason = format!("invalid transaction status {}", report.status);
             return CommandResult::rejected(ExceptionCode::GlobalTransactionStatusInvalid, reason);
         };
+
         let Some(global) = self.globals.get(&id) else {
             return CommandResult::with_status(status);
         };
         if !global.is_saga() {
             return CommandResult::with_status(global.status);
         }
+
         match status {
             GlobalStatus::Committed => self.end_transaction(id, GlobalStatus::Committed),
             GlobalStatus::Rollbacked => self.end_transaction(id, GlobalStatus::Rollbacked),
@@ -484,6 +502,7 @@ impl Coordinator {
                 }
             }
         }
+
         CommandResult::with_status(status)
     }
 
@@ -507,6 +526,7 @@ impl Coordinator {
         let Some(global) = self.globals.get(&id) else {
             return transaction_not_found(id);
         };
+
         let status = global.status;
         let commits = is_committing(status);
         match Decision::from_number(operate.decision) {
@@ -576,6 +596,7 @@ impl Coordinator {
                 return CommandResult::rejected(ExceptionCode::Unknown, reason);
             }
         }
+
         CommandResult::with_status(self.status(id))
     }
 
@@ -665,6 +686,7 @@ fn check_branch_operation(
                 .to_owned();
         return Err(CommandResult::rejected(ExceptionCode::Unknown, reason));
     }
+
     let Some(target) = global
         .branches
         .iter()
@@ -676,6 +698,7 @@ fn check_branch_operation(
             reason,
         ));
     };
+
     let is_stopped = target.status == BranchStatus::StopRetry;
     let reason = match decision {
         Decision::StopBranch if is_stopped => "is already stopped",

@@ -99,6 +99,7 @@ impl Global {
             last_error: Box::default(),
             settled: false,
         };
+
         global.due_us = global.deadline_us();
         global
     }

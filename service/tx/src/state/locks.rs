@@ -65,6 +65,7 @@ pub(crate) fn normalize_lock_key(lock_key: &str) -> Result<String, String> {
         }
         normalized.push_str(part);
     }
+
     Ok(normalized)
 }
 
@@ -117,12 +118,14 @@ impl Locks {
         if rows.peek().is_none() {
             return;
         }
+
         if !self.resources.contains_key(resource) {
             self.resources.insert(resource.into(), HashMap::default());
         }
         let Some(locked) = self.resources.get_mut(resource) else {
             return;
         };
+
         let mut buffer = String::new();
         for locked_row in rows {
             write_row_key(locked_row, &mut buffer);
@@ -138,6 +141,7 @@ impl Locks {
         let Some(locked) = self.resources.get_mut(resource) else {
             return;
         };
+
         let mut buffer = String::new();
         for locked_row in parse_rows(lock_key) {
             write_row_key(locked_row, &mut buffer);
@@ -146,6 +150,7 @@ impl Locks {
                 self.count -= 1;
             }
         }
+
         if locked.is_empty() {
             self.resources.remove(resource);
         }
@@ -188,6 +193,7 @@ mod tests {
             ("t:a;b,c:d;u:1", "t:a t:b t:c:d u:1"),
             ("t:a_1,b_2", "t:a_1 t:b_2"),
         ];
+
         for (lock_key, expected) in table {
             let normalized = normalize_lock_key(lock_key).unwrap();
             let parsed: Vec<String> = parse_rows(&normalized)
@@ -195,6 +201,7 @@ mod tests {
                 .collect();
             assert_eq!(parsed.join(" "), expected, "{lock_key}");
         }
+
         for lock_key in ["5", "a,b:c", ":5", ";5;t:1"] {
             assert!(normalize_lock_key(lock_key).is_err(), "{lock_key}");
         }

@@ -26,6 +26,7 @@ fn encode_field(messages: &[impl Message]) -> Bytes {
         let bytes = message.encoded_len();
         1 + prost::length_delimiter_len(bytes) + bytes
     });
+
     // Allocate the exact size, because the log retains the buffer.
     let mut out = Vec::with_capacity(bytes.sum());
     for message in messages {
@@ -86,6 +87,7 @@ impl Service for Coordinator {
     ) -> CommandResult {
         self.date_offset_ms = context.date_offset_ms();
         let result = self.apply(operation, context.now.0);
+
         for effect in self.effects.drain(..) {
             if let Effect::Ended { global, status } = &effect
                 && !is_empty_commit(global, *status)
@@ -98,6 +100,7 @@ impl Service for Coordinator {
             }
             output.effect(effect);
         }
+
         result
     }
 

@@ -36,9 +36,11 @@ impl Coordinator {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
         };
+
         global.status = status;
         self.due.remove(&(global.due_us, id));
         global.due_us = 0;
+
         // A commit is final, so it releases all locks. A branch that needs no second phase also
         // releases its locks.
         release_branch_locks(&mut self.locks, global, |branch| {
@@ -55,6 +57,7 @@ impl Coordinator {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
         };
+
         self.due.remove(&(global.due_us, id));
         global.due_us = 0;
         global.status = if commit {
@@ -62,6 +65,7 @@ impl Coordinator {
         } else {
             GlobalStatus::RollbackRetrying
         };
+
         begin_round(global);
         self.advance_phase_two(id);
     }
@@ -91,6 +95,7 @@ impl Coordinator {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
         };
+
         let status = global.status;
         let commit = is_committing(status);
         if global.is_saga() {
@@ -100,9 +105,11 @@ impl Coordinator {
             }
             return;
         }
+
         if global.branches.is_empty() {
             return self.end_transaction(id, final_status(status));
         }
+
         match next_round_step(global, commit) {
             RoundStep::Wait => {}
             RoundStep::Call => {
@@ -164,11 +171,13 @@ impl Coordinator {
         let Some(mut removed) = self.globals.remove(&id) else {
             return;
         };
+
         let global = Arc::make_mut(&mut removed);
         release_branch_locks(&mut self.locks, global, |_| true);
         self.due.remove(&(global.due_us, id));
         self.ended[usize::from(status.byte())] += 1;
         global.status = status;
+
         if !global.settled {
             self.effects.push(Effect::Settled {
                 transaction: id,
@@ -227,10 +236,12 @@ impl Coordinator {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
         };
+
         if let Some(branch) = global.branch_mut(branch) {
             branch.status = BranchStatus::Registered;
             branch.call = CALL_NOT_SENT;
         }
+
         if global.due_us > 0 {
             self.retry_phase_two(id)
         } else {
@@ -243,6 +254,7 @@ impl Coordinator {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
         };
+
         for branch in &mut global.branches {
             if *branch.resource == *resource {
                 let owner = LockOwner {
@@ -287,16 +299,19 @@ impl Coordinator {
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
         };
+
         // Ignore the response to a call that was sent before an operator reversed the decision.
         if is_committing(global.status) != ended.commit || global.status == GlobalStatus::Begin {
             return;
         }
+
         if !ended.why.is_empty() {
             global.last_error = ended.why.as_str().into();
         }
         if ended.branch == SAGA {
             return self.on_saga_call_ended(id, ended.commit, status);
         }
+
         let nota_us = u64::from(global.timeout_ms) * 1_000;
         let is_nota_expired = now_us
             > global
@@ -305,6 +320,7 @@ impl Coordinator {
         let Some(branch) = global.branch_mut(ended.branch) else {
             return;
         };
+
         let done = match status {
             Some(BranchStatus::PhaseTwoCommitted) => ended.commit,
             Some(BranchStatus::PhaseTwoRollbacked) => !ended.commit,
@@ -327,6 +343,7 @@ impl Coordinator {
             }
             _ => false,
         };
+
         if done {
             branch.status = if ended.commit {
                 BranchStatus::PhaseTwoCommitted
@@ -341,6 +358,7 @@ impl Coordinator {
             // This is a late response to an earlier call.
             return;
         }
+
         self.on_branch_done(id);
     }
 
@@ -356,6 +374,7 @@ impl Coordinator {
         else {
             return;
         };
+
         let timed_out = is_timeout(global.status);
         match (status, commit) {
             (Some(BranchStatus::PhaseTwoCommitted), true) => {
@@ -419,12 +438,14 @@ fn release_branch_locks(
         if branch.lock_key.is_empty() || !is_selected(branch) {
             continue;
         }
+
         let lock_key = std::mem::take(&mut branch.lock_key);
         let owner = |branch: &Branch| LockOwner {
             transaction,
             branch: branch.id,
         };
         locks.release(&branch.resource, &lock_key, owner(branch));
+
         for heir in heirs {
             if !heir.lock_key.is_empty() && heir.resource == branch.resource {
                 locks.lock(&heir.resource, &heir.lock_key, owner(heir));

@@ -149,12 +149,14 @@ impl GlobalRecord {
             group: self.group,
             name: self.name,
         };
+
         let mut convert_branches = |branches: Vec<BranchRecord>| -> Vec<Branch> {
             let branches = branches.into_iter();
             branches
                 .map(|branch| branch.into_state(&mut pools.names))
                 .collect()
         };
+
         Some(Global {
             id: self.id,
             timeout_ms: self.timeout_ms,

@@ -34,6 +34,7 @@ impl Coordinator {
             now_us: self.now_us,
             globals: self.globals.len() as u64,
         };
+
         let globals = self.globals.clone();
         Box::new(move |out: &mut dyn Write| {
             write_framed(out, &header)?;
@@ -58,9 +59,11 @@ impl Coordinator {
             );
             return Err(invalid_data(&reason));
         }
+
         let mut state = Self::new(config, seed);
         state.last_id = header.last_id;
         state.now_us = header.now_us;
+
         for _ in 0..header.globals {
             let record: GlobalRecord = read_framed(snapshot)?;
             let global = record.into_state(&mut state.pools).ok_or_else(|| {
@@ -70,6 +73,7 @@ impl Coordinator {
             })?;
             state.restore_transaction(global);
         }
+
         Ok(state)
     }
 }
@@ -85,6 +89,8 @@ fn invalid_data(reason: &str) -> io::Error {
 
 fn read_framed<M: Message + Default>(input: &mut dyn Read) -> io::Result<M> {
     let mut prefix = Vec::new();
+
+    // The length prefix is a varint, which ends with the first byte whose top bit is clear.
     loop {
         let mut byte = [0];
         input.read_exact(&mut byte)?;
@@ -98,6 +104,7 @@ fn read_framed<M: Message + Default>(input: &mut dyn Read) -> io::Result<M> {
             ));
         }
     }
+
     let length = prost::decode_length_delimiter(&prefix[..]);
     let length = length.map_err(|error| invalid_data(&error.to_string()))?;
     if length > GLOBAL_BYTES_MAX {
@@ -105,10 +112,12 @@ fn read_framed<M: Message + Default>(input: &mut dyn Read) -> io::Result<M> {
             "corrupt coordinator snapshot: a transaction is larger than 1 GiB",
         ));
     }
+
     let mut bytes = Vec::new();
     input.take(length as u64).read_to_end(&mut bytes)?;
     if bytes.len() != length {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
+
     M::decode(&bytes[..]).map_err(|error| invalid_data(&error.to_string()))
 }

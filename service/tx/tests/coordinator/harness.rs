@@ -129,6 +129,7 @@ impl Harness {
             });
             locks
         };
+
         let listed = sorted(self.state.freeze().locks().collect());
         assert_eq!(listed, sorted(self.state.locks().collect()));
         listed

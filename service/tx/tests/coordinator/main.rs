@@ -21,6 +21,7 @@ fn empty_transactions_end_immediately_and_ids_grow_with_time() {
     let mut world = Harness::new();
     let (first, second) = (world.begin("a"), world.begin("b"));
     assert!(first < second);
+
     assert_eq!(
         global_status(&world.apply(Kind::Commit(first))),
         GlobalStatus::Committed
@@ -34,6 +35,7 @@ fn empty_transactions_end_immediately_and_ids_grow_with_time() {
         GlobalStatus::Finished
     );
     assert!(world.state.is_empty() && world.state.next_due_us().is_none());
+
     world.advance_time(SECOND);
     // A coordinator that has lost its data does not reuse these IDs.
     let mut restarted = Harness::new();
@@ -48,6 +50,7 @@ fn branches_commit_in_order_and_roll_back_in_reverse() {
         let id = world.begin("t");
         world.register_tcc(id, "a");
         world.register_tcc(id, "b");
+
         let decision = if commit {
             Kind::Commit(id)
         } else {
@@ -55,6 +58,7 @@ fn branches_commit_in_order_and_roll_back_in_reverse() {
         };
         let result = world.apply(decision);
         assert!(result.waiting);
+
         let mut called_resources = Vec::new();
         while let Some(call) = world.calls.pop() {
             assert!(world.calls.is_empty(), "one after the other");
@@ -62,6 +66,7 @@ fn branches_commit_in_order_and_roll_back_in_reverse() {
             called_resources.push(call.resource.clone());
             world.finish_call(&call, if commit { COMMITTED } else { ROLLBACKED });
         }
+
         let (order, end) = if commit {
             (["a", "b"], GlobalStatus::Committed)
         } else {
@@ -83,6 +88,7 @@ fn failed_calls_are_retried_with_exponential_backoff() {
     world.register_tcc(id, "a");
     world.register_tcc(id, "b");
     world.apply(Kind::Commit(id));
+
     let mut delays = Vec::new();
     for attempt in 0..8 {
         let call = world.take_calls().remove(0);
@@ -99,8 +105,10 @@ fn failed_calls_are_retried_with_exponential_backoff() {
         delays.push((due - world.now_us) / SECOND);
         world.advance_time(due - world.now_us);
     }
+
     assert_eq!(delays, [1, 2, 4, 8, 16, 30, 30, 30]);
     assert_eq!(&*world.state.global(id).unwrap().last_error, "nobody");
+
     // A late response to the first call is also accepted.
     let call = world.take_calls().remove(0);
     world.finish_call(&call, COMMITTED);
@@ -120,10 +128,12 @@ fn failed_branch_rollback_blocks_earlier_branches() {
     world.register_tcc(id, "a");
     world.register_tcc(id, "b");
     world.apply(Kind::Rollback(id));
+
     let call = world.take_calls().remove(0);
     world.finish_call(&call, Some(BranchStatus::PhaseTwoRollbackFailedRetryable));
     assert!(world.calls.is_empty());
     assert_eq!(world.status(id), GlobalStatus::RollbackRetrying);
+
     world.advance_time(SECOND);
     assert_eq!(world.called_resources(), ["b"]);
     let call = world.take_calls().remove(0);
@@ -139,6 +149,7 @@ fn reconnected_resource_is_retried_immediately() {
     world.apply(Kind::Commit(id));
     let call = world.take_calls().remove(0);
     world.finish_call(&call, None);
+
     assert!(
         world
             .state
@@ -153,6 +164,7 @@ fn reconnected_resource_is_retried_immediately() {
             .waiting_for_resource(|resource| resource == "a"),
         [id]
     );
+
     world.apply(Kind::TryNow(id));
     assert_eq!(world.take_calls().len(), 1);
     world.apply(Kind::TryNow(id));
@@ -164,15 +176,18 @@ fn timeout_rolls_back_and_is_reported_to_a_late_commit() {
     let mut world = Harness::new();
     let (first, second) = (world.begin("a"), world.begin("b"));
     world.register_tcc(first, "x");
+
     world.now_us += 61 * SECOND;
     let result = world.apply(Kind::Commit(first));
     assert_eq!(global_status(&result), GlobalStatus::TimeoutRollbacking);
+
     world.advance_time(0);
     assert_eq!(world.ended, [(second, GlobalStatus::TimeoutRollbacked)]);
     let call = world.take_calls().remove(0);
     assert!(!call.commit);
     world.finish_call(&call, None);
     assert_eq!(world.status(first), GlobalStatus::TimeoutRollbackRetrying);
+
     world.advance_time(SECOND);
     let call = world.take_calls().remove(0);
     world.finish_call(&call, ROLLBACKED);
@@ -187,6 +202,7 @@ fn rows_are_locked_until_the_commit_or_until_they_are_rolled_back() {
     // A second branch of the same transaction locks overlapping rows.
     world.register(first, BranchType::At, "db", "t:2,3");
     assert_eq!(world.state.locked_rows(), 4);
+
     let rejected = world.register(second, BranchType::At, "db", "t:4,3");
     assert_eq!(exception_code(&rejected), ExceptionCode::LockKeyConflict);
     assert!(
@@ -195,6 +211,7 @@ fn rows_are_locked_until_the_commit_or_until_they_are_rolled_back() {
     );
     assert!(world.state.is_lockable("db", "t:1", first));
     assert!(world.state.is_lockable("other", "t:1", second));
+
     // Rolling back the second branch releases its own rows. A row that both branches locked stays
     // with the first.
     world.apply(Kind::Rollback(first));
@@ -205,6 +222,7 @@ fn rows_are_locked_until_the_commit_or_until_they_are_rolled_back() {
     let call = world.take_calls().remove(0);
     world.finish_call(&call, ROLLBACKED);
     assert_eq!(world.state.locked_rows(), 0);
+
     // A commit releases the locks immediately, before any branch is called.
     world.register(second, BranchType::At, "db", "t:1");
     let result = world.apply(Kind::Commit(second));
@@ -223,6 +241,7 @@ fn conflict_with_a_rollback_fails_fast_without_auto_commit() {
     let (first, second) = (world.begin("a"), world.begin("b"));
     world.register(first, BranchType::At, "db", "t:1");
     world.apply(Kind::Rollback(first));
+
     let mut register = |application_data: &str| {
         world.apply(Kind::Register(Register {
             transaction: second,
@@ -232,6 +251,7 @@ fn conflict_with_a_rollback_fails_fast_without_auto_commit() {
             ..Register::default()
         }))
     };
+
     assert_eq!(
         exception_code(&register("")),
         ExceptionCode::LockKeyConflict
@@ -257,6 +277,7 @@ fn failed_and_read_only_branches_skip_phase_two() {
     let failed = world.register_tcc(id, "a");
     world.register_tcc(id, "b");
     let read = world.register(id, BranchType::Xa, "c", "").id;
+
     let report = |branch, status: BranchStatus| {
         Kind::Report(Report {
             transaction: id,
@@ -272,6 +293,7 @@ fn failed_and_read_only_branches_skip_phase_two() {
         exception_code(&unknown),
         ExceptionCode::BranchTransactionNotExist
     );
+
     world.apply(Kind::Commit(id));
     let call = world.take_calls().remove(0);
     assert_eq!(call.resource, "b");
@@ -285,6 +307,7 @@ fn late_and_unknown_requests_are_rejected() {
     let id = world.begin("t");
     world.register_tcc(id, "a");
     world.apply(Kind::Rollback(id));
+
     let late = world.register(id, BranchType::Tcc, "b", "");
     assert_eq!(
         exception_code(&late),
@@ -295,6 +318,7 @@ fn late_and_unknown_requests_are_rejected() {
         exception_code(&unknown),
         ExceptionCode::GlobalTransactionNotExist
     );
+
     let open = world.begin("open");
     let invalid_type = world.apply(Kind::Register(Register {
         transaction: open,
@@ -305,6 +329,7 @@ fn late_and_unknown_requests_are_rejected() {
         exception_code(&invalid_type),
         ExceptionCode::FailedToAddBranch
     );
+
     assert_eq!(
         global_status(&world.apply(Kind::Commit(1))),
         GlobalStatus::Finished
@@ -328,14 +353,17 @@ fn configured_limits_are_enforced() {
         },
         1,
     );
+
     let id = world.begin("t");
     let rejected = world.apply(Kind::Begin(Begin::default()));
     assert_eq!(exception_code(&rejected), ExceptionCode::BeginFailed);
+
     let rows = world.register(id, BranchType::At, "db", "t:1,2,3");
     assert_eq!(exception_code(&rows), ExceptionCode::FailedToAddBranch);
     let data = world.register(id, BranchType::At, "a database with a long name", "");
     assert_eq!(exception_code(&data), ExceptionCode::FailedToAddBranch);
     assert_eq!(world.state.locked_rows(), 0);
+
     world.register(id, BranchType::At, "db", "t:1,2,2");
     let second = world.register(id, BranchType::At, "db", "t:4");
     assert_eq!(exception_code(&second), ExceptionCode::FailedToAddBranch);
@@ -347,6 +375,7 @@ fn saga_is_called_as_a_whole_and_may_change_direction() {
     let id = world.begin("$Saga_transfer");
     world.register(id, BranchType::Saga, "app#group", "");
     world.apply(Kind::Rollback(id));
+
     let call = world.take_calls().remove(0);
     assert_eq!(
         (call.branch, &*call.resource, &*call.data),
@@ -354,6 +383,7 @@ fn saga_is_called_as_a_whole_and_may_change_direction() {
     );
     world.finish_call(&call, Some(BranchStatus::PhaseTwoCommitFailedRetryable));
     assert_eq!(world.status(id), GlobalStatus::CommitRetrying);
+
     world.advance_time(SECOND);
     let call = world.take_calls().remove(0);
     assert_eq!((call.commit, &*call.data), (true, "CommitRetrying"));
@@ -389,6 +419,7 @@ fn saga_is_called_as_a_whole_and_may_change_direction() {
 fn contended_rows_are_granted_to_one_transaction_at_a_time() {
     let mut world = Harness::new();
     let ids: Vec<i64> = (0..10_000).map(|_| world.begin("t")).collect();
+
     for round in 0..3 {
         let mut winner = None;
         for id in &ids[round..] {
@@ -406,6 +437,7 @@ fn contended_rows_are_granted_to_one_transaction_at_a_time() {
         world.apply(Kind::Commit(ids[round]));
         assert_eq!(world.state.locked_rows(), 0);
     }
+
     let open = world.state.globals();
     let holding = open.filter(|global| {
         global

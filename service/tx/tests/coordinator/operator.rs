@@ -17,13 +17,16 @@ fn unretryable_failure_waits_for_an_operator_decision() {
         let id = world.begin("t");
         world.register(id, BranchType::At, "db", "t:1");
         world.apply(Kind::Rollback(id));
+
         let call = world.take_calls().remove(0);
         world.finish_call(&call, Some(BranchStatus::PhaseTwoRollbackFailedUnretryable));
         assert_eq!(world.settled, [(id, GlobalStatus::RollbackFailed)]);
         assert!(world.state.global(id).unwrap().is_stuck());
         assert_eq!(world.state.locked_rows(), 1, "its rows stay locked");
+
         world.advance_time(1_000 * SECOND);
         assert_eq!(world.take_calls(), []);
+
         world.operate(id, decision, 0);
         for call in world.take_calls() {
             assert_eq!(call.commit, decision == Decision::Commit);
@@ -55,6 +58,7 @@ fn an_operator_stops_a_transaction_and_forgets_a_branch() {
         let id = world.begin("t");
         let operate = |world: &mut Harness, decision, branch| world.operate(id, decision, branch);
         let branches = ["a", "b", "c"].map(|resource| world.register_tcc(id, resource));
+
         for decision in [Decision::Stop, Decision::ForgetBranch] {
             let early = operate(&mut world, decision, branches[0]);
             assert_eq!(
@@ -62,6 +66,7 @@ fn an_operator_stops_a_transaction_and_forgets_a_branch() {
                 ExceptionCode::GlobalTransactionStatusInvalid
             );
         }
+
         world.apply(if commit {
             Kind::Commit(id)
         } else {
@@ -79,11 +84,13 @@ fn an_operator_stops_a_transaction_and_forgets_a_branch() {
             exception_code(&twice),
             ExceptionCode::GlobalTransactionStatusInvalid
         );
+
         // The result of the call in flight is applied, but no other branch is called.
         world.finish_call(&call, success_status);
         world.advance_time(1_000 * SECOND);
         assert_eq!(world.take_calls(), []);
         assert_eq!(world.state.global(id).unwrap().branches.len(), 2);
+
         let already_finished = operate(&mut world, Decision::ForgetBranch, call.branch);
         assert_eq!(
             exception_code(&already_finished),
@@ -93,9 +100,11 @@ fn an_operator_stops_a_transaction_and_forgets_a_branch() {
             global_status(&operate(&mut world, Decision::ForgetBranch, branches[1])),
             stopped
         );
+
         operate(&mut world, Decision::Retry, 0);
         let call = world.take_calls().remove(0);
         assert!(call.branch != branches[1]);
+
         // The branch's resource manager is permanently unavailable.
         world.finish_call(&call, None);
         operate(&mut world, Decision::ForgetBranch, call.branch);
@@ -112,11 +121,13 @@ fn an_operator_stops_one_branch_and_starts_it_again() {
         let id = world.begin("t");
         let branches = ["a", "b", "c"].map(|resource| world.register_tcc(id, resource));
         let operate = |world: &mut Harness, decision, branch| world.operate(id, decision, branch);
+
         let early = operate(&mut world, Decision::StopBranch, branches[1]);
         assert_eq!(
             exception_code(&early),
             ExceptionCode::GlobalTransactionStatusInvalid
         );
+
         world.apply(if commit {
             Kind::Commit(id)
         } else {
@@ -124,21 +135,25 @@ fn an_operator_stops_one_branch_and_starts_it_again() {
         });
         let rejected = operate(&mut world, Decision::StartBranch, branches[1]);
         assert!(rejected.refused.unwrap().contains("is not stopped"));
+
         // Stop one branch before its call and another while its call is in flight.
         let first = world.take_calls().remove(0);
         operate(&mut world, Decision::StopBranch, branches[1]);
         operate(&mut world, Decision::StopBranch, first.branch);
         let twice = operate(&mut world, Decision::StopBranch, first.branch);
         assert!(twice.refused.unwrap().contains("is already stopped"));
+
         let last = world.take_calls().remove(0);
         assert!(!branches[1..2].contains(&last.branch) && last.branch != first.branch);
         world.finish_call(&last, success_status);
         world.advance_time(1_000 * SECOND);
         assert_eq!((world.take_calls(), world.ended.len()), (vec![], 0));
+
         // The late response to the call in flight is applied.
         world.finish_call(&first, success_status);
         operate(&mut world, Decision::Retry, 0);
         assert_eq!(world.take_calls(), []);
+
         operate(&mut world, Decision::StartBranch, branches[1]);
         let call = world.take_calls().remove(0);
         assert_eq!(call.branch, branches[1]);
@@ -157,9 +172,11 @@ fn a_row_stays_locked_as_long_as_any_branch_needs_it() {
     world.fail_phase_one(id, failed);
     world.register(id, BranchType::At, "db", "account:2,3");
     let other = world.begin("other");
+
     world.apply(Kind::Rollback(id));
     assert!(world.state.is_lockable("db", "account:1", other));
     assert!(!world.state.is_lockable("db", "account:2", other));
+
     let call = world.take_calls().remove(0);
     world.finish_call(&call, ROLLBACKED);
     assert_eq!(world.ended, [(id, GlobalStatus::Rollbacked)]);
@@ -173,6 +190,7 @@ fn an_operator_frees_one_row() {
     for _ in 0..2 {
         world.register(id, BranchType::At, "db", "account:1,2;t:3");
     }
+
     let free = |world: &mut Harness, row: &str| {
         world.apply(Kind::Operate(Operate {
             transaction: id,
@@ -182,11 +200,13 @@ fn an_operator_frees_one_row() {
             ..Operate::default()
         }))
     };
+
     assert_eq!(free(&mut world, "account:2").refused, None);
     for wrong in ["account:2", "account:1,t:3", ""] {
         let reason = free(&mut world, wrong).refused.unwrap();
         assert!(reason.contains("has not locked"), "{reason}");
     }
+
     assert_eq!(world.state.locked_rows(), 2);
     assert_eq!(
         &*world.state.global(id).unwrap().branches[1].lock_key,

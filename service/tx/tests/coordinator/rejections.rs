@@ -71,6 +71,7 @@ impl Client {
     /// Sends a request and returns the response, or `None` if the connection is closed instead.
     fn request(&mut self, message: &Spoken) -> Option<Spoken> {
         self.send(message);
+
         let mut input = Vec::new();
         loop {
             if let Decoded::Frame { frame, .. } = decode(&input, FRAME_BYTES_MAX).unwrap() {
@@ -103,6 +104,7 @@ fn call_to_a_hanging_resource_manager_moves_to_another() {
         assert!(matches!(accepted, Some(Spoken::RegisterRmResult(_))));
         client
     };
+
     let mut hanging_rm = register_rm();
     let begin_response = hanging_rm.request(&Spoken::GlobalBegin {
         timeout_ms: 60_000,
@@ -111,6 +113,7 @@ fn call_to_a_hanging_resource_manager_moves_to_another() {
     let Some(Spoken::GlobalBeginResult { xid, .. }) = begin_response else {
         panic!("{begin_response:?}");
     };
+
     hanging_rm.request(&Spoken::BranchRegister(BranchRegister {
         xid: xid.clone(),
         branch_type: BranchType::Tcc,
@@ -118,6 +121,7 @@ fn call_to_a_hanging_resource_manager_moves_to_another() {
         lock_key: String::new(),
         application_data: String::new(),
     }));
+
     // The first resource manager receives the commit and then hangs, with its connection still
     // open.
     let mut second_rm = register_rm();
@@ -126,6 +130,7 @@ fn call_to_a_hanging_resource_manager_moves_to_another() {
         xid,
         extra_data: String::new(),
     }));
+
     let received = loop {
         second_rm.ping();
         if let Some(received) = second_rm.receive_within(Duration::from_millis(100)) {
@@ -173,6 +178,7 @@ fn start_with_log(log: impl FnOnce(Box<dyn StateMachine>) -> Arc<dyn Proposer>) 
     let (shared, signals) = SharedCoordinator::new(Coordinator::new(Config::default(), 1), None);
     let mut machine = shared.machine();
     machine.event(&Event::StartLeading { epoch: 1 });
+
     let mut server = api::server_options();
     server.limits.idle_timeout = Duration::from_millis(500);
     api::start_coordinator(Options {
@@ -218,6 +224,7 @@ fn commit_rejected_by_the_log_gets_no_response() {
 fn commit_after_rollback_returns_a_status_clients_treat_as_failure() {
     let coordinator = start_with_local_log();
     let mut client = Client::connect(&coordinator);
+
     let begin_response = client.request(&Spoken::GlobalBegin {
         timeout_ms: 60_000,
         name: "t".into(),
@@ -225,6 +232,7 @@ fn commit_after_rollback_returns_a_status_clients_treat_as_failure() {
     let Some(Spoken::GlobalBeginResult { xid, .. }) = begin_response else {
         panic!("{begin_response:?}");
     };
+
     client.request(&Spoken::BranchRegister(BranchRegister {
         xid: xid.clone(),
         branch_type: BranchType::Tcc,
@@ -232,6 +240,7 @@ fn commit_after_rollback_returns_a_status_clients_treat_as_failure() {
         lock_key: String::new(),
         application_data: String::new(),
     }));
+
     let xid = Xid {
         xid,
         extra_data: String::new(),
@@ -244,6 +253,7 @@ fn commit_after_rollback_returns_a_status_clients_treat_as_failure() {
             GlobalStatus::RollbackRetrying
         ))
     ));
+
     let committed = client.request(&Spoken::GlobalCommit(xid));
     assert!(matches!(
         committed,
@@ -266,6 +276,7 @@ fn lock_key_without_a_table_is_rejected() {
             application_data: String::new(),
         })
     };
+
     let response = Client::connect(&coordinator).request(&register(BranchType::At, "5;t:6"));
     let Some(Spoken::BranchRegisterResult { outcome, .. }) = response else {
         panic!("{response:?}");

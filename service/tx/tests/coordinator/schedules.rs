@@ -200,15 +200,18 @@ fn snapshot_format_matches_the_golden_bytes() {
     world.register_tcc(id, "debit");
     world.register(id, BranchType::At, "jdbc:bank", "account:1,2;log:3");
     world.register_tcc(id, "credit");
+
     world.apply(Kind::Rollback(id));
     let call = world.take_calls().remove(0);
     world.finish_call(&call, ROLLBACKED);
     let call = world.take_calls().remove(0);
     world.finish_call(&call, None);
+
     let mut bytes = Vec::new();
     world.state.snapshot()(&mut bytes).unwrap();
     let written: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(written, include_str!("snapshot.hex").trim_end());
+
     restore_from_snapshot(&world.state).snapshot()(&mut bytes).unwrap();
     assert_eq!(bytes[..bytes.len() / 2], bytes[bytes.len() / 2..]);
 }

@@ -42,6 +42,7 @@ impl LogStoreModel {
                 | Request::PutPiece { .. }
                 | Request::Seal { .. }
         );
+
         if is_write && self.is_full {
             // As in etcd, the first write over the quota is applied but reported as failed.
             if std::mem::take(&mut self.applies_next_write) {
@@ -49,6 +50,7 @@ impl LogStoreModel {
             }
             return Err(Failure::NoSpace("simulated quota exceeded".into()));
         }
+
         self.applies_next_write = true;
         Ok(self.apply(request))
     }
@@ -60,6 +62,7 @@ impl LogStoreModel {
                 owner: self.owner.clone(),
                 snapshot: self.snapshot.clone(),
             }),
+
             Request::Take { seen, owner } => {
                 if seen == self.current_version() {
                     self.term += 1;
@@ -79,6 +82,7 @@ impl LogStoreModel {
                 model.owner = None;
                 Reply::Done
             }),
+
             Request::Append {
                 term,
                 number,
@@ -96,6 +100,7 @@ impl LogStoreModel {
                     Reply::Refused
                 }
             }
+
             Request::Read { from, bytes_max } => {
                 let mut bytes = 0;
                 let blocks = (from..u64::MAX).map_while(|number| self.blocks.get(&number));
@@ -106,6 +111,7 @@ impl LogStoreModel {
                 });
                 Reply::Blocks(blocks.cloned().collect())
             }
+
             Request::PutPiece {
                 term,
                 snapshot,
@@ -115,6 +121,7 @@ impl LogStoreModel {
                 model.chunks.insert((snapshot, piece), data);
                 Reply::Done
             }),
+
             Request::Seal {
                 term,
                 over,
@@ -131,6 +138,7 @@ impl LogStoreModel {
                     }
                 })
             }
+
             Request::GetPiece { snapshot, piece } => {
                 Reply::Piece(self.chunks.get(&(snapshot, piece)).cloned())
             }
@@ -167,6 +175,7 @@ impl LogStoreModel {
         let old_chunks: Vec<(u64, u32)> = old_chunks
             .filter(|entry| entry.0 < keep || deletes_newer_snapshots && entry.0 != keep)
             .collect();
+
         let more = old_blocks.len() > CLEAN_MAX || old_chunks.len() > CLEAN_MAX;
         for number in old_blocks.iter().take(CLEAN_MAX) {
             self.blocks.remove(number);

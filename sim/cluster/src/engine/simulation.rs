@@ -143,6 +143,7 @@ impl Simulation {
         };
         let mut model = LogStoreModel::default();
         model.seeded_bug = options.seeded_bug;
+
         let nodes = (0..NODES).map(|_| Node {
             incarnation: 0,
             process: None,
@@ -151,6 +152,7 @@ impl Simulation {
             clock_rate_ppm: random.between(1_000_000 - drift, 1_000_000 + drift),
         });
         let nodes = nodes.collect();
+
         Self {
             options,
             random,
@@ -188,6 +190,7 @@ impl Simulation {
             self.schedule_after(1_000 * client, Event::Client);
         }
         self.schedule_after(2_000_000, Event::Fault);
+
         while self.violation.is_none()
             && let Some(((time_micros, _), event)) = self.queue.pop_first()
         {
@@ -197,6 +200,7 @@ impl Simulation {
             self.now = time_micros;
             self.handle_event(event);
         }
+
         self.check_final_invariants();
     }
 
@@ -240,6 +244,7 @@ impl Simulation {
         if paused_until > self.now {
             return self.schedule_after(paused_until - self.now, event);
         }
+
         match event {
             Event::Arrive {
                 node,
@@ -248,6 +253,7 @@ impl Simulation {
                 request,
                 is_duplicated,
             } => self.on_request_arrival(node, incarnation, id, request, is_duplicated),
+
             Event::Reply {
                 node,
                 incarnation,
@@ -259,6 +265,7 @@ impl Simulation {
                     process.log.reply(id, reply, now)
                 });
             }
+
             Event::Wake { node, incarnation } => {
                 let now = self.local_time(node);
                 self.drive_node(node, incarnation, |process| {
@@ -266,10 +273,12 @@ impl Simulation {
                     process.log.advance(now);
                 });
             }
+
             Event::Hint { node } => {
                 let (incarnation, now) = (self.nodes[node].incarnation, self.local_time(node));
                 self.drive_node(node, incarnation, |process| process.log.on_change_hint(now));
             }
+
             Event::Frozen {
                 node,
                 incarnation,
@@ -282,6 +291,7 @@ impl Simulation {
                     process.log.advance(now);
                 });
             }
+
             Event::Client => self.start_client_operation(),
             Event::Put { operation_id, node } => self.on_operation_arrival(operation_id, node),
             Event::GiveUp { operation_id } => self.finish_unknown(operation_id),
@@ -294,6 +304,7 @@ impl Simulation {
         if self.nodes[node].process.is_some() {
             return;
         }
+
         let now = self.local_time(node);
         let seed = self.random.bits();
         let mut config = Config::new(LOG_NAME, &format!("node {node}"), seed);
@@ -305,6 +316,7 @@ impl Simulation {
         config.snapshot_log_bytes = SNAPSHOT_LOG_BYTES;
         config.keep_blocks = KEEP_BLOCKS;
         config.block_bytes_max = 600;
+
         let host = &mut self.nodes[node];
         host.incarnation += 1;
         host.process = Some(RunningProcess {
@@ -340,6 +352,7 @@ impl Simulation {
         else {
             return;
         };
+
         action(process);
         loop {
             let Some(process) = &mut self.nodes[node].process else {
@@ -356,6 +369,7 @@ impl Simulation {
                 self.handle_step(node, step);
             }
         }
+
         let Some(process) = &mut self.nodes[node].process else {
             return;
         };
@@ -363,6 +377,7 @@ impl Simulation {
             self.counts.add("graceful shutdowns");
             return self.kill_node(node);
         }
+
         if process.pending_wakes == 0 {
             process.pending_wakes += 1;
             let deadline = process.log.next_deadline();
@@ -385,6 +400,7 @@ impl Simulation {
                 }
                 self.mix_into_digest(block.number);
             }
+
             Step::Restore { pieces, .. } => {
                 self.counts.add("snapshots restored");
                 let bytes: Vec<u8> = pieces.concat();
@@ -396,6 +412,7 @@ impl Simulation {
                     process.machine.apply(pair);
                 }
             }
+
             Step::Ended { ticket, outcome } => match outcome {
                 Outcome::Unknown => self.finish_unknown(ticket),
                 Outcome::NotCarriedOut => self.finish_rejected(ticket),
@@ -409,6 +426,7 @@ impl Simulation {
                 confirmed: true,
             } => self.finish_get(node, ticket),
             Step::Read { ticket, .. } => self.finish_failed(ticket),
+
             Step::Leadership(Leadership::Start { epoch }) => {
                 self.counts.add("leaderships");
                 self.mix_into_digest(epoch);
@@ -423,6 +441,7 @@ impl Simulation {
                 }
             }
             Step::Leadership(_) => {}
+
             Step::Snapshot(position) => {
                 self.counts.add("snapshots frozen");
                 let Some(process) = &self.nodes[node].process else {
@@ -435,6 +454,7 @@ impl Simulation {
                 let pairs = pairs.freeze();
                 let pieces = pairs.chunks(CHUNK_BYTES / 16 * 16);
                 let pieces = pieces.map(Bytes::copy_from_slice).collect();
+
                 let incarnation = self.nodes[node].incarnation;
                 let micros = self.random.between(1_000, 200_000);
                 self.schedule_after(
@@ -447,6 +467,7 @@ impl Simulation {
                     },
                 );
             }
+
             Step::Failed(error) => self.record_violation(format!("node {node} failed: {error}")),
         }
     }
@@ -458,6 +479,7 @@ impl Simulation {
                 "node {node} applied a different command at index {index} than another node"
             ));
         }
+
         if let Some(value) = command.last_chunk().map(|last| u64::from_be_bytes(*last)) {
             let first_index = *self.index_by_value.entry(value).or_insert(index);
             if first_index != index {
@@ -471,6 +493,7 @@ impl Simulation {
                 ));
             }
         }
+
         if let Some(process) = &mut self.nodes[node].process {
             process.machine.apply(command);
         }
@@ -480,6 +503,8 @@ impl Simulation {
 
     fn send_request(&mut self, node: usize, incarnation: u64, id: u64, request: Request) {
         let timeout_error = Err(Failure::Unknown("request timed out".into()));
+
+        // The timeout is scheduled for every request, whether or not its response arrives.
         self.schedule_after(
             TIMEOUT_MICROS,
             Event::Reply {
@@ -489,16 +514,19 @@ impl Simulation {
                 reply: timeout_error,
             },
         );
+
         let fault_permille = self.message_fault_permille();
         if self.nodes[node].cut_until > self.now || self.roll_fault(fault_permille) {
             self.counts.add("requests lost");
             return;
         }
+
         let mut delay = self.random.between(100, 3_000);
         if self.roll_fault(fault_permille) {
             self.counts.add("requests delayed");
             delay = self.random.between(100_000, 8_000_000);
         }
+
         let is_duplicated = self.roll_fault(fault_permille);
         let arrival_event = |request| Event::Arrive {
             node,
@@ -540,10 +568,12 @@ impl Simulation {
             self.counts.add("requests to an unavailable store");
             return;
         }
+
         if self.now >= self.stale_model_at + 400_000 {
             (self.stale_model, self.stale_model_at) = (self.model.clone(), self.now);
         }
         self.model.is_full = self.full_until > self.now;
+
         let is_look = request == Request::Look;
         let is_append = matches!(request, Request::Append { .. });
         let notifies_nodes =
@@ -554,6 +584,7 @@ impl Simulation {
         } else {
             self.model.execute(request)
         };
+
         match &reply {
             Ok(Reply::Refused) if is_append => self.counts.add("appends rejected"),
             Ok(Reply::Refused) if is_seal => self.counts.add("seals rejected"),
@@ -561,6 +592,7 @@ impl Simulation {
             Ok(Reply::Taken { .. }) => self.counts.add("logs taken"),
             _ => {}
         }
+
         if notifies_nodes && reply == Ok(Reply::Done) {
             for node in 0..NODES {
                 if self.random.permille(800) {
@@ -569,6 +601,7 @@ impl Simulation {
                 }
             }
         }
+
         if self.options.seeded_bug == Some(SeededBug::ReadsWithoutBarrier)
             && let Ok(Reply::Head(head)) = &mut reply
             && let Some(process) = &self.nodes[node].process
@@ -576,10 +609,12 @@ impl Simulation {
         {
             head.seen.next = head.seen.next.min(process.log.status().position.next);
         }
+
         if is_duplicated && reply.is_err() {
             // An error would describe only one of the two copies of the request, so send none.
             return;
         }
+
         let fault_permille = self.message_fault_permille();
         if self.roll_fault(fault_permille) || self.nodes[node].cut_until > self.now {
             self.counts.add("replies lost");
@@ -599,6 +634,7 @@ impl Simulation {
             }
             return;
         }
+
         let delay = self.random.between(100, 3_000);
         self.schedule_after(
             delay,
@@ -617,6 +653,7 @@ impl Simulation {
         if self.is_fault_free_phase() {
             return;
         }
+
         let node = self.random.below(NODES as u64) as usize;
         // Faults on the leader are the most likely to expose bugs.
         let node = if self.random.permille(600) {
@@ -624,6 +661,7 @@ impl Simulation {
         } else {
             node
         };
+
         let short_end = self.now + self.random.between(50_000, 1_500_000);
         let long_end = self.now + self.random.between(500_000, 5_000_000);
         match self.random.below(11) {
@@ -668,6 +706,7 @@ impl Simulation {
                 });
             }
         }
+
         let next_fault_micros = self.random.between(200_000, 3_000_000);
         self.schedule_after(next_fault_micros, Event::Fault);
     }

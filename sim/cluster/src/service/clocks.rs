@@ -42,6 +42,7 @@ impl WallClocks {
         for peer in reachable {
             guard.record(&peer.to_string(), Some(wall_us(peer)), now_us);
         }
+
         let now = Clocks {
             monotonic: now_us,
             wall: wall_us(node),

@@ -134,6 +134,7 @@ impl<S: Replicated> Group<S> {
         } else {
             LogTime(now_us).max(last)
         };
+
         let minimum_version = self.nodes[leader].machine.wall_time_version();
         let is_dated =
             minimum_version.is_some_and(|minimum_version| self.version >= minimum_version);
@@ -213,6 +214,7 @@ impl<S: Replicated> Group<S> {
                 version: self.version,
                 data: &entry.data,
             };
+
             responses.clear();
             node.machine
                 .apply_dated(&[command], &[entry.wall], &mut responses);
@@ -229,6 +231,7 @@ impl<S: Replicated> Group<S> {
         ) {
             self.append(leader, now_us, data.clone());
         }
+
         match outcome {
             ProposalOutcome::Answered => Some(self.apply_up_to(leader, self.log.len())),
             ProposalOutcome::Lost | ProposalOutcome::Unknown => {
@@ -297,6 +300,7 @@ impl<S: Replicated> Group<S> {
         if self.nodes[node].alive {
             return Ok(());
         }
+
         let snapshot = self.nodes[node].snapshot.take();
         let mut restarted = self.new_empty_node();
         if let Some((applied, bytes)) = &snapshot {
@@ -304,6 +308,7 @@ impl<S: Replicated> Group<S> {
             restored.map_err(|error| format!("cannot restore the snapshot: {error}"))?;
             restarted.applied = *applied;
         }
+
         restarted.snapshot = snapshot;
         if let Some(clocks) = &mut self.clocks {
             clocks.restart(node);

@@ -131,6 +131,7 @@ pub fn run_simulation<P: Script + Clone>(seed: u64, mut script: P) -> Report {
         counts: Counts::default(),
         digest: 0xcbf2_9ce4_8422_2325,
     };
+
     let violation = simulation.run_to_end(&mut script).err();
     let duration_micros = simulation.now_us - START_US;
     Report {
@@ -162,6 +163,7 @@ impl<P: Script> Simulation<P> {
         self.group.elect(0);
         self.schedule_after(0, Event::Ask);
         self.schedule_after(0, Event::Tick);
+
         while let Some(((at_us, _), event)) = self.events.pop_first() {
             self.now_us = at_us;
             if at_us > self.faults_until_us + COMPLETION_TIMEOUT_US {
@@ -173,9 +175,11 @@ impl<P: Script> Simulation<P> {
             }
             self.on_signals();
         }
+
         for node in 0..NODES {
             self.group.restart(node)?;
         }
+
         let mut snapshots = Vec::new();
         for state in self.group.catch_up_all() {
             let mut snapshot = Vec::new();
@@ -184,6 +188,7 @@ impl<P: Script> Simulation<P> {
             script.check(&state.lock())?;
             snapshots.push(snapshot);
         }
+
         if snapshots.windows(2).all(|pair| pair[0] == pair[1]) {
             Ok(())
         } else {
@@ -211,12 +216,14 @@ impl<P: Script> Simulation<P> {
                             error_us - CLOCK_ERROR_US_MAX as i64 + years * YEAR_US,
                         );
                     }
+
                     let command = script.next_command(&mut self.random);
                     self.submit(script, command);
                 } else {
                     self.correct_clocks();
                 }
             }
+
             Event::Submit(command) => self.submit(script, command),
             Event::Perform(epoch, effect) => {
                 self.counts.add("effects");
@@ -227,6 +234,7 @@ impl<P: Script> Simulation<P> {
                     self.submit(script, outcome);
                 }
             }
+
             Event::Elect => self.elect_leader(),
             Event::Restart(node) => {
                 self.counts.add("nodes restarted");
@@ -236,6 +244,7 @@ impl<P: Script> Simulation<P> {
                 self.counts.add("partitions");
                 self.group.reconnect(node, epoch);
             }
+
             Event::Tick => {
                 self.report_clock(script)?;
                 // The new time may have effects, and the run must not end before they are performed.
@@ -272,6 +281,7 @@ impl<P: Script> Simulation<P> {
         for byte in &entry {
             self.digest = (self.digest ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
         }
+
         let leader = self.group.leader()?;
         let is_faulty = self.is_fault_phase();
         let outcome = if is_faulty && self.random.permille(30) {
@@ -281,6 +291,7 @@ impl<P: Script> Simulation<P> {
         } else {
             ProposalOutcome::Answered
         };
+
         let response = self.group.propose(self.now_us, entry, outcome);
         if outcome == ProposalOutcome::Answered {
             let follower = self.random.below(NODES as u64) as usize;
@@ -302,6 +313,7 @@ impl<P: Script> Simulation<P> {
             };
             self.schedule_after(downtime_us, return_event);
         }
+
         response
     }
 
@@ -380,6 +392,7 @@ impl<P: Script> Simulation<P> {
                 }
                 Signal::Follows(_) | Signal::Events(_) => Vec::new(),
             };
+
             for effect in effects {
                 let after_us = self.random.below(2 * SECOND_US);
                 self.schedule_after(after_us, Event::Perform(epoch, effect));

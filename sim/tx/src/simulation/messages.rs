@@ -17,8 +17,10 @@ impl Simulation {
             self.counts.add("calls that failed to connect");
             return self.on_reply(waiter, Err(CallFailure::Connect));
         }
+
         self.waiting.insert(token, waiter);
         self.schedule_after(CALL_TIMEOUT_US, Event::Timeout(token));
+
         let is_fault_phase = self.is_fault_phase();
         if is_fault_phase && self.random.permille(60) {
             return self.counts.add("orders lost");
@@ -28,6 +30,7 @@ impl Simulation {
             let duplicate_delay_us = self.random.below(20 * SECOND_US);
             self.schedule_after(duplicate_delay_us, Event::Request(token, order.clone()));
         }
+
         let delay_us = if is_fault_phase && self.random.permille(60) {
             self.counts.add("orders delayed");
             self.random.below(30 * SECOND_US)
@@ -54,6 +57,7 @@ impl Simulation {
             self.counts.add("banks crashed before a write");
             return self.crash_bank(order.account);
         }
+
         let seeded_bug = self.options.seeded_bug;
         let response = self.banks.execute(order, seeded_bug);
         self.counts.add(match response {
@@ -63,17 +67,20 @@ impl Simulation {
             BankReply::Fenced(_) => "orders rejected by the fence",
         });
         self.mix_into_digest(format!("{order:?} {response:?}").as_bytes());
+
         if Banks::has_credited(order, response) && self.random.chance(1, 2) {
             self.counts.add("credits spent immediately");
             self.banks.accounts[order.account].balance -= order.cents;
             self.spent += order.cents;
         }
+
         if let Some(account) = self.banks.overdrawn_account() {
             self.violation = Some(format!(
                 "account {account} is overdrawn: {:?} after {order:?}",
                 self.banks.accounts[account]
             ));
         }
+
         if self.is_fault_phase() && self.random.permille(30) {
             self.counts.add("banks crashed after a write");
             return self.crash_bank(order.account);
@@ -81,6 +88,7 @@ impl Simulation {
         if self.is_fault_phase() && self.random.permille(60) {
             return self.counts.add("responses lost");
         }
+
         let delay_us = self.random.between(500, 50_000);
         self.schedule_after(delay_us, Event::Answer(token, response));
     }
@@ -88,6 +96,7 @@ impl Simulation {
     pub(super) fn on_reply(&mut self, waiter: Waiter, response: Result<BankReply, CallFailure>) {
         match waiter {
             Waiter::Try { transfer, side } => self.on_try_response(transfer, side, response),
+
             Waiter::Call { epoch, call } => {
                 if epoch != self.sagas.epoch() {
                     self.counts.add("outcomes for a former leader");
@@ -96,6 +105,7 @@ impl Simulation {
                 let outcome = saga_outcome(response);
                 self.propose_call_outcome(Command::Returned { call, outcome });
             }
+
             Waiter::Branch {
                 epoch,
                 transaction,

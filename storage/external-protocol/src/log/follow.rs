@@ -64,6 +64,7 @@ impl Log {
                 ..
             }
         );
+
         if (is_poll_due
             || is_takeover_unresolved
             || self.needs_log_end()
@@ -77,6 +78,7 @@ impl Log {
             self.follower.next_block_at_last_poll = self.position.next;
             self.reads.mark_poll_sent();
         }
+
         if self.has_unread_blocks() {
             match &self.follower.restore {
                 Some(restore) => {
@@ -99,6 +101,7 @@ impl Log {
                 None => {}
             }
         }
+
         if self
             .takeover_time()
             .is_some_and(|takeover_at| self.now >= takeover_at)
@@ -114,6 +117,7 @@ impl Log {
                 name: self.config.node.clone(),
             };
             let owner = owner.to_string();
+
             self.role = Role::Taking {
                 nonce,
                 requested_at: self.now,
@@ -141,6 +145,7 @@ impl Log {
         if self.head.is_none() || self.retired {
             return None;
         }
+
         let delay = match &self.owner {
             None => self.config.wait_max,
             // This node was the owner before it restarted or lost contact with the store.
@@ -154,6 +159,7 @@ impl Log {
         if self.head.as_ref().map(|head| head.seen) != Some(head.seen) {
             self.head_changed_at = self.now;
         }
+
         let seen = head.seen;
         if let Err(error) = self.parse_head_records(&head) {
             return self.fail(error.into());
@@ -165,11 +171,13 @@ impl Log {
         {
             return self.fail(LogError::HalfCopied);
         }
+
         self.head = Some(head);
         let (next, applied) = (seen.next, self.follower.next_block_at_last_poll);
         if next < applied {
             return self.fail(LogError::Rewound { next, applied });
         }
+
         match &self.role {
             Role::Taking {
                 nonce,
@@ -182,6 +190,7 @@ impl Log {
             Role::Leading(_) => self.handle_head_as_leader(request_id, seen),
             Role::Taking { .. } | Role::Following => {}
         }
+
         self.report_leader_change();
         self.start_restore_if_needed(request_id, next);
         self.confirm_reads(next);
@@ -207,6 +216,7 @@ impl Log {
             },
             None => Leadership::Nobody,
         };
+
         if self.reported_leadership.as_ref() != Some(&leadership) {
             self.reported_leadership = Some(leadership.clone());
             self.steps.push(Step::Leadership(leadership));
@@ -240,6 +250,7 @@ impl Log {
         if !needs_snapshot || next <= applied || self.follower.restore.is_some() {
             return;
         }
+
         let is_block_missing = self.follower.gap_poll_id.take().is_some();
         match newer_snapshot {
             Some(snapshot) if snapshot.bytes > self.config.snapshot_bytes_max => {
@@ -291,6 +302,7 @@ impl Log {
             self.follower.must_poll = true;
             return;
         };
+
         restore.bytes += chunk.len() as u64;
         restore.chunks.push(chunk);
         let Snapshot {
@@ -301,6 +313,7 @@ impl Log {
             position,
         } = restore.snapshot;
         let snapshot_error = |reason: String| LogError::Snapshot { id, what: reason };
+
         if restore.bytes > bytes {
             let reason = format!("its chunks exceed the recorded size of {bytes} bytes");
             return self.fail(snapshot_error(reason));
@@ -308,6 +321,7 @@ impl Log {
         if restore.chunks.len() as u64 != u64::from(pieces) {
             return;
         }
+
         let Some(SnapshotDownload {
             snapshot,
             chunks: pieces,
@@ -321,6 +335,7 @@ impl Log {
             let reason = format!("stored checksum {checksum:08x}, computed {computed:08x}");
             return self.fail(snapshot_error(reason));
         }
+
         self.position = position;
         self.bytes_since_snapshot = 0;
         self.follower.gap_poll_id = None;
@@ -338,11 +353,13 @@ impl Log {
             self.follower.must_poll = true;
             return;
         }
+
         self.follower.gap_poll_id = None;
         // This node has become the leader since the request and has already applied these blocks.
         if matches!(&self.role, Role::Leading(lead) if lead.is_caught_up()) {
             return;
         }
+
         for bytes in blocks {
             let number = self.position.next;
             let (block, checksum) = match Block::read(bytes) {
@@ -352,6 +369,7 @@ impl Log {
             if block.number < number {
                 continue;
             }
+
             if let Err(error) = self.position.check(&block) {
                 let reason = error.to_string();
                 return self.fail(LogError::Chain {
@@ -361,6 +379,7 @@ impl Log {
             }
             self.apply_block(block, checksum, bytes.len(), Vec::new());
         }
+
         self.release_reads();
     }
 

@@ -146,9 +146,11 @@ impl Log {
         let no_space = self.no_space_until.is_some_and(|until| self.now < until);
         let queue_bytes_max = self.config.queue_bytes_max;
         let is_resigning = self.is_resigning();
+
         let Role::Leading(lead) = &mut self.role else {
             return Err(self.not_leader_rejection());
         };
+
         match () {
             () if !lead.is_serving() || is_resigning => Err(self.not_leader_rejection()),
             () if bytes > limit => Err(Rejection::TooLarge { bytes, limit }),
@@ -203,11 +205,13 @@ impl Log {
     pub(super) fn drive_leading(&mut self) {
         let (now, lease) = (self.now, self.config.lease);
         let applied = self.position.next;
+
         if self.no_space_until.is_some_and(|until| now >= until) {
             self.no_space_until = None;
         }
         let no_space = self.no_space_until.is_some();
         let is_resigning = self.is_resigning();
+
         let Role::Leading(lead) = &mut self.role else {
             return;
         };
@@ -224,12 +228,14 @@ impl Log {
             }
             _ => {}
         }
+
         let Role::Leading(lead) = &mut self.role else {
             return;
         };
         if lead.stage == LeaderStage::Serving && lead.in_flight.is_none() && !no_space {
             lead.in_flight = build_next_block(lead, &self.position, self.config.block_bytes_max);
         }
+
         let is_idle = lead.in_flight.is_none() && lead.queue.is_empty();
         let is_beat_due = now >= lead.next_beat_at(lease) && lead.stage != LeaderStage::Deposed;
         if let Some(in_flight) = &lead.in_flight {
@@ -254,6 +260,7 @@ impl Log {
                 }
             };
         }
+
         if is_resigning && is_idle {
             self.send_request(RequestKind::Resign, |term| Request::Resign { term });
         } else if is_beat_due {
@@ -272,6 +279,7 @@ impl Log {
         if request_id < lead.first_request_id {
             return;
         }
+
         let is_owner = seen.term == lead.term;
         if let Some(in_flight) = &mut lead.in_flight {
             let number = in_flight.block.number;
@@ -289,9 +297,11 @@ impl Log {
                 _ => {}
             }
         }
+
         if !is_owner {
             return self.handle_lost_ownership();
         }
+
         if lead.stage == LeaderStage::Arriving(None) {
             lead.stage = LeaderStage::Arriving(Some(seen.next));
         }
@@ -354,6 +364,7 @@ impl Log {
         if no_space {
             self.no_space_until = Some(self.now + NO_SPACE_PAUSE);
         }
+
         let Role::Leading(lead) = &mut self.role else {
             return;
         };
@@ -399,6 +410,7 @@ impl Log {
         let Some(in_flight) = &mut lead.in_flight else {
             return;
         };
+
         let is_deposed = lead.stage == LeaderStage::Deposed;
         match (stored_block, in_flight.next_action) {
             (Some(stored_block), _) if *stored_block == in_flight.bytes => {
@@ -420,10 +432,12 @@ impl Log {
         let Role::Leading(lead) = &mut self.role else {
             return;
         };
+
         if !lead.is_caught_up() {
             // This node never started to serve, so it has appended nothing.
             return self.step_down(Outcome::NotCarriedOut);
         }
+
         lead.stage = LeaderStage::Deposed;
         let awaits_append = matches!(&lead.in_flight, Some(in_flight) if in_flight.next_action == AppendAction::Append);
         if awaits_append && !self.is_in_flight(RequestKind::Append) {
@@ -457,11 +471,13 @@ impl Log {
         for (ticket, outcome) in in_flight.chain(queued) {
             self.steps.push(Step::Ended { ticket, outcome });
         }
+
         if !matches!(lead.stage, LeaderStage::Arriving(_)) {
             let epoch = lead.term;
             self.steps
                 .push(Step::Leadership(Leadership::Stop { epoch }));
         }
+
         self.upload = None;
         self.reported_leadership = None;
         self.follower.must_poll = true;
@@ -483,9 +499,11 @@ fn build_next_block(
         tickets.push(ticket);
         commands.push(command);
     }
+
     if commands.is_empty() {
         return None;
     }
+
     let block = Block {
         number: position.next,
         term: lead.term,
@@ -494,6 +512,7 @@ fn build_next_block(
         chain: position.chain,
         commands,
     };
+
     let (bytes, checksum) = block.write();
     Some(InFlightBlock {
         block,

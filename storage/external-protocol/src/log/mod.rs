@@ -407,6 +407,7 @@ impl Log {
         let Some(pending) = self.pending_requests.remove(&id).filter(|_| !self.failed) else {
             return;
         };
+
         match reply {
             Ok(reply) => {
                 self.backoffs.remove(&pending.kind);
@@ -421,6 +422,7 @@ impl Log {
                 self.handle_request_failure(id, pending, failure);
             }
         }
+
         self.issue_due_requests();
     }
 
@@ -465,6 +467,7 @@ impl Log {
         if let Failure::Foreign(reason) = failure {
             return self.fail(LogError::Foreign(reason));
         }
+
         let is_same_term = self.owned_term() == pending.term && pending.term != 0;
         match pending.kind {
             RequestKind::Look => self.fail_in_flight_reads(),
@@ -503,6 +506,7 @@ impl Log {
         if self.failed {
             return Duration::MAX;
         }
+
         let backoffs = self.backoffs.values().map(|backoff| backoff.until);
         let mut deadline = backoffs
             .filter(|until| *until > self.now)
@@ -510,6 +514,7 @@ impl Log {
             .unwrap_or(Duration::MAX)
             .min(self.follower.next_poll_at(self.config.poll))
             .min(self.reads.next_deadline());
+
         match &self.role {
             Role::Leading(lead) => {
                 deadline = deadline.min(lead.next_beat_at(self.config.lease));
@@ -520,6 +525,7 @@ impl Log {
                 deadline = deadline.min(self.takeover_time().unwrap_or(Duration::MAX));
             }
         }
+
         // All due requests have been sent, so a deadline in the past means that a response is
         // pending.
         if deadline > self.now {
@@ -536,6 +542,7 @@ impl Log {
             Role::Following | Role::Taking { .. } => None,
         };
         let seen = self.head.as_ref().map(|head| head.seen).unwrap_or_default();
+
         Status {
             leads: lead.is_some_and(|lead| lead.is_serving()),
             term: lead.map_or(seen.term, |lead| lead.term),
@@ -558,15 +565,18 @@ impl Log {
         if self.failed {
             return;
         }
+
         if let Role::Leading(lead) = &self.role
             && self.now >= lead.step_down_at(self.config.lease)
         {
             self.step_down_with_unknown_outcome();
         }
+
         self.drive_leading();
         if self.failed {
             return;
         }
+
         self.drive_following();
         self.drive_reads();
         self.drive_snapshot();
@@ -582,6 +592,7 @@ impl Log {
         if !self.can_send(kind) {
             return None;
         }
+
         let id = self.next_request_id;
         self.next_request_id += 1;
         let term = self.owned_term();
@@ -593,6 +604,7 @@ impl Log {
                 sent_at: self.now,
             },
         );
+
         self.requests.push((id, request(term)));
         Some(id)
     }

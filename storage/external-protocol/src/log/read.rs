@@ -75,6 +75,7 @@ impl Log {
             let waiting = std::mem::take(&mut self.reads.waiting);
             self.add_barriers(next, waiting);
         }
+
         while let Some((_, deadline, ticket)) = self.reads.barriers.front()
             && *deadline <= self.now
         {

@@ -43,14 +43,17 @@ impl Log {
         if !matches!(self.upload, Some(UploadStage::Writing(writing)) if writing == position) {
             return;
         }
+
         self.upload = None;
         // Whether or not this snapshot succeeds, the next one waits for another full interval.
         self.bytes_since_snapshot = 0;
+
         match pieces {
             Ok(mut pieces) => {
                 if pieces.is_empty() {
                     pieces.push(Bytes::new());
                 }
+
                 let Role::Leading(lead) = &mut self.role else {
                     return;
                 };
@@ -78,6 +81,7 @@ impl Log {
         if !lead.is_serving() {
             return;
         }
+
         match &mut self.upload {
             None => {
                 let latest_snapshot_bytes = self
@@ -179,9 +183,11 @@ impl Log {
         else {
             return;
         };
+
         if request_id < *after {
             return;
         }
+
         let stored_record = self.head.as_ref().and_then(|head| head.snapshot.clone());
         match stored_record {
             Some(stored_record) if stored_record == snapshot.to_string() => self.start_cleanup(),

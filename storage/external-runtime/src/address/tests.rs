@@ -35,6 +35,7 @@ fn defaults_are_filled_in_and_passwords_are_hidden() {
             "postgres:///run/pg:5432/db?schema=diwan&sslmode=prefer",
         ),
     ];
+
     for (text, expected) in cases {
         assert_eq!(parse_and_display(text), expected, "{text}");
         let debug = format!("{:?}", text.parse::<Address>());
@@ -89,6 +90,7 @@ fn invalid_address_error_names_the_problem() {
         ("postgres://a?nonsense=1", "nonsense"),
         ("postgres://a:x", "port"),
     ];
+
     for (text, expected) in cases {
         let output = parse_and_display(text);
         assert!(
@@ -125,6 +127,7 @@ fn certificate_verification_follows_libpq_sslmode() {
             SslCheck::Host,
         ),
     ];
+
     for (query, mode, check) in cases {
         let Ok(Address::Postgres(address)) = format!("postgres://a?{query}").parse() else {
             panic!("{query}");

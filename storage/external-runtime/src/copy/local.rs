@@ -38,12 +38,14 @@ pub async fn copy_to_engine(
     let Some((local_log, term)) = newest_log_copy(nodes, log)? else {
         return Ok(None);
     };
+
     let snapshot = local_log.snapshot()?;
     // A snapshot takes the place of block 0, so that an empty node notices that it is behind.
     let next = u64::from(snapshot.is_some());
     if !destination.open_at(log, LogOrigin { term, next }).await? {
         return Err(CopyError::Exists);
     }
+
     let destination_head = read_head(destination, log).await?;
     let mut writer = BlockWriter {
         destination,
@@ -54,9 +56,11 @@ pub async fn copy_to_engine(
         bytes: EMPTY_BLOCK_BYTES,
         epoch: 0,
     };
+
     if let Some((meta, state)) = snapshot {
         writer.write_snapshot(meta, state).await?;
     }
+
     let mut next_index = local_log.after() + 1;
     while next_index <= local_log.last().index {
         for entry in local_log.entries(next_index, READ_BYTES as u64)? {
@@ -67,6 +71,7 @@ pub async fn copy_to_engine(
         }
     }
     writer.flush().await?;
+
     let copy_summary = digest_of_external_log(destination, log).await?;
     let copied = ensure_summaries_match(digest_of_local_log(&local_log)?, copy_summary)?;
     resign_ownership(destination, log, writer.term).await?;
@@ -86,11 +91,13 @@ pub async fn copy_to_node(
     logs: &[String],
 ) -> Result<Vec<Copied>, CopyError> {
     let mut local_node = Stopped::begin(path, node)?;
+
     for log in logs {
         let head = fence_log(source, log).await?;
         copy_log_to_node(source, log, &head, &mut local_node, node).await?;
         resign_ownership(source, log, head.seen.term).await?;
     }
+
     local_node.synced()?;
     drop(local_node);
     // Reopen the directory to verify what a starting node would find.
@@ -103,6 +110,7 @@ pub async fn copy_to_node(
             copy_summary,
         )?);
     }
+
     local_node.finish()?;
     Ok(copied)
 }
@@ -124,12 +132,14 @@ async fn copy_log_to_node(
         last: after,
         configuration: members.clone(),
     };
+
     let mut state = match snapshot {
         Some(_) => Some(local_node.snapshot(log, meta)?),
         None => None,
     };
     local_node.begin_log(log, head.seen.term, after)?;
     let mut last = after.index;
+
     read_and_verify_log(source, log, head, |part| {
         match part {
             LogPart::State(piece) => {
@@ -157,6 +167,7 @@ async fn copy_log_to_node(
         Ok(())
     })
     .await?;
+
     let configuration_entry = Entry {
         id: LogId {
             term: head.seen.term,
@@ -177,12 +188,14 @@ fn newest_log_copy(nodes: &[Stopped], log: &str) -> Result<Option<(StoppedLog, u
         nodes.iter().map(|node| node.log(log)).collect();
     let logs = logs?;
     let term = logs.iter().map(StoppedLog::term).max().unwrap_or_default();
+
     let newest_log = logs.into_iter().max_by_key(StoppedLog::last);
     let Some((newest_log, members)) =
         newest_log.and_then(|log| log.members().cloned().map(|members| (log, members)))
     else {
         return Ok(None);
     };
+
     let is_present = |peer: &PeerId| nodes.iter().any(|node| node.is(peer));
     if !members.is_majority(is_present) {
         let missing = members
@@ -194,6 +207,7 @@ fn newest_log_copy(nodes: &[Stopped], log: &str) -> Result<Option<(StoppedLog, u
             missing: missing.join(", "),
         });
     }
+
     Ok(Some((newest_log, term)))
 }
 
@@ -202,9 +216,11 @@ fn entry_to_command(entry: &Entry) -> Result<Bytes, CopyError> {
     let Payload::Data(command) = &entry.payload else {
         return Ok(Bytes::new());
     };
+
     let index = entry.id.index;
     let entry_error = |reason: String| CopyError::Log(format!("entry {index}: {reason}"));
     Envelope::read(command).map_err(|error| entry_error(error.to_string()))?;
+
     let bytes_max = VALUE_BYTES_MAX - EMPTY_BLOCK_BYTES - COMMAND_PREFIX_BYTES;
     match command.len() {
         bytes if bytes > bytes_max => Err(entry_error(format!(
@@ -237,6 +253,7 @@ impl BlockWriter<'_> {
         self.position.next = 1;
         self.position.index = meta.last.index;
         self.position.epoch = meta.last.term;
+
         let mut snapshot = Snapshot {
             id: 1,
             position: self.position,
@@ -244,6 +261,7 @@ impl BlockWriter<'_> {
             bytes: 0,
             checksum: 0,
         };
+
         loop {
             let mut piece = Vec::new();
             let chunk_bytes_max = VALUE_BYTES_MAX as u64;
@@ -251,6 +269,7 @@ impl BlockWriter<'_> {
             if piece.is_empty() {
                 break;
             }
+
             snapshot.bytes += piece.len() as u64;
             snapshot.checksum = crc32c::crc32c_append(snapshot.checksum, &piece);
             let put = Request::PutPiece {
@@ -262,6 +281,7 @@ impl BlockWriter<'_> {
             execute_write(self.destination, self.log, put).await?;
             snapshot.pieces += 1;
         }
+
         let seal = Request::Seal {
             term: self.term,
             over: None,
@@ -285,6 +305,7 @@ impl BlockWriter<'_> {
         if self.commands.is_empty() {
             return Ok(());
         }
+
         let block = Block {
             number: self.position.next,
             term: self.epoch,
@@ -294,6 +315,7 @@ impl BlockWriter<'_> {
             commands: std::mem::take(&mut self.commands),
         };
         self.bytes = EMPTY_BLOCK_BYTES;
+
         let (bytes, checksum) = block.write();
         self.position = Position::after(&block, checksum);
         let append = Request::Append {
@@ -329,6 +351,7 @@ async fn digest_of_external_log(client: &Client, log: &str) -> Result<Copied, Co
     let head = read_head(client, log).await?;
     let mut digest = LogDigest::default();
     digest.0.index = parse_snapshot_record(&head)?.map_or(0, |snapshot| snapshot.position.index);
+
     read_and_verify_log(client, log, &head, |part| {
         match part {
             LogPart::State(piece) => digest.add_bytes(piece),
@@ -342,12 +365,14 @@ async fn digest_of_external_log(client: &Client, log: &str) -> Result<Copied, Co
         Ok(())
     })
     .await?;
+
     Ok(digest.0)
 }
 
 fn digest_of_local_log(log: &StoppedLog) -> Result<Copied, CopyError> {
     let mut digest = LogDigest::default();
     digest.0.index = log.after();
+
     if let Some((_, mut state)) = log.snapshot()? {
         let mut part = vec![0; VALUE_BYTES_MAX];
         loop {
@@ -357,6 +382,7 @@ fn digest_of_local_log(log: &StoppedLog) -> Result<Copied, CopyError> {
             }
         }
     }
+
     let mut next_index = log.after() + 1;
     while next_index <= log.last().index {
         for entry in log.entries(next_index, READ_BYTES as u64)? {
@@ -364,6 +390,7 @@ fn digest_of_local_log(log: &StoppedLog) -> Result<Copied, CopyError> {
             digest.add_command(entry.id.index, &entry_to_command(&entry)?);
         }
     }
+
     Ok(digest.0)
 }
 

@@ -96,11 +96,15 @@ pub async fn copy(source: &Client, destination: &Client, log: &str) -> Result<Co
         term: head.seen.term,
         next: first_block,
     };
+
     if !destination.open_at(log, origin).await? {
         return Err(CopyError::Exists);
     }
     let destination_head = read_head(destination, log).await?;
+
+    // The copying nonce marks the log as incomplete until the resignation at the end.
     let term = take_ownership(destination, log, &destination_head, Owner::COPYING_NONCE).await?;
+
     if let Some(snapshot) = snapshot {
         for piece in 0..snapshot.pieces {
             let data = read_snapshot_chunk(source, log, &snapshot, piece).await?;
@@ -112,6 +116,7 @@ pub async fn copy(source: &Client, destination: &Client, log: &str) -> Result<Co
             };
             execute_write(destination, log, put).await?;
         }
+
         let seal = Request::Seal {
             term,
             over: None,
@@ -119,6 +124,7 @@ pub async fn copy(source: &Client, destination: &Client, log: &str) -> Result<Co
         };
         execute_write(destination, log, seal).await?;
     }
+
     let mut number = first_block;
     while number < head.seen.next {
         for block in read_blocks(source, log, number).await? {
@@ -131,6 +137,7 @@ pub async fn copy(source: &Client, destination: &Client, log: &str) -> Result<Co
             number += 1;
         }
     }
+
     let source_summary = compute_digest(source, log).await?;
     let copy_summary = compute_digest(destination, log).await?;
     if source_summary.digest != copy_summary.digest {
@@ -139,6 +146,7 @@ pub async fn copy(source: &Client, destination: &Client, log: &str) -> Result<Co
             found: copy_summary.digest,
         });
     }
+
     resign_ownership(destination, log, term).await?;
     resign_ownership(source, log, head.seen.term).await?;
     Ok(copy_summary)
@@ -169,16 +177,21 @@ async fn fence_log(client: &Client, log: &str) -> Result<Head, CopyError> {
             "the log does not exist in the source store".to_owned(),
         ));
     }
+
     client.open(log).await?;
     let head = read_head(client, log).await?;
+
     let owner: Option<Result<Owner, _>> = head.owner.as_deref().map(str::parse);
     let owner = owner.transpose();
     if let Some(owner) = owner.map_err(|error| CopyError::Log(error.to_string()))? {
         tokio::time::sleep(owner.lease).await;
+
+        // An owner that is still running changes the head at least once per lease.
         if read_head(client, log).await?.seen != head.seen {
             return Err(CopyError::Owned { owner: owner.name });
         }
     }
+
     take_ownership(client, log, &head, Owner::COPYING_NONCE + 1).await?;
     read_head(client, log).await
 }
@@ -259,6 +272,7 @@ async fn read_and_verify_log(
     mut on_part: impl FnMut(LogPart<'_>) -> Result<(), CopyError>,
 ) -> Result<Position, CopyError> {
     let mut position = Position::beginning(log);
+
     if let Some(snapshot) = parse_snapshot_record(head)? {
         let mut checksum = 0;
         for piece in 0..snapshot.pieces {
@@ -266,6 +280,7 @@ async fn read_and_verify_log(
             checksum = crc32c::crc32c_append(checksum, &data);
             on_part(LogPart::State(&data))?;
         }
+
         if checksum != snapshot.checksum {
             return Err(CopyError::Log(
                 "the snapshot is corrupt: checksum mismatch".to_owned(),
@@ -273,6 +288,7 @@ async fn read_and_verify_log(
         }
         position = snapshot.position;
     }
+
     while position.next < head.seen.next {
         for bytes in read_blocks(client, log, position.next).await? {
             let number = position.next;
@@ -282,16 +298,19 @@ async fn read_and_verify_log(
             position
                 .check(&block)
                 .map_err(|error| block_error(error.to_string()))?;
+
             position = Position::after(&block, checksum);
             on_part(LogPart::Block(&block, &bytes))?;
         }
     }
+
     Ok(position)
 }
 
 async fn compute_digest(client: &Client, log: &str) -> Result<Copied, CopyError> {
     let mut copied = Copied::default();
     let head = read_head(client, log).await?;
+
     let end = read_and_verify_log(client, log, &head, |part| {
         let data = match part {
             LogPart::State(data) => data,
@@ -300,11 +319,13 @@ async fn compute_digest(client: &Client, log: &str) -> Result<Copied, CopyError>
                 data
             }
         };
+
         copied.bytes += data.len() as u64;
         copied.digest = crc32c::crc32c_append(copied.digest, data);
         Ok(())
     })
     .await?;
+
     copied.index = end.index;
     Ok(copied)
 }

@@ -106,6 +106,7 @@ impl Etcd {
             0 => FORMAT.to_owned(),
             term => format!("{FORMAT} base={term}"),
         };
+
         let txn = TxnRequest {
             compare: vec![Compare::created_at(format.clone(), 0)],
             success: vec![
@@ -114,6 +115,7 @@ impl Etcd {
             ],
         };
         let is_new = self.transport.txn(txn).await?.succeeded;
+
         let stored_format = if is_new {
             text
         } else {
@@ -122,6 +124,7 @@ impl Etcd {
                 String::from_utf8_lossy(&stored_format.value).into_owned()
             })
         };
+
         let base = match stored_format.strip_prefix(FORMAT) {
             Some("") => Some(0),
             Some(base) => base
@@ -136,6 +139,7 @@ impl Etcd {
                 keys.0,
             ))
         })?;
+
         let mut term_offsets = self
             .term_offsets
             .lock()
@@ -224,6 +228,7 @@ impl Etcd {
         let keys = self.keys(log);
         // `head` and `owner` are adjacent keys, so one range covers both.
         let (from, end) = (keys.key("head"), keys.key("owner\0"));
+
         let (sender, receiver) = watch::channel(());
         let transport = self.transport.clone();
         tokio::spawn(async move {
@@ -234,6 +239,7 @@ impl Etcd {
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }
         });
+
         receiver
     }
 
@@ -250,6 +256,7 @@ impl Etcd {
         let Some(term) = keys.term_to_revision(term).filter(|term| *term > 0) else {
             return Ok(Reply::Refused);
         };
+
         preconditions.push(keys.require_owner(term));
         let txn = TxnRequest {
             compare: preconditions,
@@ -291,11 +298,13 @@ impl Etcd {
             entries.next().flatten(),
             entries.next().flatten(),
         );
+
         let foreign_data = |problem: &str| Failure::Foreign(format!("{}{problem} in etcd", keys.0));
         let head = head.ok_or_else(|| foreign_data("head is missing"))?;
         let next = as_utf8(&head.value).and_then(|text| text.parse().ok());
         let next = next.ok_or_else(|| foreign_data("head is not a number"))?;
         let value_text = |entry: KeyValue| as_utf8(&entry.value).map(str::to_owned);
+
         let (term, beat) = match &owner {
             Some(owner) => (
                 keys.revision_to_term(owner.create_revision),
@@ -303,6 +312,7 @@ impl Etcd {
             ),
             None => (Some(0), head.mod_revision),
         };
+
         Ok(Reply::Head(Head {
             seen: Seen {
                 term: term.ok_or_else(|| foreign_data("owner has an invalid term"))?,
@@ -331,6 +341,7 @@ impl Etcd {
         let Some(beat) = to_revision(seen.beat) else {
             return Ok(Reply::Refused);
         };
+
         let key = keys.key("owner");
         let mut preconditions = vec![
             Compare::created_at(key.clone(), 0),
@@ -356,6 +367,7 @@ impl Etcd {
                 }
             }
         }
+
         let txn = TxnRequest {
             compare: preconditions,
             success: vec![RequestOp::put(key.clone(), owner), RequestOp::range(key)],
@@ -364,6 +376,7 @@ impl Etcd {
         if !response.succeeded {
             return Ok(Reply::Refused);
         }
+
         let created = range_responses(response)
             .pop()
             .and_then(|mut entry| entry.kvs.pop());
@@ -385,6 +398,7 @@ impl Etcd {
         let mut blocks: Vec<Bytes> = Vec::new();
         let (mut next, mut limit) = (from, READ_BLOCKS_INITIAL);
         let (mut bytes, mut largest) = (0, 1);
+
         loop {
             let range = RangeRequest {
                 key: keys.block(next),
@@ -403,6 +417,7 @@ impl Etcd {
                 blocks.push(found.value);
                 next += 1;
             }
+
             if !found.more || bytes >= bytes_max {
                 return Ok(Reply::Blocks(blocks));
             }
@@ -428,6 +443,7 @@ impl Etcd {
                 keys_only: true,
             }))
         };
+
         let (first, first_chunk_key) = (keys.block(0), keys.piece(0, 0));
         let (end, chunks_end_key) = (keys.block(below), keys.piece(keep, 0));
         let listings = self.get_ranges(vec![
@@ -436,8 +452,10 @@ impl Etcd {
         ]);
         let mut listings = listings.await?.into_iter();
         let (blocks, pieces) = (listings.next(), listings.next());
+
         let mut more = false;
         let mut changes = Vec::new();
+
         let oldest = blocks.and_then(|mut blocks| blocks.kvs.pop());
         let oldest =
             oldest.and_then(|entry| as_utf8(&entry.key)?.rsplit('/').next()?.parse::<u64>().ok());
@@ -446,6 +464,7 @@ impl Etcd {
             more |= until < below;
             changes.push(RequestOp::delete(first, keys.block(until)));
         }
+
         if let Some(pieces) = pieces
             && let Some(last) = pieces.kvs.last()
         {
@@ -453,11 +472,13 @@ impl Etcd {
             let end = [&last.key[..], b"\0"].concat();
             changes.push(RequestOp::delete(first_chunk_key, end));
         }
+
         if changes.is_empty() {
             // An empty transaction does not consult the quorum. Add a read so that the ownership
             // check is linearizable.
             changes.push(RequestOp::range(keys.key("owner")));
         }
+
         Ok(
             match self.write_as_owner(keys, term, vec![], changes).await? {
                 Reply::Done => Reply::Cleaned { more },

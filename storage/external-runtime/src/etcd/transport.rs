@@ -40,6 +40,7 @@ pub(super) struct EtcdTransport {
 impl EtcdTransport {
     pub(super) async fn connect(address: &EtcdAddress, timeout: Duration) -> Result<Self, Failure> {
         let tls = address.tls.as_ref().map(load_tls_config).transpose()?;
+
         let mut members = Vec::new();
         for (host, port) in &address.endpoints {
             let host = if host.contains(':') {
@@ -50,6 +51,7 @@ impl EtcdTransport {
             let scheme = if tls.is_some() { "https" } else { "http" };
             let to_failure =
                 |error: tonic::transport::Error| Failure::Denied(format_error_chain(&error));
+
             let mut endpoint = Endpoint::from_shared(format!("{scheme}://{host}:{port}"))
                 .map_err(to_failure)?
                 .connect_timeout(timeout)
@@ -58,11 +60,13 @@ impl EtcdTransport {
                 .keep_alive_while_idle(true)
                 .initial_stream_window_size(4 << 20)
                 .initial_connection_window_size(16 << 20);
+
             if let Some(tls) = &tls {
                 endpoint = endpoint.tls_config(tls.clone()).map_err(to_failure)?;
             }
             members.push(endpoint.connect_lazy());
         }
+
         Ok(Self {
             members,
             member: AtomicUsize::new(0),
@@ -86,6 +90,7 @@ impl EtcdTransport {
         B: Message + Default + Send + Sync + 'static,
     {
         let member = self.member.load(Relaxed);
+
         let call = async {
             for _ in 1..LOGINS_MAX {
                 let token = self.auth_token(member).await?;
@@ -101,6 +106,7 @@ impl EtcdTransport {
             let token = self.auth_token(member).await?;
             self.call_unary(member, path, request, token).await
         };
+
         let result = tokio::time::timeout(self.timeout, call).await;
         let result = result.unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));
         result.map_err(|status| self.record_failure(member, &status))
@@ -140,6 +146,7 @@ impl EtcdTransport {
         grpc.ready()
             .await
             .map_err(|error| unavailable_status(&error))?;
+
         let request = with_token(tonic::Request::new(request), token);
         let codec: ProstCodec<A, B> = ProstCodec::default();
         let path = http::uri::PathAndQuery::from_static(path);
@@ -152,6 +159,7 @@ impl EtcdTransport {
         let Some(user) = &self.user else {
             return Ok(None);
         };
+
         let cached_token = self
             .token
             .lock()
@@ -160,12 +168,14 @@ impl EtcdTransport {
         if cached_token.is_some() {
             return Ok(cached_token);
         }
+
         let request = AuthenticateRequest {
             name: user.name.clone(),
             password: user.password.clone(),
         };
         let path = "/etcdserverpb.Auth/Authenticate";
         let response: AuthenticateResponse = self.call_unary(member, path, request, None).await?;
+
         let token: MetadataValue<Ascii> = response.token.parse().map_err(|_| {
             Status::unauthenticated("etcd returned an invalid authentication token")
         })?;
@@ -182,12 +192,14 @@ impl EtcdTransport {
         changes: &watch::Sender<()>,
     ) -> Result<(), Failure> {
         let member = self.member.load(Relaxed);
+
         let watch = async {
             let token = self.auth_token(member).await?;
             let mut grpc = tonic::client::Grpc::new(self.members[member].clone());
             grpc.ready()
                 .await
                 .map_err(|error| unavailable_status(&error))?;
+
             // Keep the sender alive, because dropping it ends the stream.
             let (request_sender, request_receiver) = mpsc::channel(1);
             let create_request = Some(WatchCreateRequest { key, range_end });
@@ -196,10 +208,12 @@ impl EtcdTransport {
                 tonic::Request::new(ReceiverStream::new(request_receiver)),
                 token,
             );
+
             let codec: ProstCodec<WatchRequest, WatchResponse> = ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
             let response = grpc.streaming(request, path, codec).await?;
             let mut events: Streaming<WatchResponse> = response.into_inner();
+
             while let Some(event) = events.message().await? {
                 if event.canceled {
                     break;
@@ -209,6 +223,7 @@ impl EtcdTransport {
             drop(request_sender);
             Ok::<_, Status>(())
         };
+
         tokio::select! {
             ended = watch => ended.map_err(|status| self.record_failure(member, &status)),
             () = changes.closed() => Ok(()),
@@ -246,6 +261,7 @@ fn classify_status(status: &Status) -> Failure {
         Some(_) => format_error_chain(status),
         None => status.message().to_owned(),
     };
+
     match status.code() {
         Code::ResourceExhausted if message.contains("space exceeded") => Failure::NoSpace(message),
         Code::InvalidArgument if message.contains("too large") => Failure::TooLarge(message),

@@ -80,16 +80,19 @@ pub(super) async fn listen_for_changes(dialer: Arc<Dialer>, changes: Weak<Change
                 changes.wake_subscribers(notification.payload());
             }
         });
+
         let client_dropped = async {
             while changes.strong_count() > 0 {
                 tokio::time::sleep(RECONNECT_DELAY).await;
             }
         };
+
         tokio::select! {
             Err(failure) = listening => tracing::debug!(%failure, "PostgreSQL LISTEN connection failed; reconnecting"),
             () = client_dropped => return,
             else => {}
         }
+
         tokio::time::sleep(RECONNECT_DELAY).await;
     }
 }

@@ -114,6 +114,7 @@ impl Postgres {
         let session = dialer.dial().await?;
         dialer.reject_transaction_pooler(&session).await?;
         session.prepare_schema(&dialer).await?;
+
         Ok(Self {
             dialer,
             write_session: Arc::new(Mutex::new(Some(Arc::new(session)))),
@@ -155,11 +156,13 @@ impl Postgres {
                 })?;
                 decode_head(row).map(Reply::Head)
             }
+
             Request::Take { seen, owner } => {
                 let seen = (to_i64(seen.term), to_i64(seen.beat), to_i64(seen.next));
                 let (Some(term), Some(beat), Some(next)) = seen else {
                     return Ok(Reply::Refused);
                 };
+
                 let rows = self
                     .query_on_write_session(&TAKE, &[&log, &term, &beat, &next, &owner])
                     .await?;
@@ -169,6 +172,7 @@ impl Postgres {
                 let term = decode_u64_column(row, 0)?;
                 Ok(Reply::Taken { term })
             }
+
             Request::Beat { term } => match to_i64(term) {
                 Some(term) => self
                     .execute(&BEAT, &[&log, &term])
@@ -176,6 +180,7 @@ impl Postgres {
                     .map(reply_for_row_count),
                 None => Ok(Reply::Refused),
             },
+
             Request::Resign { term } => match to_i64(term) {
                 Some(term) => self
                     .query_on_write_session(&RESIGN, &[&log, &term])
@@ -183,6 +188,7 @@ impl Postgres {
                     .map(reply_for_rows),
                 None => Ok(Reply::Refused),
             },
+
             Request::Append {
                 term,
                 number,
@@ -191,23 +197,28 @@ impl Postgres {
                 let (Some(term), Some(number)) = (to_i64(term), to_i64(number)) else {
                     return Ok(Reply::Refused);
                 };
+
                 let block: &[u8] = &block;
                 let appended = self
                     .execute(&APPEND, &[&log, &term, &number, &block])
                     .await?;
+
                 if appended > 0 {
                     self.notify_change(log);
                 }
                 Ok(reply_for_row_count(appended))
             }
+
             Request::Read { from, bytes_max } => {
                 let Some(first) = to_i64(from) else {
                     return Ok(Reply::Blocks(vec![]));
                 };
+
                 let bytes = i64::try_from(bytes_max).unwrap_or(i64::MAX);
                 let rows = self
                     .query_on_read_session(&READ, &[&log, &first, &bytes, &READ_BLOCKS_MAX])
                     .await?;
+
                 let mut blocks = Vec::new();
                 for (expected, row) in (from..).zip(&rows) {
                     if decode_u64_column(row, 0)? != expected {
@@ -217,6 +228,7 @@ impl Postgres {
                 }
                 Ok(Reply::Blocks(blocks))
             }
+
             Request::PutPiece {
                 term,
                 snapshot,
@@ -226,11 +238,13 @@ impl Postgres {
                 let (Some(term), Some(snapshot)) = (to_i64(term), to_i64(snapshot)) else {
                     return Ok(Reply::Refused);
                 };
+
                 let (piece, data): (i64, &[u8]) = (piece.into(), &data);
                 self.execute(&PUT_PIECE, &[&log, &term, &snapshot, &piece, &data])
                     .await
                     .map(reply_for_row_count)
             }
+
             Request::Seal {
                 term,
                 over,
@@ -242,10 +256,12 @@ impl Postgres {
                     .map(reply_for_row_count),
                 None => Ok(Reply::Refused),
             },
+
             Request::GetPiece { snapshot, piece } => {
                 let Some(snapshot) = to_i64(snapshot) else {
                     return Ok(Reply::Piece(None));
                 };
+
                 let piece: i64 = piece.into();
                 let rows = self
                     .query_on_read_session(&GET_PIECE, &[&log, &snapshot, &piece])
@@ -256,10 +272,12 @@ impl Postgres {
                     .transpose()?;
                 Ok(Reply::Piece(piece))
             }
+
             Request::Clean { term, keep, below } => {
                 let Some(term) = to_i64(term) else {
                     return Ok(Reply::Refused);
                 };
+
                 let keep = to_i64(keep).unwrap_or(i64::MAX);
                 let below = to_i64(below).unwrap_or(i64::MAX);
                 let parameters: [&(dyn ToSql + Sync); 6] = [
@@ -271,12 +289,14 @@ impl Postgres {
                     &CLEAN_CHUNKS_MAX,
                 ];
                 let rows = self.query_on_write_session(&CLEAN, &parameters).await?;
+
                 let Some(row) = rows
                     .first()
                     .filter(|row| matches!(row.try_get(0), Ok(AnyInteger(1))))
                 else {
                     return Ok(Reply::Refused);
                 };
+
                 let limits = [
                     CLEAN_BLOCKS_MAX.unsigned_abs(),
                     CLEAN_CHUNKS_MAX.unsigned_abs(),
@@ -306,6 +326,7 @@ impl Postgres {
         if !self.dialer.supports_notify() || !self.changes.claim_notify(log) {
             return;
         }
+
         let (client, log) = (self.clone(), log.to_owned());
         tokio::spawn(async move {
             loop {
@@ -379,6 +400,7 @@ impl Postgres {
             };
             work(&session).await.map_err(|error| classify_error(&error))
         };
+
         match tokio::time::timeout(self.dialer.timeout, request).await {
             Ok(result) => result,
             Err(_) => {
@@ -446,6 +468,7 @@ pub(super) fn classify_error(error: &tokio_postgres::Error) -> Failure {
     let Some(code) = error.code() else {
         return Failure::Unknown(message);
     };
+
     let message = format!("{message} ({})", code.code());
     match *code {
         SqlState::DISK_FULL => Failure::NoSpace(message),

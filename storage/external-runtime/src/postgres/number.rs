@@ -36,15 +36,18 @@ fn decode_numeric(raw: &[u8]) -> Option<i64> {
     let (words, []) = raw.as_chunks::<2>() else {
         return None;
     };
+
     let mut words = words.iter().map(|word| i16::from_be_bytes(*word));
     let (count, weight, sign) = (words.next()?, words.next()?, words.next()?);
     let _scale = words.next()?;
+
     let mut number = 0_i64;
     let mut digits = words.take(usize::try_from(count).ok()?);
     for _ in 0..=weight {
         let digit = digits.next().unwrap_or(0);
         number = number.checked_mul(10_000)?.checked_add(digit.into())?;
     }
+
     if digits.any(|digit| digit != 0) {
         return None;
     }
@@ -65,6 +68,7 @@ mod tests {
             let raw: Vec<u8> = words.iter().flat_map(|word| word.to_be_bytes()).collect();
             decode_numeric(&raw)
         };
+
         assert_eq!(decode(&[0, 0, 0, 0]), Some(0));
         assert_eq!(decode(&[1, 0, 0, 0, 7]), Some(7));
         assert_eq!(decode(&[2, 1, 0, 0, 1, 2345]), Some(12_345));

@@ -36,10 +36,12 @@ impl Dialer {
         if config.get_connect_timeout().is_none() {
             config.connect_timeout(timeout);
         }
+
         let tls = match config.get_ssl_mode() {
             SslMode::Disable => None,
             _ => Some(TlsFactory::new(address).map_err(Failure::Denied)?),
         };
+
         Ok(Self {
             config,
             schema: address.schema.clone(),
@@ -94,6 +96,7 @@ impl Dialer {
     pub(super) async fn dial(&self) -> Result<Session, Failure> {
         let dialed = async {
             let client = self.open_connection(drop).await?;
+
             // The default isolation level is sufficient, because each request is a single
             // statement.
             let checks = "SET synchronous_commit = on; SELECT version(), current_setting('fsync', true), \
@@ -105,6 +108,7 @@ impl Dialer {
                 _ => None,
             });
             let setting = |column| row.and_then(|row| row.get(column)).unwrap_or_default();
+
             if setting(1) == "off" {
                 return Err(Failure::Denied(
                     "PostgreSQL runs with fsync = off, so committed writes are lost if its \
@@ -112,6 +116,7 @@ impl Dialer {
                         .into(),
                 ));
             }
+
             if setting(2) == "on" {
                 return Err(Failure::ReadOnly(
                     "the server is a standby or has default_transaction_read_only = on; \
@@ -119,15 +124,18 @@ impl Dialer {
                         .into(),
                 ));
             }
+
             let without_notify = ["CockroachDB", "-YB-"];
             if without_notify.iter().any(|name| setting(0).contains(name)) {
                 self.supports_notify.store(false, Relaxed);
             }
+
             Ok(Session {
                 client,
                 statements: Mutex::default(),
             })
         };
+
         let dialed = tokio::time::timeout(self.timeout, dialed).await;
         dialed.unwrap_or_else(|_| Err(Failure::Unknown("connection timed out".into())))
     }
@@ -139,12 +147,14 @@ impl Dialer {
     pub(super) async fn reject_transaction_pooler(&self, session: &Session) -> Result<(), Failure> {
         let other_client = self.open_connection(drop).await?;
         let pid_before = backend_pid(&session.client).await?;
+
         let begin_result = other_client.batch_execute("BEGIN").await;
         begin_result.map_err(|error| classify_error(&error))?;
         let (other_pid, pid_after) = (
             backend_pid(&other_client).await?,
             backend_pid(&session.client).await?,
         );
+
         // A database without backend processes reports the same ID for all connections.
         let has_processes = pid_before > 0 && other_pid > 0;
         if has_processes && (pid_before == other_pid || pid_before != pid_after) {
@@ -194,10 +204,12 @@ impl Session {
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
         };
+
         let cached = cache().get(sql.0).cloned();
         if let Some(statement) = cached {
             return Ok(statement);
         }
+
         let statement = self.client.prepare(&dialer.expand_sql(sql)).await?;
         cache().insert(sql.0, statement.clone());
         Ok(statement)
@@ -217,6 +229,7 @@ impl Session {
             }
             Err(error) => return Err(classify_error(&error)),
         };
+
         let version = rows.first().and_then(|row| row.try_get(0).ok());
         let version = version.map(|AnyInteger(version)| version);
         match version {
@@ -243,11 +256,13 @@ impl Session {
              CREATE TABLE IF NOT EXISTS {schema}.format (one boolean PRIMARY KEY, version integer NOT NULL);
              INSERT INTO {schema}.format VALUES (true, {FORMAT}) ON CONFLICT DO NOTHING"
         );
+
         let storage_settings = format!(
             "ALTER TABLE {schema}.block ALTER data SET STORAGE EXTERNAL;
              ALTER TABLE {schema}.piece ALTER data SET STORAGE EXTERNAL;
              ALTER TABLE {schema}.head SET (fillfactor = 50)"
         );
+
         let create_result = self.client.batch_execute(&tables).await;
         if let Err(error) = create_result {
             // Either another node created the tables concurrently, or this user lacks the
@@ -260,6 +275,7 @@ impl Session {
                 } else {
                     format!("\"{user}\"")
                 };
+
                 return Err(Failure::Denied(format!(
                     "cannot create the tables: {}; ask a database administrator to \
                      run:\n{tables};\n{storage_settings};\nGRANT USAGE ON SCHEMA {schema} TO \
@@ -269,6 +285,7 @@ impl Session {
                 )));
             }
         }
+
         // The storage parameters are optional, and not every compatible database supports them.
         if let Err(error) = self.client.batch_execute(&storage_settings).await {
             tracing::debug!(

@@ -33,6 +33,7 @@ impl TlsFactory {
     pub(super) fn new(address: &PostgresAddress) -> Result<Self, String> {
         let files = &address.tls;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
+
         let check: Arc<dyn ServerCertVerifier> = match (address.check, &files.ca) {
             (SslCheck::Nothing, _) | (_, None) => Arc::new(AnyHostVerifier {
                 authority: None,
@@ -47,11 +48,13 @@ impl TlsFactory {
                         .add(certificate)
                         .map_err(|error| format!("{ca_path}: {error}"))?;
                 }
+
                 let verifier =
                     WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
                 let verifier = verifier
                     .build()
                     .map_err(|error| format!("{ca_path}: {error}"))?;
+
                 match check {
                     SslCheck::Host => verifier,
                     _ => Arc::new(AnyHostVerifier {
@@ -61,11 +64,13 @@ impl TlsFactory {
                 }
             }
         };
+
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?
             .dangerous()
             .with_custom_certificate_verifier(check);
+
         let config = match &files.identity {
             None => config.with_no_client_auth(),
             Some((certificate, key)) => {
@@ -79,6 +84,7 @@ impl TlsFactory {
                     .map_err(|error| error.to_string())?
             }
         };
+
         Ok(Self(Arc::new(config)))
     }
 }
@@ -168,6 +174,7 @@ impl ServerCertVerifier for AnyHostVerifier {
         let Some(authority) = &self.authority else {
             return Ok(ServerCertVerified::assertion());
         };
+
         let verified = authority.verify_server_cert(certificate, intermediates, name, ocsp, now);
         match verified {
             Err(rustls::Error::InvalidCertificate(

@@ -29,6 +29,7 @@ async fn start_host(url: &str, node: &str) -> (Host, mpsc::Receiver<Event>, mpsc
         snapshot_bytes_max: 1 << 20,
         seed: 1,
     };
+
     let slow = |name: &str| {
         let (slow, events, finish_load) = diwan_testkit::SlowMachine::new();
         let log = LogOptions {
@@ -38,6 +39,7 @@ async fn start_host(url: &str, node: &str) -> (Host, mpsc::Receiver<Event>, mpsc
         };
         (log, events, finish_load)
     };
+
     let ((log, events, finish_load), (other_log, ..)) = (slow("slow"), slow("other"));
     let failed = |reason| panic!("{reason}");
     let host = Host::start(client, options, vec![log, other_log], failed).await;
@@ -84,6 +86,7 @@ async fn check_node_serves_during_snapshot_load(url: String) {
     for _ in 0..10 {
         commit_with_retries(&first, "slow").await;
     }
+
     first.snapshot("slow");
     wait_for_logs(&first, "a snapshot", |logs| {
         logs[0].status.snapshot.is_some()
@@ -93,11 +96,13 @@ async fn check_node_serves_during_snapshot_load(url: String) {
 
     let (second, event_receiver, finish_load) = start_host(&url, "second").await;
     wait_for_logs(&second, "the other log", |logs| logs[1].leading).await;
+
     // Keep writing for longer than the lease.
     for _ in 0..20 {
         commit_with_retries(&second, "other").await;
         tokio::time::sleep(LEASE / 10).await;
     }
+
     let logs = second.status();
     assert_eq!(
         (logs[1].counts.leaderships, logs[0].counts.snapshots.1),
@@ -106,6 +111,7 @@ async fn check_node_serves_during_snapshot_load(url: String) {
 
     finish_load.send(()).unwrap();
     assert_eq!(commit_with_retries(&second, "slow").await, "11");
+
     let events: Vec<Event> = event_receiver.try_iter().collect();
     let position_of = |is_match: fn(&Event) -> bool| events.iter().position(is_match);
     let restored = position_of(|event| matches!(event, Event::Restored { .. }));

@@ -100,6 +100,7 @@ async fn check_lost_reply_has_unknown_outcome(url: &str, port: u16) {
         client.call("lost", append_request(term, 0)).await,
         Ok(Reply::Done)
     );
+
     proxy.drops_responses.store(true, SeqCst);
     // Do not cut at the first returned bytes. They may be HTTP/2 control frames sent before the
     // request has arrived.
@@ -115,6 +116,7 @@ async fn check_lost_reply_has_unknown_outcome(url: &str, port: u16) {
     let (lost_reply, cut) = tokio::join!(client.call("lost", append_request(term, 1)), cut);
     cut.expect("the append must be executed");
     assert!(lost_reply.unwrap_err().is_unknown());
+
     let read = Request::Read {
         from: 1,
         bytes_max: 1,
@@ -123,6 +125,7 @@ async fn check_lost_reply_has_unknown_outcome(url: &str, port: u16) {
         panic!("no blocks");
     };
     assert_eq!(read, [format!("block 1 of {term}")]);
+
     assert_eq!(
         wait_for_reply(&client, "lost", append_request(term, 1)).await,
         Reply::Refused
@@ -138,6 +141,7 @@ async fn check_change_notifications(url: &str) {
     let mut changes = client.changes("told");
     let term = take_ownership(&client, "told").await;
     let mut number = 0;
+
     // The subscription takes a moment to become active.
     let first_notification = async {
         loop {
@@ -155,8 +159,10 @@ async fn check_change_notifications(url: &str) {
     tokio::time::timeout(wait_timeout(), first_notification)
         .await
         .unwrap();
+
     tokio::time::sleep(Duration::from_millis(300)).await;
     changes.borrow_and_update();
+
     let seen = read_log_version(&client, "told").await;
     assert_eq!(
         client
@@ -164,6 +170,7 @@ async fn check_change_notifications(url: &str) {
             .await,
         Ok(Reply::Done)
     );
+
     let changed = tokio::time::timeout(wait_timeout(), changes.changed()).await;
     changed.expect("told of it").unwrap();
 }
@@ -186,11 +193,13 @@ async fn assert_acknowledged_blocks_survive(
     else {
         panic!("no blocks");
     };
+
     assert!(blocks.len() as u64 >= acknowledged);
     assert_eq!(
         blocks[acknowledged as usize - 1],
         format!("block {} of {term}", acknowledged - 1)
     );
+
     let next = blocks.len() as u64;
     assert_eq!(
         wait_for_reply(client, log, append_request(term, next)).await,
@@ -228,12 +237,14 @@ async fn acknowledged_blocks_survive_an_etcd_crash() {
             Ok(Reply::Done)
         );
     }
+
     etcd.kill();
     let failure = client
         .call("killed", append_request(term, 20))
         .await
         .unwrap_err();
     assert!(failure.is_unknown(), "{failure}");
+
     etcd.launch();
     assert_acknowledged_blocks_survive(&client, "killed", term, 20).await;
 }
@@ -250,12 +261,14 @@ async fn acknowledged_blocks_survive_a_postgres_crash() {
             Ok(Reply::Done)
         );
     }
+
     postgres.kill();
     let failure = client
         .call("killed", append_request(term, 20))
         .await
         .unwrap_err();
     assert!(failure.is_unknown(), "{failure}");
+
     postgres.launch();
     assert_acknowledged_blocks_survive(&client, "killed", term, 20).await;
 }
@@ -266,6 +279,7 @@ async fn full_etcd_reports_no_space_and_still_serves_reads() {
     let etcd = Etcd::start(&["--quota-backend-bytes", "4000000"]);
     let client = connect_and_open(&etcd.url(), "full").await;
     let term = take_ownership(&client, "full").await;
+
     let mut number = 0;
     let failure = loop {
         let block = Bytes::from(vec![7; 500_000]);
@@ -286,9 +300,11 @@ async fn full_etcd_reports_no_space_and_still_serves_reads() {
         }
         assert!(number < 100);
     };
+
     assert!(matches!(failure, Failure::NoSpace(_)), "{failure}");
     assert_eq!(read_log_version(&client, "full").await.next, number);
     assert!(!read_all_blocks(&client, "full").await.is_empty());
+
     let beat = client
         .call("full", Request::Beat { term })
         .await
@@ -313,6 +329,7 @@ async fn etcd_rejects_large_requests_foreign_logs_and_bad_credentials() {
             },
         )
         .await;
+
     let failure = failure.unwrap_err();
     assert!(matches!(failure, Failure::TooLarge(_)), "{failure}");
 
@@ -328,6 +345,7 @@ async fn etcd_rejects_large_requests_foreign_logs_and_bad_credentials() {
     etcd.etcdctl(&["auth", "enable"]);
     let failure = client.call("large", Request::Look).await.unwrap_err();
     assert!(matches!(failure, Failure::Denied(_)), "{failure}");
+
     let wrong_password_url = format!("etcd://root:wrong@127.0.0.1:{}/test", etcd.port);
     let failure = connect_client(&wrong_password_url)
         .await
@@ -336,6 +354,7 @@ async fn etcd_rejects_large_requests_foreign_logs_and_bad_credentials() {
         .await
         .unwrap_err();
     assert!(matches!(failure, Failure::Denied(_)), "{failure}");
+
     let valid_url = format!("etcd://root:secret@127.0.0.1:{}/test", etcd.port);
     assert_eq!(
         read_log_version(&connect_and_open(&valid_url, "large").await, "large")
@@ -363,19 +382,23 @@ async fn client_logs_in_again_when_its_etcd_token_expires() {
         let output = openssl.args(arguments).output().unwrap();
         assert!(output.status.success(), "{output:?}");
     }
+
     let token = format!("jwt,pub-key={public},priv-key={private},sign-method=RS256,ttl=2s");
     let etcd = Etcd::start(&["--auth-token", &token]);
     etcd.etcdctl(&["user", "add", "root:secret"]);
     etcd.etcdctl(&["user", "grant-role", "root", "root"]);
     etcd.etcdctl(&["auth", "enable"]);
+
     let url = format!("etcd://root:secret@127.0.0.1:{}/test", etcd.port);
     let client = connect_and_open(&url, "log").await;
     let term = take_ownership(&client, "log").await;
+
     for number in 0..3 {
         tokio::time::sleep(Duration::from_millis(2100)).await;
         let appended = client.call("log", append_request(term, number)).await;
         assert_eq!(appended, Ok(Reply::Done));
     }
+
     // A change to any user also invalidates the token.
     etcd.etcdctl(&["--user", "root:secret", "user", "add", "other:one"]);
     let appended = client.call("log", append_request(term, 3)).await;
@@ -456,6 +479,7 @@ async fn unsafe_or_inaccessible_postgres_is_rejected() {
     let guest = postgres.url().replace("postgres@", "guest:right@");
     let failure = connect_client(&guest).await.map(drop).unwrap_err();
     assert!(matches!(failure, Failure::Denied(_)), "{failure}");
+
     let other_schema_url = format!("{guest}&schema=other");
     let failure = connect_client(&other_schema_url)
         .await
@@ -467,6 +491,7 @@ async fn unsafe_or_inaccessible_postgres_is_rejected() {
             .contains("CREATE SCHEMA IF NOT EXISTS other"),
         "{failure}"
     );
+
     let missing_database_url = postgres.url().replace("/postgres?", "/nowhere?");
     let failure = connect_client(&missing_database_url)
         .await
@@ -486,8 +511,10 @@ async fn unsafe_or_inaccessible_postgres_is_rejected() {
     .await
     .unwrap_err();
     assert!(matches!(failure, Failure::ReadOnly(_)), "{failure}");
+
     let failure = connect_client(&postgres.url()).await.map(drop).unwrap_err();
     assert!(matches!(failure, Failure::ReadOnly(_)), "{failure}");
+
     postgres.run_sql("ALTER DATABASE postgres RESET default_transaction_read_only");
     assert_eq!(
         wait_for_reply(&client, "log", append_request(term, 0)).await,
@@ -525,8 +552,10 @@ fn write_certificates(directory: &std::path::Path) {
         write(name, params.self_signed(&key).unwrap().pem());
         Issuer::new(params, key)
     };
+
     let issuer = authority("ca.pem");
     authority("other.pem");
+
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new(vec!["127.0.0.1".into()]).unwrap();
     write(
@@ -546,12 +575,14 @@ async fn etcd_tls_connection_verifies_the_server_certificate() {
     let key = format!("--key-file={}", file("node.key"));
     let etcd = Etcd::start(&[&certificate, &key]);
     let url = |ca: &str| format!("etcds://127.0.0.1:{}/test?ca={}", etcd.port, file(ca));
+
     let client = connect_and_open(&url("ca.pem"), "tls").await;
     let term = take_ownership(&client, "tls").await;
     assert_eq!(
         client.call("tls", append_request(term, 0)).await,
         Ok(Reply::Done)
     );
+
     let failure = connect_client(&url("other.pem"))
         .await
         .unwrap()
@@ -559,6 +590,7 @@ async fn etcd_tls_connection_verifies_the_server_certificate() {
         .await;
     let failure = failure.unwrap_err().to_string();
     assert!(failure.contains("certificate"), "{failure}");
+
     let failure = connect_client(&url("missing.pem"))
         .await
         .map(drop)
@@ -573,16 +605,19 @@ async fn postgres_tls_verification_follows_sslmode() {
     let files = postgres.data_directory();
     write_certificates(&files);
     postgres.restrict_to_server_user("node.key");
+
     postgres.run_sql("ALTER SYSTEM SET ssl_cert_file = 'node.pem'");
     postgres.run_sql("ALTER SYSTEM SET ssl_key_file = 'node.key'");
     postgres.run_sql("ALTER SYSTEM SET ssl = on");
     postgres.run_sql("SELECT pg_reload_conf()");
+
     let base = postgres.url();
     let base = base.split('?').next().unwrap().to_owned();
     let url = |mode: &str, ca: &str| {
         let ca = files.join(ca);
         format!("{base}?sslmode={mode}&sslrootcert={}", ca.display())
     };
+
     // The server reloads its configuration asynchronously.
     let client = eventually_async("a TLS connection", async || {
         connect_client(&url("verify-full", "ca.pem")).await
@@ -594,9 +629,11 @@ async fn postgres_tls_verification_follows_sslmode() {
         client.call("tls", append_request(term, 0)).await,
         Ok(Reply::Done)
     );
+
     let encrypted = "SELECT count(*) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) \
                      WHERE application_name = 'diwan' AND ssl";
     assert_ne!(postgres.run_sql(encrypted).trim(), "0");
+
     for mode in ["verify-full", "verify-ca", "require"] {
         let failure = connect_client(&url(mode, "other.pem"))
             .await
@@ -607,6 +644,7 @@ async fn postgres_tls_verification_follows_sslmode() {
             "{mode}: {failure}"
         );
     }
+
     // The certificate contains only the IP address, not `localhost`.
     let url_by_host_name = base.replace("127.0.0.1", "localhost");
     let url_by_host_name = |mode: &str| {
@@ -615,6 +653,7 @@ async fn postgres_tls_verification_follows_sslmode() {
             files.join("ca.pem").display()
         )
     };
+
     connect_client(&url_by_host_name("verify-ca"))
         .await
         .map(drop)
@@ -642,11 +681,13 @@ async fn log_copied_between_stores_and_back_is_unchanged() {
     let return_client = connect_client(&format!("{}-back", etcd.url()))
         .await
         .unwrap();
+
     for with_snapshot in [false, true] {
         let log = if with_snapshot { "with" } else { "without" };
         etcd_client.open(log).await.unwrap();
         let term = take_ownership(&etcd_client, log).await;
         let mut position = Position::beginning(log);
+
         for number in 0..20 {
             let block = Block {
                 number,
@@ -664,6 +705,7 @@ async fn log_copied_between_stores_and_back_is_unchanged() {
             };
             assert_eq!(etcd_client.call(log, append).await, Ok(Reply::Done));
             position = Position::after(&block, checksum);
+
             if number == 9 && with_snapshot {
                 let id = (term << 20) + 1;
                 let data = Bytes::from("a state");
@@ -674,6 +716,7 @@ async fn log_copied_between_stores_and_back_is_unchanged() {
                     bytes: data.len() as u64,
                     checksum: crc32c::crc32c(&data),
                 };
+
                 let put = Request::PutPiece {
                     term,
                     snapshot: id,
@@ -681,6 +724,7 @@ async fn log_copied_between_stores_and_back_is_unchanged() {
                     data,
                 };
                 assert_eq!(etcd_client.call(log, put).await, Ok(Reply::Done));
+
                 let seal = Request::Seal {
                     term,
                     over: None,
@@ -689,20 +733,24 @@ async fn log_copied_between_stores_and_back_is_unchanged() {
                 assert_eq!(etcd_client.call(log, seal).await, Ok(Reply::Done));
             }
         }
+
         // The owner crashed without resigning.
         let first_copy = copy(&etcd_client, &postgres_client, log).await.unwrap();
         assert_eq!(
             (first_copy.index, first_copy.blocks),
             (60, if with_snapshot { 10 } else { 20 })
         );
+
         assert!(matches!(
             copy(&etcd_client, &postgres_client, log).await,
             Err(CopyError::Exists)
         ));
+
         let second_copy = copy(&postgres_client, &return_client, log).await.unwrap();
         assert_eq!(second_copy, first_copy);
         let seen = read_log_version(&return_client, log).await;
         assert_eq!(seen.next, 20);
+
         let later_term = take_ownership(&return_client, log).await;
         assert!(later_term > take_ownership(&postgres_client, log).await && later_term > term);
         assert_eq!(
@@ -716,6 +764,7 @@ async fn log_copied_between_stores_and_back_is_unchanged() {
             Ok(Reply::Refused)
         );
     }
+
     // A log with a live owner must not be copied.
     etcd_client.open("live").await.unwrap();
     let term = take_ownership(&etcd_client, "live").await;
@@ -725,6 +774,7 @@ async fn log_copied_between_stores_and_back_is_unchanged() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
+
     let copied = tokio::select! {
         copied = copy(&etcd_client, &postgres_client, "live") => copied,
         () = beats => unreachable!(),

@@ -21,6 +21,7 @@ impl Proxy {
             port: listener.local_addr().unwrap().port(),
             ..Self::default()
         };
+
         let serving = proxy.clone();
         tokio::spawn(async move {
             loop {
@@ -30,6 +31,7 @@ impl Proxy {
                 serving.connections.lock().unwrap().spawn(forwarding);
             }
         });
+
         proxy
     }
 
@@ -57,6 +59,7 @@ async fn forward_connection(
             }
         }
     };
+
     tokio::select! {
         _ = tokio::io::copy(&mut client_in, &mut store_out) => {}
         () = forward_responses => {}

@@ -89,12 +89,14 @@ impl TestCluster {
                 .get(index)
                 .map_or(0, |word| word.parse::<u16>().unwrap())
         };
+
         match words[0] {
             "group" => {
                 for name in parse_member_names(words[1]) {
                     self.add_member(name, parse_configuration(words[1], ""), &words[2..]);
                 }
             }
+
             "learner" => {
                 let name = number(1);
                 let voters: Vec<_> = self.members.keys().map(u16::to_string).collect();
@@ -102,18 +104,22 @@ impl TestCluster {
                 for member in self.members.values_mut() {
                     member.initial = initial.clone();
                 }
+
                 self.add_member(name, initial, &words[2..]);
                 for name in self.members.keys().copied().collect::<Vec<_>>() {
                     self.start_member(name);
                 }
             }
+
             "other" => {
                 self.foreign_members.insert(number(1));
                 self.add_member(number(1), parse_configuration(words[1], ""), &words[2..]);
             }
+
             "spare" => self.add_member(number(1), Configuration::default(), &words[2..]),
             "priority" => self.set_priority(number(1), words[2]),
             "clock" => self.member(number(1)).clock_permille = words[2].parse().unwrap(),
+
             "campaign" => {
                 // Advance the member's clock so that its election timer expires.
                 self.member(number(1)).ahead_ms += 2500;
@@ -121,12 +127,14 @@ impl TestCluster {
                 let now = self.member(number(1)).local_time(now_ms);
                 self.raft(number(1)).advance(now);
             }
+
             "run" => self.advance_time(words[1].parse().unwrap(), &mut out),
             "propose" => match self.raft(number(1)).propose(words[2].to_owned().into()) {
                 Ok(id) => writeln!(out, "{} proposed as {}", words[2], format_log_id(id)).unwrap(),
                 Err(error) => writeln!(out, "{error}").unwrap(),
             },
             "read" => self.raft(number(1)).read_index(words[2].parse().unwrap()),
+
             "cut" => {
                 for a in parse_member_names(words[1]) {
                     for b in parse_member_names(words[2]) {
@@ -137,11 +145,13 @@ impl TestCluster {
                     }
                 }
             }
+
             "heal" => self.cut_links.clear(),
             "lose" => self.in_flight.clear(),
             "handover" => self.raft(number(1)).hand_over(),
             "hold" => self.member(number(1)).holds_writes = true,
             "full" => self.member(number(1)).is_full = true,
+
             "room" => {
                 self.member(number(1)).is_full = false;
                 self.raft(number(1)).disk_full(false);
@@ -150,6 +160,7 @@ impl TestCluster {
                     member.persist(write);
                 }
             }
+
             // Set whether all nodes respond to each other's pings.
             "nodes" => {
                 for raft in self
@@ -160,6 +171,7 @@ impl TestCluster {
                     raft.nodes_answer(words[1] == "answer");
                 }
             }
+
             "sync" => {
                 // Complete all held writes, or only the given number.
                 let member = self.member(number(1));
@@ -170,6 +182,7 @@ impl TestCluster {
                     member.persist(write);
                 }
             }
+
             "delay" => self.member(number(1)).holds_fetch = true,
             "fetched" => {
                 let member = self.member(number(1));
@@ -178,6 +191,7 @@ impl TestCluster {
                     member.finish_fetch(&fetch, words.get(2).copied(), &mut out);
                 }
             }
+
             "crash" => {
                 let member = self.member(number(1));
                 member.raft = None;
@@ -186,6 +200,7 @@ impl TestCluster {
                 self.in_flight.retain(|(from, _)| *from != number(1));
             }
             "start" => self.start_member(number(1)),
+
             "change" => {
                 let mut target = parse_configuration(words[2], words.get(3).copied().unwrap_or(""));
                 // Use the members' full IDs, which include their priorities.
@@ -194,20 +209,24 @@ impl TestCluster {
                         *peer = member.id.clone();
                     }
                 }
+
                 if let Err(error) = self.raft(number(1)).change_members(target) {
                     writeln!(out, "{error}").unwrap();
                 }
             }
+
             "reset" => {
                 self.raft(number(1))
                     .reset_peers(parse_configuration(words[2], ""))
                     .unwrap();
             }
+
             "transfer" => {
                 if let Err(error) = self.raft(number(1)).transfer_leader(&peer_id(number(2))) {
                     writeln!(out, "{error}").unwrap();
                 }
             }
+
             "snapshot" => {
                 let member = self.member(number(1));
                 let raft = member.raft.as_mut().unwrap();
@@ -216,6 +235,7 @@ impl TestCluster {
                 raft.compact(index, 0);
                 writeln!(out, "{} snapshot at {index}", number(1)).unwrap();
             }
+
             // Check that the group has a leader by now.
             "led" => {
                 let is_leader = |member: &Member| {
@@ -226,11 +246,13 @@ impl TestCluster {
                     self.record_violation("no leader was elected".into());
                 }
             }
+
             "quiet" => self.quiet = true,
             "loud" => self.quiet = false,
             "show" => self.prints_messages = true,
             "hide" => self.prints_messages = false,
             "status" => self.print_status(&mut out),
+
             "traffic" => {
                 writeln!(
                     out,
@@ -242,6 +264,7 @@ impl TestCluster {
             "progress" => self.print_progress(number(1), &mut out),
             other => panic!("no command {other}"),
         }
+
         self.process_all_members(&mut out);
         if self.quiet && !matches!(words[0], "status" | "progress") {
             String::new()
@@ -259,6 +282,7 @@ impl TestCluster {
         if self.foreign_members.contains(&name) {
             return;
         }
+
         for event in events {
             if let Event::Role {
                 role: Role::Leader,
@@ -274,6 +298,7 @@ impl TestCluster {
                 }
             }
         }
+
         for entry in apply {
             let applied_entry = (name, entry.clone());
             let (first_member, earlier_entry) =
@@ -308,6 +333,7 @@ impl TestCluster {
             holds_fetch: false,
             fetch: None,
         };
+
         self.members.insert(name, member);
         self.start_member(name);
     }
@@ -324,6 +350,7 @@ impl TestCluster {
                 *voter = prioritized_id.clone();
             }
         }
+
         self.member(name).id = prioritized_id;
         for name in self.members.keys().copied().collect::<Vec<_>>() {
             self.start_member(name);
@@ -342,6 +369,7 @@ impl TestCluster {
         let now_ms = self.now_ms;
         #[cfg(feature = "seeded-bugs")]
         let bugs = self.bugs;
+
         let member = self.member(name);
         member.incarnation += 1;
         let mut config = Config::new(member.id.clone(), member.initial.clone());
@@ -351,9 +379,11 @@ impl TestCluster {
         {
             config.bugs = bugs;
         }
+
         for option in &member.options {
             apply_option(&mut config, option);
         }
+
         let mut log = LogState {
             compacted: member.compacted,
             last: member.compacted.index,
@@ -365,6 +395,7 @@ impl TestCluster {
                 .iter()
                 .map(|meta| (meta.last.index, meta.configuration.clone())),
         );
+
         for entry in member.entries.values() {
             log.last = entry.id.index;
             if log
@@ -379,6 +410,7 @@ impl TestCluster {
                     .push((entry.id.index, Configuration::clone(configuration)));
             }
         }
+
         let start = Start {
             hard_state: member.hard_state.clone(),
             log,
@@ -392,6 +424,7 @@ impl TestCluster {
     fn advance_time(&mut self, ms: u64, out: &mut String) {
         for _ in 0..ms / 10 {
             self.now_ms += 10;
+
             for (from, message) in std::mem::take(&mut self.in_flight) {
                 let to = message.to.port();
                 if self.cut_links.contains(&(from, to)) {
@@ -406,6 +439,7 @@ impl TestCluster {
                         let (now_ms, text) = (self.now_ms, describe_message(&message.body));
                         writeln!(out, "{now_ms:>6} {from}->{to} {text}").unwrap();
                     }
+
                     if let Err(error) = raft.step(&peer_id(from), message.token, message.body)
                         && self.prints_messages
                     {
@@ -413,6 +447,7 @@ impl TestCluster {
                     }
                 }
             }
+
             let now_ms = self.now_ms;
             for member in self.members.values_mut() {
                 let now = member.local_time(now_ms);
@@ -420,6 +455,7 @@ impl TestCluster {
                     raft.advance(now);
                 }
             }
+
             self.process_all_members(out);
         }
     }
@@ -439,11 +475,13 @@ impl TestCluster {
             if ready.is_empty() {
                 return;
             }
+
             for event in &ready.events {
                 if let Some(line) = describe_event(event) {
                     writeln!(out, "{now_ms:>6} {name} {line}").unwrap();
                 }
             }
+
             for entry in &ready.apply {
                 if let Payload::Data(data) = &entry.payload {
                     writeln!(
@@ -455,9 +493,11 @@ impl TestCluster {
                     .unwrap();
                 }
             }
+
             if let Some(last) = ready.apply.last() {
                 raft.applied(last.id.index);
             }
+
             for read in &ready.reads {
                 match &read.index {
                     Ok(index) => writeln!(
@@ -474,6 +514,7 @@ impl TestCluster {
                     .unwrap(),
                 }
             }
+
             for read in &ready.read_back {
                 let entries = member
                     .entries
@@ -490,6 +531,7 @@ impl TestCluster {
                     .unwrap();
                 }
             }
+
             for peer in &ready.offers {
                 match &member.snapshot {
                     Some(meta) => {
@@ -505,6 +547,7 @@ impl TestCluster {
                     None => raft.snapshot_refused(peer),
                 }
             }
+
             if let Some(fetch) = ready.fetch {
                 if member.holds_fetch {
                     member.fetch = Some(fetch)
@@ -516,9 +559,11 @@ impl TestCluster {
                     }
                 }
             }
+
             if let Some(write) = ready.write {
                 member.submit_write(write);
             }
+
             self.check_safety(name, &ready.events, &ready.apply);
             self.messages_sent += ready.messages.len();
             self.in_flight
@@ -546,11 +591,13 @@ impl TestCluster {
                 writeln!(out, "{name} is down").unwrap();
                 continue;
             };
+
             let status = raft.status();
             let leader = status
                 .leader
                 .map_or_else(|| "-".to_owned(), |leader| leader.port().to_string());
             let configuration = status.configuration.to_string().replace("m:", "");
+
             writeln!(
                 out,
                 "{name} {:?} term {} leader {leader} last {} stable {} committed {} of [{configuration}]{}",
@@ -573,6 +620,7 @@ fn apply_option(config: &mut Config, option: &str) {
         config.lease_reads = true;
         return;
     };
+
     let value: usize = value.parse().unwrap();
     match name {
         "cache" => config.cache_bytes_max = value,
@@ -588,6 +636,7 @@ fn apply_option(config: &mut Config, option: &str) {
 
 fn describe_message(body: &Body) -> String {
     let yes_or_no = |yes_or_no: bool| if yes_or_no { "yes" } else { "no" };
+
     match body {
         Body::VoteRequest(vote) => {
             let kind = if vote.pre_vote { "pre-vote" } else { "vote" };
@@ -597,6 +646,7 @@ fn describe_message(body: &Body) -> String {
                 format_log_id(vote.last)
             )
         }
+
         Body::VoteResponse { term, granted } => format!("{}, term {term}", yes_or_no(*granted)),
         Body::AppendRequest(append) => {
             let kind = match (append.heartbeat, append.entries.len()) {
@@ -611,6 +661,7 @@ fn describe_message(body: &Body) -> String {
                 append.committed
             )
         }
+
         Body::AppendResponse(response) => {
             let last = response.last_index.map(|last| format!(", last {last}"));
             let last = last.unwrap_or_default();
@@ -620,6 +671,7 @@ fn describe_message(body: &Body) -> String {
                 response.term
             )
         }
+
         Body::InstallRequest(install) => {
             format!("snapshot at {}", format_log_id(install.meta.last))
         }
@@ -674,6 +726,7 @@ impl Member {
 
     fn persist(&mut self, write: diwan_raft::Write) {
         let sequence = write.sequence;
+
         if let Some(hard_state) = write.hard_state {
             self.hard_state = hard_state;
         }
@@ -681,6 +734,7 @@ impl Member {
             self.compacted = reset;
             self.entries.clear();
         }
+
         if let Some(first_member) = write.append.first() {
             self.entries.split_off(&first_member.id.index);
         }
@@ -690,10 +744,12 @@ impl Member {
                 .into_iter()
                 .map(|entry| (entry.id.index, entry)),
         );
+
         if let Some(compact) = write.compact {
             self.compacted = compact;
             self.entries = self.entries.split_off(&(compact.index + 1));
         }
+
         self.raft.as_mut().unwrap().persisted(sequence);
     }
 }

@@ -223,6 +223,7 @@ impl Node {
                 self.download_attachment_file(&transfer, name, response.bytes, 0)
                     .await
             };
+
             match download.await {
                 Ok(()) => return DownloadOutcome::Complete,
                 Err(error) => {

@@ -75,6 +75,7 @@ impl Node {
                     }
                     (Some(group_index), None) => node.open_snapshot(group_index, &request).await,
                 };
+
                 if let Some(response) = response {
                     reply.send(response.encode_to_vec().into());
                 }

@@ -107,6 +107,7 @@ impl Node {
         if self.shared.has_log.load(Relaxed) {
             return;
         }
+
         let mut is_empty = true;
         self.for_each_group(|hosted| {
             let status = hosted.group.raft().status();
@@ -115,6 +116,7 @@ impl Node {
             let is_new = status.configuration.is_empty() || status.term == 0;
             is_empty &= status.last.index == 0 && is_new;
         });
+
         self.shared.has_log.fetch_or(!is_empty, Relaxed);
     }
 }

@@ -59,6 +59,7 @@ impl Node {
             }
             return;
         };
+
         let is_heartbeat =
             matches!(&body, diwan_raft::Body::AppendRequest(append) if append.heartbeat);
         let timeout = match kind {
@@ -69,6 +70,7 @@ impl Node {
                 hosted.election_timeout / 2
             }
         };
+
         let Some(mut request) =
             wire::encode_request(&self.wire_group_name(&hosted.name), &self.id, &to, body)
         else {
@@ -78,6 +80,7 @@ impl Node {
         if hosted.entry_checksums {
             wire::add_checksums(&mut request);
         }
+
         let Some(peers) = self.peers.get() else {
             return;
         };
@@ -94,6 +97,7 @@ impl Node {
                 .add(open, timeout, clock::now());
             return;
         }
+
         let call = peers.borrow_mut().call(&to, &request, timeout);
         let node = self.clone();
         tokio::task::spawn_local(async move {
@@ -118,6 +122,7 @@ impl Node {
     ) {
         let mut message = wire::encode_response(body, reply.kind());
         identity::attach(&mut message, own_identity);
+
         match reply {
             ReplyTarget::Frame(respond, _) => respond(message),
             ReplyTarget::Batch {
@@ -171,6 +176,7 @@ impl Node {
                 for_companion.push(Ok(item));
                 continue;
             }
+
             let Some(kind) = RequestKind::from_message(&item.message) else {
                 continue;
             };
@@ -180,6 +186,7 @@ impl Node {
                 token: item.token,
                 kind,
             };
+
             match wire::decode_request(item.message) {
                 Ok(request) => {
                     let group_index = self.group_index_of_wire_name(&request.group);
@@ -199,6 +206,7 @@ impl Node {
                 }
             }
         }
+
         if let Some(companion) = self
             .companion
             .as_ref()
@@ -277,6 +285,7 @@ impl Node {
             let body = wire::decode_response(message).map_err(|error| error.to_string())?;
             Ok((sender, body))
         });
+
         let now = clock::now();
         self.with_group(group_index, |hosted| match body {
             Ok((sender, body)) => {
@@ -301,6 +310,7 @@ impl Node {
         } else {
             None
         };
+
         let Some(group_index) = group_index else {
             increment(&self.counts.unknown_groups);
             if request.to == self.id {
@@ -313,6 +323,7 @@ impl Node {
             let code = diwan_raft::ErrorCode::Other(1012);
             return self.send_reply(reply, diwan_raft::Body::Error { code, message }, None);
         };
+
         let token = Token(self.next_token.get());
         self.next_token.set(token.0 + 1);
         self.responders.borrow_mut().insert(token, reply);
@@ -331,6 +342,7 @@ impl Node {
             let result = hosted.with_displacement_check(|raft| {
                 raft.step_identified(&request.from, request.sender, token, request.body)
             });
+
             if let Err(error) = result {
                 increment(&self.counts.refused_steps);
                 let counters = hosted.group.raft().status().counters;

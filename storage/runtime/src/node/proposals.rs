@@ -76,12 +76,14 @@ impl Node {
             }
             return false;
         };
+
         let rejected = self.with_group(group_index, |hosted| {
             let ticket = hosted.allocate_ticket();
             let entry = match hosted.encode_entry(kind, data, &self.clock) {
                 Ok(entry) => entry,
                 Err(error) => return Some((done, error)),
             };
+
             let mut budget = self.budget.borrow_mut();
             let is_leader = hosted.group.raft().role() == Role::Leader;
             let result = if is_leader && !budget.has_capacity(entry.len()) {
@@ -90,6 +92,7 @@ impl Node {
                 hosted.group.propose(entry, ticket)
             };
             budget.set_usage(group_index, hosted.resource_usage());
+
             match result {
                 Ok(_) => {
                     hosted.proposals.insert(ticket, done);
@@ -104,6 +107,7 @@ impl Node {
                 }
             }
         });
+
         let is_appended = rejected.is_none();
         if let Some((done, error)) = rejected {
             done(Err(error));
@@ -138,6 +142,7 @@ impl Node {
         let Some(last) = apply.last().map(|apply| apply.entry.id.index) else {
             return;
         };
+
         let commands: Vec<Entry<'_>> = apply.iter().filter_map(to_command_entry).collect();
         let data = commands.iter().map(|command| command.data.len());
         let bytes = data.sum::<usize>() + apply.len() * RECORD_HEADER_BYTES;
@@ -145,6 +150,7 @@ impl Node {
             Ok(results) => results,
             Err(error) => return self.fail(format!("group {}: {error}", hosted.name)),
         };
+
         let mut results = results.into_iter();
         for CommittedEntry { entry, ticket } in &apply {
             let results = match &entry.payload {
@@ -161,6 +167,7 @@ impl Node {
                 callbacks.push(Box::new(move || callback(result)));
             }
         }
+
         hosted.group.report_applied(last);
         if let Some((epoch, _)) = hosted.leading_at.take_if(|(_, index)| *index <= last) {
             let time = hosted.machine.time();
@@ -179,6 +186,7 @@ impl Node {
                 );
             }
         }
+
         let snapshots = &mut hosted.snapshots;
         snapshots.log_bytes += bytes as u64;
         if snapshots.log_bytes >= snapshots.log_bytes_max.max(snapshots.newest_bytes) {
@@ -205,6 +213,7 @@ impl Node {
                 callbacks.push(Box::new(move || callback(Err(error))));
             }
         }
+
         for (context, outcome) in reads {
             if let Some(read) = hosted.reads.remove(&context) {
                 let outcome = outcome.map_err(|error| match error {
@@ -227,6 +236,7 @@ impl HostedGroup {
         clock: &NodeClock,
     ) -> Result<Bytes, ProposalError> {
         let now = clock.for_entry(&self.machine, self.envelope_writer.epoch().is_some())?;
+
         match self
             .envelope_writer
             .write(kind, data, now, self.machine.is_dated())

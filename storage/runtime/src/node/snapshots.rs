@@ -36,6 +36,7 @@ impl Node {
             // After a failure, the state may contain a partially applied batch.
             return;
         }
+
         let index = hosted.group.raft().applied_index();
         let snapshot_index = hosted.snapshots.newest_index();
         let is_busy = hosted.snapshots.is_writing || hosted.snapshots.is_loading;
@@ -51,17 +52,20 @@ impl Node {
             }
             return;
         };
+
         hosted.snapshots.is_writing = true;
         hosted.snapshots.log_bytes = 0;
         let state = hosted.machine.snapshot();
         let oldest_needed = hosted.machine.oldest_needed();
         let directory = hosted.snapshots.directory.clone();
+
         let mut pinned = self.snapshots_being_fetched(group_index);
         if hosted.snapshots.keeps_entries {
             let retained = hosted.snapshots.older.iter();
             let retained = retained.chain(&hosted.snapshots.newest);
             pinned.extend(retained.map(|meta| meta.last.index));
         }
+
         let has_files = hosted.snapshots.has_files;
         self.run_on_worker(
             &self.snapshot_worker,
@@ -112,15 +116,18 @@ impl Node {
                     hosted.group.raft_mut().compact(index, keep);
                 }
             }
+
             if let Ok((_, meta)) = &result
                 && hosted.snapshots.damaged.remove(&meta.last.index)
             {
                 let path = snapshot::snapshot_path(&hosted.snapshots.directory, meta.last.index);
                 self.shared.damage.mark_repaired(&path);
             }
+
             self.discard_replaced_snapshots(hosted);
             std::mem::take(&mut hosted.snapshots.callbacks)
         });
+
         if let Err(error) = &result {
             tracing::error!(%error, "failed to write a snapshot");
         }

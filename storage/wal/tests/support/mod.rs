@@ -86,6 +86,7 @@ impl Operation {
                 batch.set_hard_state(GroupId(group), term, &vote);
                 model.entry(group).or_default().hard_state = Some((term, vote));
             }
+
             Operation::Append {
                 group,
                 back,
@@ -104,10 +105,12 @@ impl Operation {
                         data: Bytes::from(vec![(index ^ term) as u8; bytes]),
                     })
                     .collect();
+
                 batch.append(GroupId(group), first, &entries);
                 let entries = entries.into_iter().map(|entry| (entry.index, entry));
                 state.entries.extend(entries);
             }
+
             Operation::Compact { group, ahead } => {
                 let state = model.entry(group).or_default();
                 let index = (state.base.index + ahead).min(state.last());
@@ -119,17 +122,20 @@ impl Operation {
                 state.entries = state.entries.split_off(&(index + 1));
                 state.base = LogPoint { index, term };
             }
+
             Operation::Reset { group, index, term } => {
                 batch.reset(GroupId(group), index, term);
                 let state = model.entry(group).or_default();
                 state.entries.clear();
                 state.base = LogPoint { index, term };
             }
+
             Operation::Remove { group } => {
                 batch.remove(GroupId(group));
                 model.remove(&group);
             }
         }
+
         if let Some(group) = model.get(&self.group())
             && *group == GroupModel::default()
         {
@@ -142,6 +148,7 @@ pub fn random_op(random: &mut Random, groups: u64) -> Operation {
     let group = random.below(groups);
     // Four operations of four entries each must fit in a segment.
     let bytes_max = if random.chance(1, 6) { 1400 } else { 200 };
+
     match random.below(20) {
         0..4 => Operation::HardState {
             group,
@@ -201,6 +208,7 @@ pub fn recovered_model(wal: &Wal<SimDisk>, recovery: &Recovery) -> Model {
             base: recovered.compacted,
             entries: BTreeMap::new(),
         };
+
         for entry in reader.read(id, from..to, u64::MAX).unwrap() {
             let run = recovered
                 .terms
@@ -212,6 +220,7 @@ pub fn recovered_model(wal: &Wal<SimDisk>, recovery: &Recovery) -> Model {
         }
         model.insert(id.0, group);
     }
+
     model
 }
 

@@ -24,6 +24,7 @@ impl TypeAttributes {
             default: false,
             krate: quote!(::diwan_hessian),
         };
+
         for_each_hessian_attribute(&input.attrs, |meta| {
             if meta.path.is_ident("class") {
                 parsed.class = Some(names::validate_java_name(
@@ -41,6 +42,7 @@ impl TypeAttributes {
             }
             Ok(())
         })?;
+
         Ok(parsed)
     }
 
@@ -79,6 +81,7 @@ impl MemberAttributes {
                 )?);
                 return Ok(());
             }
+
             let flags = [
                 ("skip", &mut parsed.skip),
                 ("default", &mut parsed.default),
@@ -94,9 +97,11 @@ impl MemberAttributes {
                     return Ok(());
                 }
             }
+
             Err(meta
                 .error("expected rename, skip, default, extends, message, cause, stack or other"))
         })?;
+
         Ok(parsed)
     }
 }

@@ -30,6 +30,7 @@ fn derive_java_enum(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream>
     let class = attributes.required_class(input)?;
     let (ident, krate) = (&input.ident, &attributes.krate);
     let variants: Vec<&Ident> = data.variants.iter().map(|variant| &variant.ident).collect();
+
     let mut constant_names = Vec::new();
     for variant in &data.variants {
         let attributes = MemberAttributes::parse(&variant.attrs)?;
@@ -39,6 +40,7 @@ fn derive_java_enum(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream>
                 .unwrap_or_else(|| names::to_constant_case(&variant.ident)),
         );
     }
+
     let numbers = 0..variants.len();
     let indices = numbers.clone();
     Ok(quote! {
@@ -97,6 +99,7 @@ fn derive_class_dispatch(input: &DeriveInput, data: &DataEnum) -> Result<TokenSt
         .clone()
         .unwrap_or_else(|| "java.lang.Object".into());
     let (ident, krate) = (&input.ident, &attributes.krate);
+
     let mut variants: Vec<&Ident> = Vec::new();
     let mut types: Vec<&Type> = Vec::new();
     let mut fallback_variant: Option<(&Ident, &Type)> = None;
@@ -114,6 +117,7 @@ fn derive_class_dispatch(input: &DeriveInput, data: &DataEnum) -> Result<TokenSt
             types.push(ty);
         }
     }
+
     let all = data.variants.iter().map(|variant| &variant.ident);
     let otherwise = match fallback_variant {
         Some((variant, _)) => quote!(__hessian::Decode::decode(d).map(Self::#variant)),
@@ -122,6 +126,7 @@ fn derive_class_dispatch(input: &DeriveInput, data: &DataEnum) -> Result<TokenSt
         )),
     };
     let accepts_other = fallback_variant.is_some();
+
     let generics_for_encode = with_bound(&input.generics, &quote!(__hessian::Encode));
     let (encode_generics, _, encode_where) = generics_for_encode.split_for_impl();
     let generics_for_decode = with_accepts_bounds(with_decode_bounds(&generics_for_encode), &types);
@@ -129,6 +134,7 @@ fn derive_class_dispatch(input: &DeriveInput, data: &DataEnum) -> Result<TokenSt
     let generics_for_accepts = with_accepts_bounds(input.generics.clone(), &types);
     let (accept_generics, _, accept_where) = generics_for_accepts.split_for_impl();
     let (impl_generics, type_generics, where_clause) = input.generics.split_for_impl();
+
     Ok(quote! {
         #[doc(hidden)]
         #[allow(missing_docs, unreachable_pub, clippy::all, unused)]

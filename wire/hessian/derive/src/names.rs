@@ -10,12 +10,14 @@ pub(crate) fn to_camel_case(ident: &Ident) -> String {
         .trim_start_matches("r#")
         .split('_')
         .filter(|word| !word.is_empty());
+
     let mut name = words.next().unwrap_or_default().to_string();
     for word in words {
         let mut chars = word.chars();
         name.extend(chars.next().into_iter().flat_map(char::to_uppercase));
         name.push_str(chars.as_str());
     }
+
     name
 }
 

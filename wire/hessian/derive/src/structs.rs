@@ -42,6 +42,7 @@ pub(crate) fn derive_struct(input: &DeriveInput, data: &DataStruct) -> Result<To
     let slots = generate_slots_struct(input, &members, attributes.throwable);
     let encode = generate_encode_impls(input, &members, attributes.throwable);
     let decode = generate_decode_impls(input, &members, &class, &attributes);
+
     let (impl_generics, type_generics, where_clause) = input.generics.split_for_impl();
     Ok(quote! {
         #[doc(hidden)]
@@ -82,6 +83,7 @@ fn classify_fields<'f>(
             ));
         }
     };
+
     let mut members = StructFields {
         fields: Vec::new(),
         simple: 0,
@@ -91,6 +93,7 @@ fn classify_fields<'f>(
         cause: None,
         stack: None,
     };
+
     for field in named_fields.into_iter().flatten() {
         let Some(ident) = &field.ident else { continue };
         let attributes = MemberAttributes::parse(&field.attrs)?;
@@ -101,6 +104,7 @@ fn classify_fields<'f>(
                 "message, cause and stack require #[hessian(class = .., throwable)]",
             ));
         }
+
         if attributes.skip {
             members.skipped.push(ident);
         } else if attributes.extends {
@@ -136,12 +140,15 @@ fn classify_fields<'f>(
             });
         }
     }
+
     if throwable && members.parent.is_some() && count_throwable_fields(&members) > 0 {
         return Err(Error::new_spanned(
             &input.ident,
             "message, cause and stack must be declared in the base throwable, not in a subclass",
         ));
     }
+
+    // The sort is stable, so each group keeps the order of declaration.
     members.fields.sort_by_key(|field| !field.simple);
     members.simple = members.fields.iter().filter(|field| field.simple).count();
     Ok(members)
@@ -174,10 +181,12 @@ fn generate_class_constants(
         .iter()
         .map(|field| field.name.as_str())
         .collect();
+
     if is_base_throwable(members, throwable) {
         simple.extend(["detailMessage", "cause"]);
         compound.extend(["stackTrace", "suppressedExceptions"]);
     }
+
     let groups = match members.parent {
         None => quote! {
             const SIMPLE: &[&str] = &[#(#simple),*];
@@ -194,6 +203,7 @@ fn generate_class_constants(
             >(&[OWN_COMPOUND, <#parent as __support::Fields>::COMPOUND]);
         },
     };
+
     quote! {
         #groups
         /// The struct's own fields, excluding inherited ones, in slot order.
@@ -223,12 +233,14 @@ fn generate_slots_struct(
     let (impl_generics, type_generics, where_clause) = generics.split_for_impl();
     let idents: Vec<_> = members.fields.iter().map(|field| field.ident).collect();
     let types = members.fields.iter().map(|field| field.ty);
+
     let parent = members
         .parent
         .map(|(_, ty)| quote!(__parent: <#ty as __support::Fields>::Slots,));
     let parent_default = members
         .parent
         .map(|_| quote!(__parent: ::std::default::Default::default(),));
+
     let (mut special, mut special_default) = (TokenStream::new(), TokenStream::new());
     if is_base_throwable(members, throwable) {
         special = quote! {
@@ -242,6 +254,7 @@ fn generate_slots_struct(
             __stack: ::std::vec::Vec::new(),
         };
     }
+
     let phantom = phantom_type(generics);
     let prefixed: Vec<_> = idents.iter().map(|ident| slot_ident(ident)).collect();
     quote! {
@@ -319,6 +332,7 @@ fn generate_encode_impls(
     let generics = with_bound(&input.generics, &quote!(__hessian::Encode));
     let (impl_generics, _, where_clause) = generics.split_for_impl();
     let (_, type_generics, _) = input.generics.split_for_impl();
+
     let (simple, compound) = members.fields.split_at(members.simple);
     let simple = simple.iter().map(|field| field.ident);
     let compound = compound.iter().map(|field| field.ident);
@@ -329,6 +343,7 @@ fn generate_encode_impls(
         ),
         None => (TokenStream::new(), TokenStream::new()),
     };
+
     if is_base_throwable(members, throwable) {
         let message = match members.message {
             Some((message, _)) => {
@@ -352,6 +367,7 @@ fn generate_encode_impls(
         };
         last_compound = quote!(__support::write_tail(e, #stack, &[]););
     }
+
     quote! {
         impl #impl_generics __support::Fields for #ident #type_generics #where_clause {
             const SIMPLE: &'static [&'static str] = SIMPLE;
@@ -397,11 +413,13 @@ fn generate_decode_impls(
             param.bounds.push(parse_quote!(__hessian::Encode));
         }
     }
+
     let (impl_generics, _, where_clause) = generics.split_for_impl();
     let (_, type_generics, _) = input.generics.split_for_impl();
     let read_field = generate_read_field(members, throwable);
     let finish = generate_finish(members, class, attributes.default);
     let exact = generate_exact_match_path(members, throwable);
+
     quote! {
         impl #impl_generics __support::ReadFields<'de> for #ident #type_generics #where_clause {
             fn read_field(
@@ -445,6 +463,7 @@ fn generate_exact_match_path(members: &StructFields<'_>, throwable: bool) -> Tok
     if members.parent.is_some() || throwable {
         return TokenStream::new();
     }
+
     let idents: Vec<_> = members.fields.iter().map(|field| field.ident).collect();
     let prefixed: Vec<_> = idents.iter().map(|ident| slot_ident(ident)).collect();
     let skipped = &members.skipped;
@@ -478,12 +497,14 @@ fn generate_read_field(members: &StructFields<'_>, throwable: bool) -> TokenStre
         },
         None => quote!(::std::result::Result::Ok(false)),
     };
+
     // A superclass may have a field of the same name. SOFA Hessian sends it second, so it is passed
     // on to the parent. Dubbo sends it first.
     let replaces = match members.parent {
         Some(_) => quote!(false),
         None => quote!(__support::last_field_wins(d)),
     };
+
     quote! {
         match __support::find(OWN, name, guess) {
             #(::std::option::Option::Some(#indices) if slots.#prefixed.is_none() || #replaces => {
@@ -511,6 +532,7 @@ fn generate_finish(members: &StructFields<'_>, class: &str, has_defaults: bool) 
                 }, #class, #name)?
             }
         };
+
         let default = has_defaults.then(|| {
             quote! {
                 ::std::option::Option::None if __support::applies_defaults(d) => {
@@ -527,6 +549,7 @@ fn generate_finish(members: &StructFields<'_>, class: &str, has_defaults: bool) 
             },
         }
     });
+
     let skipped = &members.skipped;
     let parent = members.parent.map(|(ident, ty)| {
         quote!(#ident: <#ty as __support::ReadFields<'de>>::finish(slots.__parent, d)?,)
@@ -540,6 +563,7 @@ fn generate_finish(members: &StructFields<'_>, class: &str, has_defaults: bool) 
     });
     let cause = members.cause.map(|ident| quote!(#ident: slots.__cause,));
     let stack = members.stack.map(|ident| quote!(#ident: slots.__stack,));
+
     quote! {
         ::std::result::Result::Ok(Self {
             #(#fields)*

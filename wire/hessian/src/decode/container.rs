@@ -83,6 +83,7 @@ impl<'de> Decoder<'de> {
         if byte == tag::NULL {
             return Ok(None);
         }
+
         // Fast path for the encoding that a Java client uses for an `ArrayList`.
         if byte == tag::LIST
             && self.dialect == Some(Dialect::Draft)
@@ -98,6 +99,7 @@ impl<'de> Decoder<'de> {
                 end: Some(draft::END),
             }));
         }
+
         self.open_container(byte, Self::try_open_list, "a list")
             .map(Some)
     }
@@ -114,6 +116,7 @@ impl<'de> Decoder<'de> {
         if let Some(head) = try_open(self, byte, None)? {
             return Ok(head);
         }
+
         if let Some(number) = self.try_read_reference(byte)? {
             let resume = self.follow_reference(number)?;
             let byte = self.read_byte()?;
@@ -121,6 +124,7 @@ impl<'de> Decoder<'de> {
                 return Ok(head);
             }
         }
+
         Err(self.unexpected_tag(expected))
     }
 
@@ -139,6 +143,7 @@ impl<'de> Decoder<'de> {
             | 0x70..=0x7f => self.resolve_dialect(byte),
             _ => return Ok(None),
         };
+
         let (class, remaining, end) = match (dialect, byte) {
             (Dialect::Draft, tag::LIST) => {
                 let class = self.read_draft_type()?;
@@ -174,6 +179,7 @@ impl<'de> Decoder<'de> {
                 None,
             ),
         };
+
         let open = self.enter_container(offset, resume)?;
         Ok(Some(ListHead {
             open,
@@ -230,12 +236,14 @@ impl<'de> Decoder<'de> {
         if !matches!(byte, tag::MAP | last::MAP_UNTYPED) {
             return Ok(None);
         }
+
         let (class, end) = match (self.resolve_dialect(byte), byte) {
             (Dialect::Draft, tag::MAP) => (self.read_map_class()?, draft::END),
             (Dialect::Final, tag::MAP) => (self.read_map_class()?, last::END),
             (Dialect::Final, last::MAP_UNTYPED) => (&[][..], last::END),
             _ => return Ok(None),
         };
+
         let open = self.enter_container(offset, resume)?;
         Ok(Some(MapHead { open, class, end }))
     }
@@ -304,6 +312,7 @@ impl<'de> Decoder<'de> {
     fn read_type_reference(&mut self) -> Result<&'de [u8]> {
         let offset = self.position;
         let index = self.int()?;
+
         match usize::try_from(index)
             .ok()
             .and_then(|index| self.types.get(index))

@@ -128,6 +128,7 @@ impl<'de> Decoder<'de> {
             let may_be_exact = !self.accepts_plain;
             return Ok(object.map(|(head, exact)| Found::Object(head, exact && may_be_exact)));
         }
+
         let Some(head) = self.map_begin()? else {
             return Ok(None);
         };
@@ -135,6 +136,7 @@ impl<'de> Decoder<'de> {
         if class.is_empty() || class == typed.class.name.as_bytes() {
             return Ok(Some(Found::Map(head)));
         }
+
         Err(Error::Class {
             offset: self.position,
             expected: typed.class.name,
@@ -179,11 +181,14 @@ impl<'de> Decoder<'de> {
         let Some(remaining) = self.input.get(self.position..) else {
             return;
         };
+
         let bytes = match (self.dialect, remaining.first()) {
             (Some(Dialect::Draft), _) | (None, Some(&draft::CLASS)) => typed.draft,
             (Some(Dialect::Final), _) | (None, Some(&last::CLASS)) => typed.last,
             (None, _) => return,
         };
+
+        // A replay must not register the class again, and a deny list must see its name.
         let can_use_fast_path = self.replay_depth == 0 && self.denied.is_none();
         if can_use_fast_path && remaining.starts_with(bytes) {
             self.position += 1;
@@ -204,6 +209,7 @@ impl<'de> Decoder<'de> {
             (Some(Dialect::Final), Some(&[class @ 0x60..=0x6f, ..])) => (class - 0x60, 1),
             _ => return Ok(None),
         };
+
         match self.classes.get(usize::from(class)) {
             Some(slot)
                 if slot
@@ -211,6 +217,7 @@ impl<'de> Decoder<'de> {
                     .is_some_and(|static_class| std::ptr::eq(static_class, typed)) => {}
             _ => return Ok(None),
         }
+
         self.position += len;
         let fields = typed.class.fields.len() as u32;
         self.charge_elements(1 + fields as usize)?;
@@ -233,19 +240,23 @@ impl<'de> Decoder<'de> {
         } else {
             draft
         };
+
         self.try_consume_definition(typed);
         if let Some(head) = self.try_open_known_object(typed)? {
             return Ok(Some((head, true)));
         }
+
         let Some(head) = self.begin_object_with_hint(Some(typed))? else {
             return Ok(None);
         };
+
         let slot = &self.classes[head.class as usize];
         if let Some(static_class) = slot.static_class
             && (std::ptr::eq(static_class, draft) || std::ptr::eq(static_class, last))
         {
             return Ok(Some((head, true)));
         }
+
         let expected = [draft, last].map(|typed| typed.class.name.as_bytes());
         if expected.contains(&slot.name) {
             return Ok(Some((head, false)));
@@ -303,6 +314,7 @@ impl<'de> Decoder<'de> {
         let Some(class) = self.try_read_class_index(byte)? else {
             return Ok(None);
         };
+
         let fields = self.classes[class as usize].field_count;
         self.charge_elements(1 + fields as usize)?;
         let open = self.enter_container(offset, resume)?;
@@ -320,6 +332,7 @@ impl<'de> Decoder<'de> {
         if !matches!(byte, 0x60..=0x6f | last::OBJECT) {
             return Ok(None);
         }
+
         let index = match (self.resolve_dialect(byte), byte) {
             (Dialect::Draft, draft::OBJECT) | (Dialect::Final, last::OBJECT) => {
                 i64::from(self.int()?)
@@ -327,6 +340,7 @@ impl<'de> Decoder<'de> {
             (Dialect::Final, 0x60..=0x6f) => i64::from(byte) - 0x60,
             _ => return Ok(None),
         };
+
         match u32::try_from(index) {
             Ok(class) if (class as usize) < self.classes.len() => Ok(Some(class)),
             _ => Err(Error::ClassIndex {
@@ -365,6 +379,7 @@ impl<'de> Decoder<'de> {
                 return Ok(());
             }
         }
+
         let name = if self.dialect == Some(Dialect::Draft) {
             let offset = self.position;
             let units = self.int()?;
@@ -380,6 +395,7 @@ impl<'de> Decoder<'de> {
             self.read_name_string()?
         };
         self.check_denied(name)?;
+
         let offset = self.position;
         let count = self.int()?;
         let remaining = self.remaining_bytes();
@@ -393,6 +409,7 @@ impl<'de> Decoder<'de> {
                 });
             }
         };
+
         let first_field = self.fields.len() as u32;
         let mut remaining = field_count;
         loop {
@@ -406,6 +423,7 @@ impl<'de> Decoder<'de> {
             }
             remaining -= 1;
         }
+
         self.add_class(ClassSlot {
             name,
             static_class: None,
@@ -428,6 +446,7 @@ impl<'de> Decoder<'de> {
         let mut remaining = self.input.get(self.position..).unwrap_or_default();
         let remaining_before = remaining.len();
         let mut count = 0;
+
         let names = std::iter::from_fn(|| {
             let (&len @ 0..=0x1f, rest) = remaining.split_first()? else {
                 return None;
@@ -440,11 +459,13 @@ impl<'de> Decoder<'de> {
             count += 1;
             Some(name)
         });
+
         if self.replay_depth == 0 {
             self.fields.extend(names);
         } else {
             names.for_each(drop);
         }
+
         self.position += remaining_before - remaining.len();
         count
     }
@@ -549,6 +570,7 @@ impl<'de> Decoder<'de> {
         self.read_class_definitions()?;
         let start = self.position;
         let byte = self.read_byte()?;
+
         let class = match self.try_read_reference(byte)? {
             Some(number) => {
                 self.position = self.container_offset(number);
@@ -557,6 +579,7 @@ impl<'de> Decoder<'de> {
             }
             None => self.try_read_class_name(byte)?,
         };
+
         self.position = start;
         Ok(class.map(decode_name))
     }

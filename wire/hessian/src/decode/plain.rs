@@ -118,6 +118,7 @@ impl<'de> Decoder<'de> {
             wanted: class,
             text: text.into(),
         };
+
         let value = self.text_converter.and_then(|convert| convert(class, text));
         value
             .ok_or_else(invalid_error)?
@@ -163,6 +164,7 @@ impl<'de> Decoder<'de> {
         if let Ok(Some(text)) = self.str() {
             return Ok(Some(text.into_owned()));
         }
+
         self.rewind(start);
         if self.double().is_err() {
             // A long that has no exact double is still a number.
@@ -172,6 +174,7 @@ impl<'de> Decoder<'de> {
                 return Ok(None);
             }
         }
+
         self.rewind(start);
         let text = match self.value()?.kind() {
             Kind::Int(number) => Some(number.to_string()),
@@ -179,6 +182,7 @@ impl<'de> Decoder<'de> {
             Kind::Double(number) => Some(number.to_string()),
             _ => None,
         };
+
         if text.is_none() {
             self.rewind(start);
         }

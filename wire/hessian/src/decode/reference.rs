@@ -42,6 +42,7 @@ impl<'de> Decoder<'de> {
         ) {
             return Ok(None);
         }
+
         let offset = self.position - 1;
         let index = match (self.resolve_dialect(byte), byte) {
             (Dialect::Draft, draft::REF_BYTE) => i64::from(self.read_byte()?),
@@ -50,6 +51,7 @@ impl<'de> Decoder<'de> {
             (Dialect::Final, last::REF) => i64::from(self.int()?),
             _ => return Ok(None),
         };
+
         let count = self.containers.len();
         match u32::try_from(index) {
             Ok(number) if (number as usize) < count => Ok(Some(number)),
@@ -82,6 +84,7 @@ impl<'de> Decoder<'de> {
                 target: slot.offset,
             });
         }
+
         let resume = self.position;
         self.position = slot.offset;
         self.replay_depth += 1;
@@ -102,6 +105,7 @@ impl<'de> Decoder<'de> {
                 depth_max: self.limits.depth_max,
             });
         }
+
         self.depth += 1;
         let number = if self.replay_depth == 0 {
             self.containers.push(ContainerSlot {
@@ -114,6 +118,7 @@ impl<'de> Decoder<'de> {
             self.containers[number as usize].is_open = true;
             number
         };
+
         Ok(OpenContainer {
             number,
             resume: resume.unwrap_or(NO_RESUME),

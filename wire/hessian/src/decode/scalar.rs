@@ -54,6 +54,7 @@ impl<'de> Decoder<'de> {
             offset,
             wanted: "int",
         };
+
         match self.read_number(byte, "an int")? {
             Number::Null => Ok(0),
             Number::Bool(value) => Ok(i32::from(value)),
@@ -170,6 +171,7 @@ impl<'de> Decoder<'de> {
                 let low = u16::from_be_bytes(self.read_array()?);
                 Number::Int(((i32::from(byte) - 0xd4) << 16) | i32::from(low))
             }
+
             0xd8..=0xef => Number::Long(i64::from(byte) - 0xe0),
             0xf0..=0xff => {
                 Number::Long(((i64::from(byte) - 0xf8) << 8) | i64::from(self.read_byte()?))
@@ -178,12 +180,14 @@ impl<'de> Decoder<'de> {
                 let low = u16::from_be_bytes(self.read_array()?);
                 Number::Long(((i64::from(byte) - 0x3c) << 16) | i64::from(low))
             }
+
             tag::NULL => Number::Null,
             tag::TRUE => Number::Bool(true),
             tag::FALSE => Number::Bool(false),
             tag::INT => Number::Int(i32::from_be_bytes(self.read_array()?)),
             tag::LONG => Number::Long(i64::from_be_bytes(self.read_array()?)),
             tag::DOUBLE => Number::Double(f64::from_be_bytes(self.read_array()?)),
+
             0x59..=0x5f | 0x67..=0x6b | draft::LONG_INT => match (self.resolve_dialect(byte), byte)
             {
                 (Dialect::Draft, draft::LONG_INT) | (Dialect::Final, last::LONG_INT) => {

@@ -16,6 +16,7 @@ impl<'de> Decoder<'de> {
         if self.skip_scalars(1) == 1 {
             return Ok(());
         }
+
         let mut open_containers: SmallVec<[Traversal<'de>; 8]> = SmallVec::new();
         loop {
             if let Some(walk) = self.skip_or_open_value()? {
@@ -77,6 +78,8 @@ impl<'de> Decoder<'de> {
         let mut remaining = self.input.get(self.position..).unwrap_or_default();
         let remaining_before = remaining.len();
         let mut count = 0;
+
+        // Replayed strings and bytes need the slow path, which charges them to the element budget.
         while count < max
             && let Some(&byte) = remaining.first()
             && let len @ 1.. = usize::from(SCALAR_LENGTHS[usize::from(byte)])
@@ -87,6 +90,7 @@ impl<'de> Decoder<'de> {
             remaining = rest;
             count += 1;
         }
+
         self.position += remaining_before - remaining.len();
         count
     }
@@ -99,6 +103,7 @@ impl<'de> Decoder<'de> {
             self.read_class_definitions()?;
             byte = self.read_byte()?;
         }
+
         match byte {
             0x60..=0x6f | tag::MAP | tag::LIST => {
                 if let Some(walk) = self.try_begin_traversal(byte, None)? {
@@ -107,6 +112,7 @@ impl<'de> Decoder<'de> {
             }
             _ => {}
         }
+
         let is_scalar = self.try_read_number(byte)?.is_some()
             || self.try_read_date(byte)?.is_some()
             || self.try_skip_string(byte)?
@@ -114,9 +120,11 @@ impl<'de> Decoder<'de> {
         if is_scalar {
             return Ok(None);
         }
+
         if let Some(walk) = self.try_begin_traversal(byte, None)? {
             return Ok(Some(walk));
         }
+
         match self.try_read_reference(byte)? {
             Some(_) => Ok(None),
             None => Err(self.unexpected_tag("a value")),
@@ -128,11 +136,13 @@ impl<'de> Decoder<'de> {
         let Some((mut units, mut has_more_chunks)) = self.try_read_string_head(byte)? else {
             return Ok(false);
         };
+
         loop {
             self.read_string_chunk(units)?;
             if !has_more_chunks {
                 return Ok(true);
             }
+
             let byte = self.read_byte()?;
             let Some(next) = self.try_read_string_head(byte)? else {
                 return Err(self.unexpected_tag("a string chunk"));
@@ -146,11 +156,13 @@ impl<'de> Decoder<'de> {
         let Some((mut len, mut has_more_chunks)) = self.try_read_bytes_head(byte)? else {
             return Ok(false);
         };
+
         loop {
             self.read_bytes_chunk(len)?;
             if !has_more_chunks {
                 return Ok(true);
             }
+
             let byte = self.read_byte()?;
             let Some(next) = self.try_read_bytes_head(byte)? else {
                 return Err(self.unexpected_tag("a chunk of bytes"));

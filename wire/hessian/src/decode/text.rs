@@ -117,10 +117,12 @@ impl<'de> Decoder<'de> {
         let Some((units, has_more_chunks)) = self.try_read_string_head(byte)? else {
             return Ok(None);
         };
+
         if !has_more_chunks && let Some(text) = self.try_borrow_bmp_string(units) {
             self.charge_replayed_bytes(text.len())?;
             return Ok(Some(DecodedString::Utf8(Cow::Borrowed(text))));
         }
+
         let first_chunk = self.read_string_chunk(units)?;
         let text = if has_more_chunks {
             self.read_chunked_string(first_chunk)?
@@ -184,12 +186,14 @@ impl<'de> Decoder<'de> {
                 left: remaining.len(),
             });
         }
+
         let mut surrogates = false;
         let len = if is_ascii(&remaining[..units]) {
             units
         } else {
             self.measure_chunk_bytes(remaining, units, &mut surrogates)?
         };
+
         self.position += len;
         self.charge_replayed_bytes(len)?;
         Ok(StringChunk {
@@ -223,6 +227,7 @@ impl<'de> Decoder<'de> {
         if !saw_beyond_bmp || self.beyond_bmp_units.is_some() {
             return len_if_two_units;
         }
+
         let (mut once_surrogates, mut saw_beyond_bmp) = (false, false);
         let len_if_one_unit = utf8_len(
             remaining,
@@ -245,6 +250,7 @@ impl<'de> Decoder<'de> {
                 .get(*len)
                 .is_some_and(|byte| utf8_sequence_len(*byte) > 1),
         };
+
         self.beyond_bmp_units = Some(if counts_once { 1 } else { 2 });
         if counts_once {
             *surrogates = once_surrogates;
@@ -283,6 +289,7 @@ impl<'de> Decoder<'de> {
         let mut units: Option<Vec<u16>> = None;
         let mut chunk = first_chunk;
         let mut has_more_chunks = true;
+
         loop {
             match &mut units {
                 Some(units) => chunk.append_utf16(units)?,
@@ -294,6 +301,7 @@ impl<'de> Decoder<'de> {
             if !has_more_chunks {
                 break;
             }
+
             let byte = self.read_byte()?;
             let Some((length, next_has_more)) = self.try_read_string_head(byte)? else {
                 return Err(self.unexpected_tag("a string chunk"));
@@ -301,6 +309,7 @@ impl<'de> Decoder<'de> {
             has_more_chunks = next_has_more;
             chunk = self.read_string_chunk(length)?;
         }
+
         Ok(units.map_or(DecodedString::Utf8(Cow::Owned(text)), string_from_utf16))
     }
 
@@ -321,10 +330,12 @@ impl<'de> Decoder<'de> {
         let Some((len, mut has_more_chunks)) = self.try_read_bytes_head(byte)? else {
             return Ok(None);
         };
+
         let first_chunk = self.read_bytes_chunk(len)?;
         if !has_more_chunks {
             return Ok(Some(Cow::Borrowed(first_chunk)));
         }
+
         let mut bytes = first_chunk.to_vec();
         while has_more_chunks {
             let byte = self.read_byte()?;
@@ -419,10 +430,13 @@ impl<'de> StringChunk<'de> {
             let utf8_error = Error::Utf8 {
                 offset: self.offset + position,
             };
+
             if let [high @ 0xe0..=0xef, middle @ 0x80..=0xbf, low @ 0x80..=0xbf] = *sequence {
                 let unit = u16::from(high & 0x0f) << 12
                     | u16::from(middle & 0x3f) << 6
                     | u16::from(low & 0x3f);
+
+                // A smaller value in three bytes is an overlong encoding.
                 if unit < 0x800 {
                     return Err(utf8_error);
                 }
@@ -434,6 +448,7 @@ impl<'de> StringChunk<'de> {
                         .encode_utf16(),
                 );
             }
+
             position += len;
         }
         Ok(())
@@ -463,12 +478,14 @@ fn utf8_len(
                 needed: remaining,
             });
         };
+
         if lead < 0x80 {
             let ascii = ascii_len(&bytes[position..bytes.len().min(position + remaining)]);
             position += ascii;
             remaining -= ascii;
             continue;
         }
+
         let len = utf8_sequence_len(lead);
         let cost = if len == 4 { beyond_units } else { 1 };
         *saw_beyond_bmp |= len == 4;
@@ -483,10 +500,13 @@ fn utf8_len(
                 needed: remaining,
             });
         }
+
+        // In CESU-8, a surrogate starts with 0xed, followed by 0xa0 or above.
         *surrogates |= lead == 0xed && bytes[position + 1] >= 0xa0;
         position += len;
         remaining -= cost;
     }
+
     Ok(position)
 }
 
@@ -506,12 +526,14 @@ fn bmp_byte_len(bytes: &[u8], units: usize) -> Option<usize> {
         position += 8;
         remaining -= 8 - count_continuation_bytes(word);
     }
+
     // The last block may have ended inside a character, so move back to its start.
     if position > 0 && bytes.get(position).is_some_and(|&b| (b as i8) < -0x40) {
         let char_start = bytes[..position].iter().rposition(|&b| b as i8 >= -0x40)?;
         position = char_start;
         remaining += 1;
     }
+
     while remaining > 0 {
         let lead = *bytes.get(position)?;
         match utf8_sequence_len(lead) {
@@ -520,6 +542,7 @@ fn bmp_byte_len(bytes: &[u8], units: usize) -> Option<usize> {
         }
         remaining -= 1;
     }
+
     (position <= bytes.len()).then_some(position)
 }
 

@@ -38,6 +38,7 @@ impl Encoder<'_> {
         } else {
             self.out.push(tag::LIST);
         }
+
         match u8::try_from(len) {
             Ok(len) => self.out.extend_from_slice(&[draft::LENGTH_BYTE, len]),
             Err(_) => {
@@ -138,6 +139,7 @@ impl Encoder<'_> {
                 self.register_definition(Some(class), start)
             }
         };
+
         self.write_object_tag(index);
     }
 
@@ -154,6 +156,7 @@ impl Encoder<'_> {
         fields: impl ExactSizeIterator<Item = &'n [u8]>,
     ) -> usize {
         let start = self.write_definition_head(name_as_str(name), fields.len());
+
         for field in fields {
             if field.len() <= 0x1f && field.is_ascii() {
                 self.out.push(field.len() as u8);
@@ -162,6 +165,7 @@ impl Encoder<'_> {
                 self.str(name_as_str(field));
             }
         }
+
         self.register_definition(None, start)
     }
 
@@ -180,6 +184,7 @@ impl Encoder<'_> {
 
     fn write_definition_head(&mut self, name: &str, field_count: usize) -> usize {
         let start = self.out.len();
+
         if self.is_draft() {
             // The draft writes the class name as an int length followed by a single chunk.
             let units = utf16_len(name);
@@ -190,6 +195,7 @@ impl Encoder<'_> {
             self.out.push(last::CLASS);
             self.str(name);
         }
+
         self.int(field_count as i32);
         start
     }
@@ -204,6 +210,7 @@ impl Encoder<'_> {
             start,
             end: self.out.len(),
         };
+
         let definition_bytes = &self.out[start..];
         let is_same = |slot: &ClassSlot| {
             self.out[slot.definition.start..slot.definition.end] == *definition_bytes
@@ -221,10 +228,12 @@ impl Encoder<'_> {
                 .get(definition_bytes)
                 .map(|&index| index as usize);
         }
+
         if let Some(index) = existing_index {
             self.out.truncate(start);
             return index;
         }
+
         let index = self.classes.len();
         if index >= LINEAR_SEARCH_MAX {
             let definition_bytes = Box::from(definition_bytes);
@@ -232,6 +241,7 @@ impl Encoder<'_> {
                 .class_numbers
                 .insert(definition_bytes, index as u32);
         }
+
         self.classes.push(ClassSlot { class, definition });
         index
     }
@@ -243,6 +253,7 @@ impl Encoder<'_> {
             self.out.push(last::REF);
             return self.int(number as i32);
         }
+
         match number {
             0..=0xff => self.out.extend_from_slice(&[draft::REF_BYTE, b0]),
             0x100..=0xffff => self.out.extend_from_slice(&[draft::REF_SHORT, b1, b0]),

@@ -75,6 +75,7 @@ impl Encoder<'_> {
                 last::DOUBLE_SHORT,
             ]
         };
+
         let truncated = value as i32;
         if f64::from(truncated) == value {
             let [.., b1, b0] = truncated.to_be_bytes();
@@ -86,6 +87,7 @@ impl Encoder<'_> {
                 _ => {}
             }
         }
+
         if self.is_draft() {
             let single = value as f32;
             if f64::from(single) == value {
@@ -104,6 +106,7 @@ impl Encoder<'_> {
                     .extend_from_slice(&[last::DOUBLE_MILLS, b3, b2, b1, b0]);
             }
         }
+
         self.write_tagged_8_bytes(tag::DOUBLE, value.to_be_bytes());
     }
 

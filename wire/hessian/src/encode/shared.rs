@@ -21,12 +21,15 @@ impl Encoder<'_> {
         if let Some(&(number, _)) = self.rare_state_mut().shared.get(&address) {
             return self.write_reference(number);
         }
+
         let number = self.next_reference();
         let retained_handle: Arc<dyn Any + Send + Sync> = handle.clone();
         self.rare_state_mut()
             .shared
             .insert(address, (number, retained_handle));
+
         write(self);
+
         // Strings, numbers and null have no reference number, so they cannot be referenced.
         if self.next_reference() == number {
             self.rare_state_mut().shared.remove(&address);

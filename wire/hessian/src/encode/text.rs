@@ -32,6 +32,7 @@ impl Encoder<'_> {
             self.write_string_head(units);
             return self.out.extend_from_slice(value.as_bytes());
         }
+
         while units > STRING_CHUNK_UNITS {
             let (offset, chunk_units) = first_chunk_len(value);
             let (chunk, rest) = value.split_at(offset);
@@ -40,6 +41,7 @@ impl Encoder<'_> {
             units -= chunk_units;
             value = rest;
         }
+
         self.write_string_head(units);
         self.write_cesu8(value, units);
     }
@@ -65,12 +67,14 @@ impl Encoder<'_> {
         } else {
             (BYTES_CHUNK_FINAL, last::BYTES_CHUNK)
         };
+
         while value.len() > chunk_len {
             let (chunk, rest) = value.split_at(chunk_len);
             self.write_tag_and_u16_length(chunk_tag, chunk_len);
             self.out.extend_from_slice(chunk);
             value = rest;
         }
+
         match value.len() {
             len @ 0..=0x0f => self.out.push(0x20 + len as u8),
             len @ 0x10..=0x3ff if !self.is_draft() => {
@@ -112,6 +116,7 @@ impl Encoder<'_> {
         if units == text.len() || !text.bytes().any(|b| b >= 0xf0) {
             return self.out.extend_from_slice(text.as_bytes());
         }
+
         for c in text.chars() {
             let mut buffer = [0; 4];
             if (c as u32) < 0x10000 {
@@ -131,6 +136,7 @@ impl Encoder<'_> {
                 (unit >> 6) as u8 & 0x3f,
                 unit as u8 & 0x3f,
             );
+
             match unit {
                 0..=0x7f => self.out.push(unit as u8),
                 0x80..=0x7ff => self
@@ -156,9 +162,11 @@ fn count_utf16_units_and_pairs(text: &str) -> (usize, usize) {
     if text.is_ascii() {
         return (text.len(), 0);
     }
+
     let (words, rest) = text.as_bytes().as_chunks::<8>();
     let mut pairs = rest.iter().filter(|&&b| b >= 0xf0).count();
     let mut units = rest.iter().filter(|&&b| b & 0xc0 != 0x80).count() + pairs;
+
     for word in words {
         let word = u64::from_le_bytes(*word);
         let word_pairs = count_four_byte_leads(word);

@@ -21,6 +21,7 @@ fn check_decoder_properties(dialect: Dialect, data: &[u8]) {
     let value = d.value();
     let mut skipper = decoder();
     let skipped = skipper.skip();
+
     if let Ok(value) = value {
         // Skipping validates less than decoding: it decodes no strings and follows no references.
         skipped.expect("a decodable value must be skippable");
@@ -31,8 +32,10 @@ fn check_decoder_properties(dialect: Dialect, data: &[u8]) {
         );
         check_round_trip(dialect, &value);
     }
+
     // Also decode the input as several values, with dialect detection.
     let _ = Decoder::with(data, None, LIMITS).values(3);
+
     check_typed_decode::<Vec<Value<'static>>>(dialect, data);
     check_typed_decode::<Vec<Vec<String>>>(dialect, data);
     check_typed_decode::<Vec<Option<i64>>>(dialect, data);

@@ -103,6 +103,7 @@ impl ValueGenerator {
     fn random_value(&mut self, depth: usize) -> NodeId {
         self.nodes_left = self.nodes_left.saturating_sub(1);
         let must_be_scalar = depth >= 6 || self.nodes_left == 0;
+
         match self.random.below(if must_be_scalar { 9 } else { 14 }) {
             0 => self.builder.null(),
             1 => {
@@ -153,6 +154,7 @@ impl ValueGenerator {
             -0x8000_0000,
             0x7fff_ffff,
         ];
+
         match self.random.below(4) {
             0 => self.random.number().cast_signed(),
             1 => i64::from((self.random.number() as i32) >> self.random.below(32)),
@@ -205,6 +207,7 @@ impl ValueGenerator {
             .flat_map(|_| self.random_char_units(alphabet))
             .take(length)
             .collect();
+
         // Truncation may have split a surrogate pair.
         let ends_in_high_surrogate = self.readable
             && units
@@ -255,6 +258,7 @@ impl ValueGenerator {
         let class = LIST_CLASSES
             .get(self.random.below(2 * LIST_CLASSES.len()))
             .copied();
+
         let count = self.random_child_count();
         let items: Vec<_> = match class {
             Some(class) if self.readable => (0..count)
@@ -262,6 +266,7 @@ impl ValueGenerator {
                 .collect(),
             _ => (0..count).map(|_| self.random_value(depth + 1)).collect(),
         };
+
         let list = self.builder.list(class, &items);
         self.builder.put(node, list);
         node
@@ -288,11 +293,13 @@ impl ValueGenerator {
         let entries: Vec<_> = (0..self.random_child_count())
             .map(|index| (self.unique_key(index), self.random_value(depth + 1)))
             .collect();
+
         // Java's `Hashtable` cannot contain null.
         let class = MAP_CLASSES
             .get(self.random.below(2 * MAP_CLASSES.len()))
             .copied()
             .filter(|class| !self.readable || *class != "java.util.Hashtable");
+
         let map = self.builder.map(class, &entries);
         self.builder.put(node, map);
         node
@@ -313,11 +320,13 @@ impl ValueGenerator {
         } else {
             self.random.below(CLASSES.len())
         };
+
         let (class, names) = CLASSES[index];
         let fields: Vec<_> = names
             .iter()
             .map(|name| (*name, self.random_value(depth + 1)))
             .collect();
+
         let object = self.builder.object(class, &fields);
         self.builder.put(node, object);
         node

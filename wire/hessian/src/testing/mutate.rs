@@ -10,8 +10,10 @@ pub fn mutate(bytes: &mut Vec<u8>, random: &mut Random) {
             bytes.push(random.number() as u8);
             continue;
         }
+
         let position = random.below(bytes.len());
         let end = (position + 1 + random.below(8)).min(bytes.len());
+
         match random.below(8) {
             0 => bytes[position] ^= 1 << random.below(8),
             1 => bytes[position] = random.number() as u8,

@@ -106,6 +106,7 @@ impl FromStr for BigInteger {
         {
             return Err(text.into());
         }
+
         // The limbs are stored least significant first during parsing.
         let mut limbs: Vec<u32> = Vec::new();
         for digit in digits.bytes() {
@@ -119,6 +120,7 @@ impl FromStr for BigInteger {
                 limbs.push(carry as u32);
             }
         }
+
         limbs.reverse();
         Ok(BigInteger::from_magnitude(text.starts_with('-'), limbs))
     }
@@ -128,6 +130,7 @@ impl fmt::Display for BigInteger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut limbs = self.magnitude.clone();
         let mut groups: Vec<u32> = Vec::new();
+
         while !limbs.is_empty() {
             let mut remainder = 0;
             for limb in &mut limbs {
@@ -139,6 +142,7 @@ impl fmt::Display for BigInteger {
             let leading_zeros = limbs.iter().take_while(|&&limb| limb == 0).count();
             limbs.drain(..leading_zeros);
         }
+
         let mut text = groups.pop().unwrap_or(0).to_string();
         for group in groups.iter().rev() {
             text.push_str(&format!("{group:09}"));
@@ -174,15 +178,20 @@ impl<'de> Decode<'de> for BigInteger {
             };
             text.parse::<BigInteger>().map_err(invalid_error)
         };
+
         if let Some(text) = d.read_plain_text()? {
             return parse(text.into());
         }
+
+        // A tag up to 0x1f starts a short string.
         if d.peek()? <= 0x1f {
             return parse(d.str()?.unwrap_or_default());
         }
+
         let Some((head, _)) = d.object_of(Self::java_class())? else {
             return Ok(BigInteger::default());
         };
+
         let mut value = BigInteger::default();
         for index in 0..d.field_count(head) {
             match d.field_bytes(head, index) {
@@ -195,6 +204,7 @@ impl<'de> Decode<'de> for BigInteger {
                 _ => d.skip()?,
             }
         }
+
         d.object_end(head)?;
         Ok(BigInteger::from_magnitude(value.negative, value.magnitude))
     }

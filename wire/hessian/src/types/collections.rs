@@ -38,6 +38,7 @@ fn decode_items<'de, T: Decode<'de>>(d: &mut Decoder<'de>, mut push: impl FnMut(
         }
         Err(error) => return Err(error),
     };
+
     while d.list_more(&mut head)? {
         d.charge_for_size_of::<T>()?;
         push(T::decode(d)?);
@@ -62,6 +63,7 @@ fn decode_serialization_proxy<'de, T: Decode<'de>>(
         Ok(None) | Err(Error::Tag { .. }) => return Err(error),
         Err(object_error) => return Err(object_error),
     };
+
     let mut is_proxy = false;
     for index in 0..d.field_count(head) {
         let name = d.field_bytes(head, index);
@@ -71,6 +73,7 @@ fn decode_serialization_proxy<'de, T: Decode<'de>>(
             d.skip()?;
             continue;
         }
+
         is_proxy = true;
         let Some(mut items) = d.list_begin()? else {
             continue;
@@ -80,6 +83,7 @@ fn decode_serialization_proxy<'de, T: Decode<'de>>(
             push(T::decode(d)?);
         }
     }
+
     let class_name = d.class_name(head);
     d.object_end(head)?;
     if is_proxy {
@@ -113,6 +117,7 @@ fn decode_entries<'de, K: Decode<'de>, V: Decode<'de>>(
     let Some(mut head) = d.map_begin()? else {
         return Ok(());
     };
+
     while d.map_more(&mut head)? {
         d.charge_for_size_of::<(K, V)>()?;
         let key = K::decode(d)?;
@@ -150,6 +155,7 @@ impl<'de, T: Decode<'de>> Decode<'de> for Vec<T> {
             }
             Err(error) => return Err(error),
         };
+
         let mut items = Vec::with_capacity(bounded_capacity::<T>(d, &head));
         while d.list_more(&mut head)? {
             d.charge_for_size_of::<T>()?;

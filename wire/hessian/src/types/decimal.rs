@@ -20,18 +20,23 @@ fn decode_string_object<'de>(
     if let Some(text) = d.read_plain_text()? {
         return Ok(text.into());
     }
+
+    // A tag up to 0x1f starts a short string.
     if d.peek()? <= 0x1f {
         return Ok(d.str()?.unwrap_or_default());
     }
+
     let Some((head, is_exact_match)) = d.object_of_either_class(draft, last)? else {
         return Ok(Cow::Borrowed(""));
     };
+
     let mut text = Cow::Borrowed("");
     if is_exact_match {
         text = d.str()?.unwrap_or_default();
         d.object_end(head)?;
         return Ok(text);
     }
+
     for index in 0..d.field_count(head) {
         if d.field_bytes(head, index) == draft.class.fields[0].as_bytes() {
             text = d.str()?.unwrap_or_default();
@@ -39,6 +44,7 @@ fn decode_string_object<'de>(
             d.skip()?;
         }
     }
+
     d.object_end(head)?;
     Ok(text)
 }
@@ -162,6 +168,7 @@ impl BigDecimal {
     pub fn from_unscaled(unscaled: &str, scale: i32) -> Option<Self> {
         let digits = unscaled.strip_prefix('-').unwrap_or(unscaled);
         let sign = &unscaled[..unscaled.len() - digits.len()];
+
         if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
             return None;
         }
@@ -207,22 +214,28 @@ fn is_decimal(text: &str) -> bool {
             .take_while(|byte| byte.is_ascii_digit())
             .count()
     };
+
     let start = sign_len_at(0);
     let whole = digit_count_at(start);
     let mut position = start + whole;
     let mut mantissa_digits = whole;
+
     if bytes.get(position) == Some(&b'.') {
         let fraction = digit_count_at(position + 1);
         position += 1 + fraction;
         mantissa_digits += fraction;
     }
+
     if let Some(b'e' | b'E') = bytes.get(position) {
         position += 1;
         position += sign_len_at(position);
         let exponent = digit_count_at(position);
         position += exponent;
+
+        // An exponent marker without digits makes the whole number invalid.
         mantissa_digits *= exponent.min(1);
     }
+
     mantissa_digits > 0 && position == bytes.len()
 }
 

@@ -104,6 +104,7 @@ fn read_char(d: &mut Decoder<'_>) -> Result<char> {
     let Some(text) = d.str()? else {
         return Ok('\0');
     };
+
     let mut chars = text.chars();
     match (chars.next(), chars.next()) {
         (Some(c), None) => Ok(c),

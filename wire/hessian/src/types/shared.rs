@@ -178,11 +178,15 @@ fn decode_and_register<'de, T: Decode<'de> + Send + Sync + 'static>(
     let cell: Arc<OnceLock<T>> = Arc::default();
     let erased: Arc<dyn Any + Send + Sync> = cell.clone();
     let previous = d.set_shared_value(number, Some(erased));
+
     let offset = d.position();
     let value = T::decode(d)?;
+
+    // A scalar has no reference number, so the number still belongs to the next container.
     if !d.is_registered(number) {
         d.set_shared_value(number, previous);
     }
+
     match cell.set(value) {
         Ok(()) => Ok(Shared(SharedPointer::Strong(cell))),
         // The cell is new and only this function sets it.

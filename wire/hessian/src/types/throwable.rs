@@ -80,6 +80,8 @@ impl Encode for Throwable {
             .chain(compound.iter().map(|(name, _)| name.as_str()))
             .chain(["stackTrace", "suppressedExceptions"])
             .collect();
+
+        // The number is taken before the object is written, because a missing cause refers to it.
         let reference_number = e.next_reference();
         e.object_dyn(&self.class, &names);
         simple.iter().for_each(|(_, value)| value.encode(e));
@@ -146,6 +148,7 @@ impl<'de> Decode<'de> for Throwable {
                 expected: "java.lang.Throwable",
             });
         };
+
         let mut throwable = Throwable {
             class: d.class_name(head).into_owned(),
             ..Throwable::default()
@@ -162,6 +165,7 @@ impl<'de> Decode<'de> for Throwable {
                 }
             }
         }
+
         d.object_end(head)?;
         Ok(throwable)
     }
@@ -202,6 +206,7 @@ impl<'de> Decode<'de> for StackFrame {
         let Some((head, _)) = d.object_of(Self::class_definition())? else {
             return Ok(frame);
         };
+
         for index in 0..d.field_count(head) {
             match d.field_bytes(head, index) {
                 b"declaringClass" => frame.declaring_class = Decode::decode(d)?,
@@ -211,6 +216,7 @@ impl<'de> Decode<'de> for StackFrame {
                 _ => d.skip()?,
             }
         }
+
         d.object_end(head)?;
         Ok(frame)
     }

@@ -56,11 +56,13 @@ fn decode_sql_date(d: &mut Decoder<'_>, error: Error) -> Result<Date> {
         let convert_text = |_| d.convert_text(offset, "java.util.Date", &text);
         return text.parse().map(Date).or_else(convert_text);
     }
+
     let head = match d.object_begin() {
         Ok(Some(head)) => head,
         Ok(None) | Err(Error::Tag { .. }) => return Err(error),
         Err(inner_error) => return Err(inner_error),
     };
+
     let mut date = None;
     for index in 0..d.field_count(head) {
         match d.field_bytes(head, index) {
@@ -68,6 +70,7 @@ fn decode_sql_date(d: &mut Decoder<'_>, error: Error) -> Result<Date> {
             _ => d.skip()?,
         }
     }
+
     let found_class = d.class_name(head);
     d.object_end(head)?;
     date.map(Date).ok_or_else(|| Error::Class {
@@ -182,6 +185,7 @@ fn decode_zone_id(d: &mut Decoder<'_>) -> Result<ZoneId> {
     if !is_next_handle(d, "ZoneOffsetHandle")? {
         return ZoneId::decode_handle(d);
     }
+
     let seconds = ZoneOffset::decode_handle(d)?.seconds;
     let sign = if seconds < 0 { '-' } else { '+' };
     let (minutes, extra_seconds) = (seconds.unsigned_abs() / 60, seconds.unsigned_abs() % 60);
@@ -214,11 +218,13 @@ fn parse_offset_seconds(id: &str) -> Option<i32> {
     if id == "Z" {
         return Some(0);
     }
+
     let (sign, parts) = match id.split_at_checked(1)? {
         ("+", parts) => (1, parts),
         ("-", parts) => (-1, parts),
         _ => return None,
     };
+
     let parts: Option<Vec<i32>> = parts
         .split(':')
         .map(|part| part.parse().ok().filter(|number| (0..60).contains(number)))

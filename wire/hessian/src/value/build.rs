@@ -138,6 +138,7 @@ impl<'a> Builder<'a> {
             Repr::Leaf(node) => return self.add_node(node.clone()),
             Repr::Tree { arena, root } => (&**arena, *root),
         };
+
         // Add the nodes first and link their children afterwards, to avoid recursion.
         let mut copies: BTreeMap<u32, u32> = BTreeMap::new();
         let mut pending = vec![root];
@@ -154,6 +155,7 @@ impl<'a> Builder<'a> {
             }
             copies.insert(id, self.arena.push(node));
         }
+
         let mut classes: BTreeMap<u32, u32> = BTreeMap::new();
         for &copy in copies.values() {
             let copy_children = |children: Children, arena: &mut Arena<'a>| {
@@ -183,6 +185,7 @@ impl<'a> Builder<'a> {
             };
             self.arena.nodes[copy as usize] = node;
         }
+
         NodeId(copies[&root])
     }
 

@@ -82,6 +82,7 @@ fn describe_container<'v>(
         let _ = write!(out, "@{number}");
         return;
     }
+
     let (letter, open, close) = match node.kind() {
         Kind::List => ('L', '[', "]"),
         Kind::Map => ('M', '{', "}"),
@@ -92,6 +93,7 @@ fn describe_container<'v>(
         write_quoted(out, class.encode_utf16());
     }
     out.push(open);
+
     // `steps` is a stack, so the new steps are reversed below.
     let first_new_step = steps.len();
     let comma = |first: bool| OutputStep::Text(if first { "" } else { "," });
@@ -114,6 +116,7 @@ fn describe_container<'v>(
             OutputStep::Value(value),
         ]);
     }
+
     steps.push(OutputStep::Text(close));
     steps[first_new_step..].reverse();
 }

@@ -17,6 +17,7 @@ impl PartialEq for Value<'_> {
     fn eq(&self, other: &Value<'_>) -> bool {
         let mut sets = DisjointSets::default();
         let mut pending = vec![(self.root(), other.root())];
+
         while let Some((a, b)) = pending.pop() {
             match compare_shallow(a, b) {
                 None => return false,

@@ -225,6 +225,7 @@ impl<'a> Arena<'a> {
         let name_index = self.names.len() as u32;
         self.names.push(name);
         self.names.extend(fields);
+
         let field_count = self.names.len() as u32 - name_index - 1;
         self.classes.push(ClassInfo {
             number,

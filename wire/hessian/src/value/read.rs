@@ -51,10 +51,12 @@ impl<'de> Decoder<'de> {
         if let Some(text) = self.try_read_short_ascii() {
             return Ok(Value::leaf(Node::Str(text)));
         }
+
         let byte = self.read_byte()?;
         if let Some(leaf) = decode_leaf(self, byte)? {
             return Ok(Value::leaf(leaf));
         }
+
         self.rewind(start);
         self.charge_elements(ARENA_COST)?;
         let mut collector = ArenaCollector::new(self);
@@ -140,22 +142,26 @@ impl<'a> ArenaCollector<'a> {
             self.pending.push(node);
             return Ok(());
         }
+
         let mut byte = d.read_byte()?;
         if d.is_definition_tag(byte) {
             d.read_class_definition(None)?;
             d.read_class_definitions()?;
             byte = d.read_byte()?;
         }
+
         let offset = d.position() - 1;
         if let Some(leaf) = decode_leaf(d, byte)? {
             let node = self.arena.push(leaf);
             self.pending.push(node);
             return Ok(());
         }
+
         if let Some(walk) = d.try_begin_traversal(byte, None)? {
             self.open_container(d, walk);
             return Ok(());
         }
+
         let Some(number) = d.try_read_reference(byte)? else {
             return Err(Error::Tag {
                 offset,
@@ -167,6 +173,7 @@ impl<'a> ArenaCollector<'a> {
             self.pending.push(node);
             return Ok(());
         }
+
         // The target was decoded earlier, outside this arena, so decode it again.
         let resume = d.follow_reference(number)?;
         let byte = d.read_byte()?;
@@ -196,9 +203,11 @@ impl<'a> ArenaCollector<'a> {
             Traversal::Map { head, .. } => (0, self.intern_type_name(d, head.class_bytes())),
         };
         self.reserve_nodes(d, count);
+
         let node = self.arena.push(Node::Null);
         self.register_container(walk.reference_number(), node);
         self.pending.push(node);
+
         let first_child = self.pending.len();
         self.open.push(OpenContainer {
             walk,
@@ -220,6 +229,7 @@ impl<'a> ArenaCollector<'a> {
         else {
             return;
         };
+
         let children = self
             .arena
             .push_children(walk.reference_number(), self.pending.drain(first_child..));
@@ -261,6 +271,7 @@ impl<'a> ArenaCollector<'a> {
         if self.classes.len() <= index {
             self.classes.resize(index + 1, NO_NAME);
         }
+
         if self.classes[index] == NO_NAME {
             let number = index as u32;
             let has_surrogates = d.has_surrogate_names();
@@ -278,6 +289,7 @@ impl<'a> ArenaCollector<'a> {
                 }
             };
         }
+
         self.classes[index]
     }
 }
@@ -320,9 +332,11 @@ fn decode_uncommon_leaf<'a>(d: &mut Decoder<'a>, byte: u8) -> Result<Option<Node
             Number::Double(value) => Node::Double(value),
         }));
     }
+
     if let Some(date) = d.try_read_date(byte)? {
         return Ok(Some(Node::Date(date)));
     }
+
     if let Some(text) = d.try_read_string(byte)? {
         return Ok(Some(match text {
             DecodedString::Utf8(text) => Node::str(text),

@@ -35,10 +35,12 @@ fn write_tree(arena: &Arena<'_>, root: u32, e: &mut Encoder<'_>) {
     let mut written = e.take_arena_state(arena.id).unwrap_or_default();
     let mut open: Vec<OpenContainer> = Vec::new();
     let mut id = root;
+
     loop {
         if let Some(container) = written.write_node(arena, id, e) {
             open.push(container);
         }
+
         // Advance to the next child, closing the containers that are complete.
         id = loop {
             match open.last_mut() {
@@ -111,6 +113,7 @@ impl WrittenNodes {
                 if self.write_reference_if_repeated(children.number, e) {
                     return None;
                 }
+
                 let index = slot_or_grow(&mut self.classes, arena.classes[*class as usize].number);
                 if *index == NOT_WRITTEN {
                     let fields = arena.field_names(*class).iter().map(|field| &**field);
@@ -126,6 +129,7 @@ impl WrittenNodes {
                 return None;
             }
         };
+
         Some(OpenContainer {
             node: id,
             next: children.start,

@@ -18,6 +18,7 @@ fn decode_compressed_hex(hex: &str) -> Vec<u8> {
             |offset: usize| u8::from_str_radix(&hex[offset..offset + 2], 16).expect("hex digits");
         (0..hex.len()).step_by(2).map(byte_at).collect()
     };
+
     let mut bytes = Vec::new();
     let mut rest = hex;
     while let Some((before, after)) = rest.split_once('(') {
@@ -27,6 +28,7 @@ fn decode_compressed_hex(hex: &str) -> Vec<u8> {
         bytes.extend(decode_hex(unit).repeat(repeat_count.parse().expect("a count")));
         rest = after;
     }
+
     bytes.extend(decode_hex(rest));
     bytes
 }

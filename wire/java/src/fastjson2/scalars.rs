@@ -54,6 +54,8 @@ impl<'a> Cursor<'a> {
     /// Reads an integer of any size.
     pub(super) fn read_integer(&mut self) -> Result<i64, Error> {
         let tag = self.read_byte()?;
+
+        // A compact tag holds the high bits of the number, as its distance from the tag for zero.
         let tag_offset = |zero: i64| i64::from(tag) - zero;
 
         Ok(match tag {
@@ -206,6 +208,7 @@ impl<'a> Cursor<'a> {
             tag::FALSE | tag::TRUE => Value::bool(tag == tag::TRUE),
             tag::CHAR => utf16_value(&[self.read_int()? as u16]),
             tag::BINARY => Value::bytes(self.read_length_prefixed_bytes()?),
+
             tag::DOUBLE_ZERO => Value::double(0.0),
             tag::DOUBLE_ONE => Value::double(1.0),
             tag::WHOLE_DOUBLE | tag::WHOLE_FLOAT => Value::double(self.read_integer()? as f64),
@@ -216,6 +219,7 @@ impl<'a> Cursor<'a> {
                 let scale = self.read_int()?;
                 Value::from_typed(&self.read_decimal(scale)?)?
             }
+
             tag::DATE_MILLISECONDS => Value::date_ms(i64::from_be_bytes(self.read_byte_array()?)),
             tag::DATE_SECONDS => self.read_date(1_000)?,
             tag::DATE_MINUTES => self.read_date(60_000)?,
@@ -233,6 +237,7 @@ impl<'a> Cursor<'a> {
                 seconds: self.read_integer()?,
                 nanos: self.read_int()?,
             })?,
+
             _ => {
                 self.position -= 1;
                 Value::int(self.read_int()?)

@@ -313,6 +313,7 @@ impl<'v> JsonbWriter<'v, '_> {
             "$year" | "$yearMonth" | "$monthDay" => return Ok(false),
             _ => self.write_string(text)?,
         }
+
         Ok(true)
     }
 

@@ -213,6 +213,7 @@ impl<'a> ClassHierarchy<'a> {
                 .is_some_and(|declaration| !declaration.is_abstract);
             is_concrete && !is_anonymous && self.exact_shape(name) == RustShape::Struct
         };
+
         let variants: Vec<String> = family
             .into_iter()
             .filter(is_variant)

@@ -185,6 +185,7 @@ impl RustTypes<'_> {
             .into_iter()
             .map(|(_, parameter)| parameter)
             .collect();
+
         let mut text = format_attributes(class, "Clone, Debug, PartialEq", "");
         text += "#[allow(clippy::large_enum_variant)]\n";
         text += &format!(
@@ -200,6 +201,7 @@ impl RustTypes<'_> {
                 scope.claim_unique_name(simple_name(variant))
             );
         }
+
         text + &format!(
             "    /// A class that was not in the jars.\n    #[hessian(other)]\n    Other({DYNAMIC_VALUE_TYPE}),\n}}\n"
         )

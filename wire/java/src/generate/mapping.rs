@@ -110,6 +110,7 @@ impl<'a> RustTypes<'a> {
             _ => "",
         };
         let name = self.scope.claim_unique_name(format!("{prefix}{name}"));
+
         self.definitions.push(Definition {
             class: class.to_owned(),
             role,

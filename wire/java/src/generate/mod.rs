@@ -92,6 +92,7 @@ impl Generator {
         let (similar, others): (Vec<&str>, Vec<&str>) = interfaces
             .map(|class| class.name.as_str())
             .partition(|name| name.to_lowercase().contains(&simple_name));
+
         let suggestions = if similar.is_empty() { others } else { similar };
         let hint = match &suggestions[..suggestions.len().min(10)] {
             [] => "it has no interface at all".to_owned(),

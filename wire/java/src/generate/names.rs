@@ -22,7 +22,10 @@ fn split_words(name: &str) -> Vec<String> {
             word.push(letter.to_ascii_lowercase());
         }
     }
+
     words.retain(|word| !word.is_empty());
+
+    // An identifier must start with a letter.
     if !words
         .first()
         .is_some_and(|first| first.starts_with(|letter: char| letter.is_ascii_alphabetic()))

@@ -16,6 +16,7 @@ pub fn alternatives_with_doubles(arguments: Vec<Json>) -> impl Iterator<Item = V
     let mut fields = BTreeSet::new();
     replace_decimals(&arguments, &mut |name| fields.insert(name.to_owned()));
 
+    // Each selection is a bit mask of the fields that become doubles.
     let mut selections: Vec<u32> = (1..1 << fields.len().min(FIELDS_MAX)).collect();
     selections.sort_by_key(|selection| selection.count_ones());
 

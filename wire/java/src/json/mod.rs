@@ -57,6 +57,7 @@ fn node_to_json<'v>(node: ValueRef<'v>, conversion: &mut JsonConversion<'v>) -> 
     {
         return single_key_object("$cycle", Json::from(node.class_name().unwrap_or_default()));
     }
+
     match node.kind() {
         Kind::Null => Json::Null,
         Kind::Bool(flag) => Json::from(flag),
@@ -124,6 +125,7 @@ fn object_to_json<'v>(node: ValueRef<'v>, conversion: &mut JsonConversion<'v>) -
     {
         return single_key_object("$decimal", node_to_json(value, conversion));
     }
+
     let class = match only_field {
         // An enum constant with a body has its own class, such as `Color$1`. Use the enum's name
         // instead.
@@ -140,6 +142,7 @@ fn object_to_json<'v>(node: ValueRef<'v>, conversion: &mut JsonConversion<'v>) -
         },
         _ => class,
     };
+
     let mut object = Map::from_iter([("$class".to_owned(), Json::from(class))]);
     for (name, value) in node.fields() {
         // A field that a subclass redeclares appears twice. The order depends on the sender, and
@@ -162,6 +165,7 @@ fn jdk_object_to_json(class: &str, node: ValueRef<'_>) -> Option<Json> {
         }
         _ => None,
     };
+
     match class {
         "java.math.BigInteger" => {
             let magnitude = node.get("mag")?.items().map(|limb| limb.as_i64());
@@ -226,6 +230,8 @@ fn format_big_integer(is_negative: bool, mut magnitude: Vec<u32>) -> Option<Stri
     if magnitude.len() > LIMBS_MAX {
         return None;
     }
+
+    // Repeated division by 10^9 yields groups of nine digits, least significant first.
     let mut digit_groups = Vec::new();
     while magnitude.iter().any(|limb| *limb != 0) {
         let mut remainder = 0_u64;
@@ -236,6 +242,7 @@ fn format_big_integer(is_negative: bool, mut magnitude: Vec<u32>) -> Option<Stri
         }
         digit_groups.push(remainder);
     }
+
     let leading_group = digit_groups.pop().unwrap_or(0);
     let mut text = format!("{}{leading_group}", if is_negative { "-" } else { "" });
     for part in digit_groups.iter().rev() {
@@ -286,6 +293,7 @@ mod tests {
             ),
             (r#"{"$map":[[1,"int"],[null,"null"]]}"#, "java.util.Map"),
         ];
+
         for (text, signature) in cases {
             let json: Json = serde_json::from_str(text).unwrap();
             let (value, guessed_signature) = to_value(&json, None).unwrap();
@@ -309,10 +317,13 @@ mod tests {
         let json = |text: &str| serde_json::from_str::<Json>(text).unwrap();
         let (value, signature) = to_value(&json("1"), Some("long")).unwrap();
         assert_eq!((value, signature.as_str()), (Value::long(1), "long"));
+
         let (value, _) = to_value(&json(r#"{"$long": 1}"#), None).unwrap();
         assert_eq!(value, Value::long(1));
+
         let (value, _) = to_value(&json(r#"["a"]"#), Some("[Ljava.lang.String;")).unwrap();
         assert_eq!(value.class_name(), Some("[string"));
+
         let (value, _) = to_value(&json("[[1]]"), Some("[[J")).unwrap();
         assert_eq!(value.class_name(), Some("[[long"));
         let inner = value.items().next().unwrap();
@@ -374,9 +385,11 @@ mod tests {
             let json = serde_json::from_str(text).unwrap();
             super::to_value(&json, Some(class), &types).map(|(value, _)| value)
         };
+
         let text = r#"{"id": 7, "amount": 9.9, "status": "PAID", "created": 5, "lines": [{"sku": "A", "price": 1}]}"#;
         let expected = r#"{"$class":"com.shop.facade.Types$Order","id":7,"amount":{"$decimal":"9.9"},"status":{"$class":"com.shop.facade.Types$Status","name":"PAID"},"created":{"$date":5},"lines":[{"$class":"com.shop.facade.Types$Line","sku":"A","price":{"$decimal":"1"}}],"ext":{}}"#;
         assert_eq!(from_value(&convert(text).unwrap()).to_string(), expected);
+
         for (text, expected_error) in [
             (
                 r#"{"amount": "much"}"#,

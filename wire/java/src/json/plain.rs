@@ -67,6 +67,7 @@ fn write_marker_value(marker: &str, inner: &Json, out: &mut String) -> Option<()
             write_json(inner, out);
         }
     }
+
     Some(())
 }
 

@@ -90,6 +90,7 @@ pub fn infer_type(json: &Json) -> InferredType {
                     (_, Some(class)) => InferredType::Said(class.to_owned()),
                 };
             }
+
             match marked_class(fields) {
                 Some(Json::String(class)) if is_application_class(class) => {
                     InferredType::Said(class.clone())
@@ -193,6 +194,7 @@ fn convert_number(
         let int = int.and_then(|candidate| i32::try_from(candidate).ok());
         int.map(Value::int).ok_or_else(|| mismatch(expected))
     };
+
     match declared {
         Some("long" | "java.lang.Long") => integer.map(Value::long).ok_or_else(|| mismatch("long")),
         Some("int" | "java.lang.Integer") => int_in_range("int", i32::MIN.into(), i32::MAX.into()),
@@ -263,6 +265,7 @@ fn convert_string(
         return as_string();
     };
     let mismatch = || format!("{text:?} is not a valid {class}");
+
     match class {
         "java.lang.String" | "java.lang.CharSequence" => as_string(),
         "char" | "java.lang.Character" => match text.encode_utf16().count() {
@@ -372,18 +375,21 @@ fn convert_list(
     if let Some((class, items)) = split_typed_list(items) {
         return convert_list(items, declared.or(Some(class)), types);
     }
+
     let class = declared.map(raw_type_name);
     if let Some(class) = class
         && (is_numeric_type(class) || class == "java.lang.String" || types.is_object(class))
     {
         return Err(format!("a list is not a valid {class}"));
     }
+
     // `byte[]` and `char[]` are not encoded as lists, but as bytes and as a string.
     let element = class
         .and_then(element_of)
         .filter(|element| !matches!(*element, "byte" | "char"));
     let array = element.map(array_class);
     let element_type = element.or_else(|| declared.and_then(|declared| type_argument(declared, 0)));
+
     let class = match class {
         Some("java.util.Set") => Some("java.util.HashSet"),
         Some(class) if class.starts_with("java.util.") => {
@@ -395,6 +401,7 @@ fn convert_list(
         }
         _ => array.as_deref(),
     };
+
     let item = |(index, item)| {
         convert_json(item, element_type, types).map_err(|error| format!("element {index}: {error}"))
     };
@@ -428,6 +435,7 @@ fn convert_object(
             .map(raw_type_name)
             .filter(|class| is_application_class(class)),
     };
+
     let Some(class) = class else {
         let type_hint = |index| declared.and_then(|declared| type_argument(declared, index));
         if let Some(declared) = declared
@@ -439,6 +447,7 @@ fn convert_object(
         {
             return Err(format!("an object is not a valid {declared}"));
         }
+
         let names_jdk_class = |key: &str, value: &Json| {
             is_class_key(key)
                 && value.as_str().is_some_and(|name| {
@@ -463,6 +472,7 @@ fn convert_object(
             entries.collect::<Result<Vec<_>, String>>()?,
         ));
     };
+
     if types.enum_constants(class).is_some()
         && let Some(Json::String(name)) = fields.get("name")
     {
@@ -563,6 +573,7 @@ fn convert_marker(
         }
         _ => {}
     }
+
     let marker_class = class_of_marker(key).ok_or("a value with a cycle cannot be sent")?;
     // A declared numeric or string type overrides a numeric marker, such as `$decimal` for a
     // `double`.

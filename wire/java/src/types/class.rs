@@ -146,6 +146,8 @@ fn read_class_list(
 /// Parses a class file. Returns `None` if it is invalid.
 pub(crate) fn parse_class_file(bytes: &[u8]) -> Option<ClassDeclaration> {
     let mut reader = ByteReader(bytes.strip_prefix(b"\xca\xfe\xba\xbe")?);
+
+    // The minor and major version are skipped.
     reader.take(4)?;
     let constants = ConstantPool::read(&mut reader)?;
     let flags = reader.read_u16()?;

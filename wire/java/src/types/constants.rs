@@ -44,6 +44,8 @@ pub(super) struct ConstantPool<'a>(Vec<Constant<'a>>);
 impl<'a> ConstantPool<'a> {
     pub(super) fn read(reader: &mut ByteReader<'a>) -> Option<Self> {
         let count = reader.read_u16()?;
+
+        // The indexes of the pool start at 1.
         let mut constants = vec![Constant::Other];
 
         while constants.len() < usize::from(count) {

@@ -102,6 +102,7 @@ pub(super) fn read_initial_values(
             continue;
         }
 
+        // An assignment loads `this`, computes the value and then stores it in the field.
         let start = statement
             .iter()
             .rposition(|(opcode, _)| *opcode == LOAD_THIS);

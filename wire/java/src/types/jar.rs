@@ -39,6 +39,7 @@ fn visit_jar_entries(
             visit_jar_entries(&content, false, visit)
                 .map_err(|error| JarError::Nested(entry.name.clone(), error.into()))?;
         }
+
         // Skip the copies for other Java versions, which multi-release jars keep in `META-INF/`.
         let is_class = entry.name.ends_with(".class") && !entry.name.starts_with("META-INF/");
         if is_class && !entry.name.ends_with("-info.class") {

@@ -224,12 +224,14 @@ impl Types {
         let Some((field, reason)) = details.split_once(": ") else {
             return false;
         };
+
         let matching_rule = TYPES_BY_ERROR_FRAGMENT
             .iter()
             .find(|(fragment, _)| reason.contains(fragment));
         let Some((_, field_type)) = matching_rule.filter(|_| !field.contains(' ')) else {
             return false;
         };
+
         let mut learnt = self.learnt.lock().unwrap_or_else(PoisonError::into_inner);
         learnt.len() < LEARNED_TYPES_MAX
             && learnt.insert(field.to_owned(), field_type) != Some(*field_type)

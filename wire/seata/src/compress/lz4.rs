@@ -101,6 +101,7 @@ pub(super) fn decompress_blocks(bytes: &[u8]) -> Result<Vec<u8>, CompressionErro
         if !header.starts_with(&MAGIC) {
             return Err(error(Lz4ErrorKind::Magic).into());
         }
+
         let read_u32 = |index: usize| {
             u32::from_le_bytes([
                 header[index],
@@ -126,9 +127,11 @@ pub(super) fn decompress_blocks(bytes: &[u8]) -> Result<Vec<u8>, CompressionErro
             })
             .into());
         }
+
         if length == 0 {
             return Ok(plain);
         }
+
         let start = plain.len();
         let end = start + length as usize;
         if end > BODY_BYTES_MAX {
@@ -137,6 +140,7 @@ pub(super) fn decompress_blocks(bytes: &[u8]) -> Result<Vec<u8>, CompressionErro
         let Some(content) = rest[HEADER_BYTES..].get(..compressed as usize) else {
             return Err(error(Lz4ErrorKind::Short).into());
         };
+
         if method == RAW {
             plain.extend(content);
         } else {
@@ -146,6 +150,7 @@ pub(super) fn decompress_blocks(bytes: &[u8]) -> Result<Vec<u8>, CompressionErro
                 return Err(error(Lz4ErrorKind::Broken).into());
             }
         }
+
         if XxHash32::oneshot(SEED, &plain[start..]) & CHECKSUM_BITS != checksum & CHECKSUM_BITS {
             return Err(error(Lz4ErrorKind::Checksum).into());
         }
@@ -165,6 +170,7 @@ pub(super) fn compress_blocks(bytes: &[u8], out: &mut Vec<u8>) {
         write_block_header(out, method, content.len(), block.len(), checksum);
         out.extend(content);
     }
+
     write_block_header(out, RAW, 0, 0, 0);
 }
 
@@ -196,6 +202,7 @@ mod tests {
         compress_blocks(&plain, &mut valid);
         assert!(valid.len() * 10 < plain.len());
         assert_eq!(decompress_blocks(&valid).unwrap(), plain);
+
         let problem = |corrupt: &dyn Fn(&mut Vec<u8>)| {
             let mut bytes = valid.clone();
             corrupt(&mut bytes);
@@ -204,6 +211,7 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         };
+
         assert_eq!(problem(&|bytes| bytes[0] = 0), (0, Lz4ErrorKind::Magic));
         assert_eq!(
             problem(&|bytes| bytes.truncate(9)),
@@ -218,6 +226,7 @@ mod tests {
             problem(&|bytes| bytes[17] ^= 1),
             (0, Lz4ErrorKind::Checksum)
         );
+
         assert!(matches!(
             problem(&|bytes| bytes[8] = 0x36).1,
             Lz4ErrorKind::Head { token: 0x36, .. }

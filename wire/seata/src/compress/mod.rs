@@ -102,6 +102,7 @@ pub(crate) fn decompress_body(
         Compressor::Lz4 => read_limited(lz4::frame_reader(bytes)),
         Compressor::Lz4Blocks => return lz4::decompress_blocks(bytes).map(Cow::Owned),
     };
+
     let plain = result.map_err(|message| CompressionError::Broken {
         compressor,
         why: message,
@@ -121,11 +122,13 @@ fn read_limited(reader: impl Read) -> Result<Vec<u8>, String> {
         .by_ref()
         .take(INCREMENTAL_GROWTH_BYTES_MAX as u64)
         .read_to_end(&mut plain);
+
     if matches!(result, Ok(INCREMENTAL_GROWTH_BYTES_MAX)) {
         // Doubling the buffer would end at twice the limit. Unused pages take no memory.
         plain.reserve_exact(BODY_BYTES_MAX + 2 - INCREMENTAL_GROWTH_BYTES_MAX);
         result = reader.read_to_end(&mut plain);
     }
+
     match result {
         Ok(_) => Ok(plain),
         Err(error) => Err(error.to_string()),

@@ -59,6 +59,7 @@ impl MessageFields {
             "version" => self.version = read_text(d)?,
             "transactionName" => self.name = read_text(d)?,
             "msg" => self.text = read_text(d)?,
+
             "branchId" => self.branch_id = d.long()?,
             "timeout" => self.timeout_ms = d.int()?,
             "saveDays" => {
@@ -69,6 +70,7 @@ impl MessageFields {
             }
             "identified" => self.identified = d.bool()?,
             "lockable" => self.lockable = d.bool()?,
+
             "branchType" => self.branch_type = read_enum_constant(d, "branchType")?,
             "branchStatus" | "status" => {
                 self.branch_status = read_enum_constant(d, "branchStatus")?
@@ -81,6 +83,7 @@ impl MessageFields {
                 let code: Option<ResultCode> = read_enum_constant(d, "resultCode")?;
                 self.success = code.map(|code| code == ResultCode::Success);
             }
+
             "msgs" | "resultMessages" => self.messages = read_messages(d, nesting)?,
             "msgIds" => self.ids = read_ids(d)?,
             // Skip other fields, such as Java's channel and handler, which are null.
@@ -201,6 +204,7 @@ fn read_enum_constant<T: FromStr>(
     let Some(head) = d.object_begin()? else {
         return Ok(None);
     };
+
     let mut constant = String::new();
     for index in 0..d.field_count(head) {
         if d.field_bytes(head, index) == b"name" {
@@ -210,6 +214,7 @@ fn read_enum_constant<T: FromStr>(
         }
     }
     d.object_end(head)?;
+
     match constant.parse() {
         Ok(value) => Ok(Some(value)),
         Err(_) => Err(HessianError::Constant {

@@ -37,6 +37,7 @@ pub(super) fn read_messages(
             class: "nested merged message".into(),
         });
     }
+
     let mut messages = Vec::new();
     if let Some(mut head) = d.list_begin()? {
         while d.list_more(&mut head)? {
@@ -62,6 +63,7 @@ fn read_message(
     let Some(head) = d.object_begin()? else {
         return Err(class_error(""));
     };
+
     let full_name = d.class_name(head).into_owned();
     let (names, rest) =
         JavaPackage::split_package(&full_name).ok_or_else(|| class_error(&full_name))?;
@@ -69,6 +71,7 @@ fn read_message(
         .strip_prefix(TRANSACTION_PACKAGE)
         .or(rest.strip_prefix(PROTOCOL_PACKAGE));
     let simple_name = simple_name.ok_or_else(|| class_error(&full_name))?;
+
     let mut fields = MessageFields {
         class: simple_name.to_owned(),
         ..MessageFields::default()
@@ -78,6 +81,7 @@ fn read_message(
         fields.read_field(d, &field, nesting)?;
     }
     d.object_end(head)?;
+
     let message =
         message_from_fields(simple_name, fields)?.ok_or_else(|| class_error(&full_name))?;
     let is_merged = matches!(
@@ -105,6 +109,7 @@ fn message_from_fields(
             xid: fields.xid,
             extra_data: fields.extra_data,
         },
+
         "BranchCommitRequest" => Message::BranchCommit(fields.into_branch_end()?),
         "BranchCommitResponse" => Message::BranchCommitResult(fields.into_branch_ended()?),
         "BranchRollbackRequest" => Message::BranchRollback(fields.into_branch_end()?),
@@ -117,6 +122,7 @@ fn message_from_fields(
         "GlobalRollbackResponse" => {
             Message::GlobalRollbackResult(fields.take_outcome()?, fields.global_status())
         }
+
         "BranchRegisterRequest" => Message::BranchRegister(fields.into_branch_register()?),
         "BranchRegisterResponse" => Message::BranchRegisterResult {
             outcome: fields.take_outcome()?,
@@ -131,6 +137,7 @@ fn message_from_fields(
             application_data: fields.application_data,
         }),
         "BranchReportResponse" => Message::BranchReportResult(fields.take_outcome()?),
+
         "GlobalStatusRequest" => Message::GlobalStatus(fields.into_xid()),
         "GlobalStatusResponse" => {
             Message::GlobalStatusResult(fields.take_outcome()?, fields.global_status())
@@ -142,11 +149,13 @@ fn message_from_fields(
         "GlobalReportResponse" => {
             Message::GlobalReportResult(fields.take_outcome()?, fields.global_status())
         }
+
         "GlobalLockQueryRequest" => Message::GlobalLockQuery(fields.into_branch_register()?),
         "GlobalLockQueryResponse" => Message::GlobalLockQueryResult {
             outcome: fields.take_outcome()?,
             lockable: fields.lockable,
         },
+
         "MergedWarpMessage" => Message::Merge {
             messages: fields.messages,
             ids: fields.ids,
@@ -156,6 +165,7 @@ fn message_from_fields(
             messages: fields.messages,
             ids: fields.ids,
         },
+
         "RegisterTMRequest" => Message::RegisterTm(fields.into_identify().0),
         "RegisterTMResponse" => Message::RegisterTmResult(fields.into_identified()),
         "RegisterRMRequest" => {
@@ -166,6 +176,7 @@ fn message_from_fields(
             }
         }
         "RegisterRMResponse" => Message::RegisterRmResult(fields.into_identified()),
+
         "UndoLogDeleteRequest" => Message::UndoLogDelete {
             branch_type: fields.branch_type()?,
             resource_id: fields.resource_id,

@@ -201,6 +201,7 @@ fn class_and_fields(message: &Message) -> (&'static str, &'static str, NamedFiel
             fields.push(("extraData", FieldValue::Text(extra_data)));
             ("GlobalBeginResponse", fields)
         }
+
         Message::BranchCommit(end) => ("BranchCommitRequest", branch_end_fields(end)),
         Message::BranchCommitResult(ended) => ("BranchCommitResponse", branch_ended_fields(ended)),
         Message::BranchRollback(end) => ("BranchRollbackRequest", branch_end_fields(end)),
@@ -217,6 +218,7 @@ fn class_and_fields(message: &Message) -> (&'static str, &'static str, NamedFiel
             "GlobalRollbackResponse",
             outcome_and_status_fields(result, *status),
         ),
+
         Message::BranchRegister(body) => ("BranchRegisterRequest", branch_register_fields(body)),
         Message::BranchRegisterResult {
             outcome: result,
@@ -238,6 +240,7 @@ fn class_and_fields(message: &Message) -> (&'static str, &'static str, NamedFiel
             ],
         ),
         Message::BranchReportResult(result) => ("BranchReportResponse", outcome_fields(result)),
+
         Message::GlobalStatus(body) => ("GlobalStatusRequest", xid_fields(body)),
         Message::GlobalStatusResult(result, status) => (
             "GlobalStatusResponse",
@@ -255,6 +258,7 @@ fn class_and_fields(message: &Message) -> (&'static str, &'static str, NamedFiel
             "GlobalReportResponse",
             outcome_and_status_fields(result, *status),
         ),
+
         Message::GlobalLockQuery(body) => ("GlobalLockQueryRequest", branch_register_fields(body)),
         Message::GlobalLockQueryResult {
             outcome: result,
@@ -264,6 +268,7 @@ fn class_and_fields(message: &Message) -> (&'static str, &'static str, NamedFiel
             fields.push(("lockable", FieldValue::Bool(*lockable)));
             ("GlobalLockQueryResponse", fields)
         }
+
         Message::UndoLogDelete {
             branch_type: kind,
             resource_id,
@@ -276,11 +281,13 @@ fn class_and_fields(message: &Message) -> (&'static str, &'static str, NamedFiel
                 branch_type_field(*kind),
             ],
         ),
+
         other => {
             let (class, fields) = connection_class_and_fields(other);
             return (PROTOCOL_PACKAGE, class, fields);
         }
     };
+
     (TRANSACTION_PACKAGE, class, fields)
 }
 

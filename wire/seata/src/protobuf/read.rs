@@ -19,6 +19,7 @@ pub(crate) fn decode_body(body: &[u8]) -> ReadResult<(Message, JavaPackage)> {
             left: body.len(),
         });
     };
+
     let declared_length = u32::from_be_bytes(*length);
     let length = usize::try_from(declared_length).unwrap_or(usize::MAX);
     let Some((name, content)) = rest.split_at_checked(length) else {
@@ -27,6 +28,7 @@ pub(crate) fn decode_body(body: &[u8]) -> ReadResult<(Message, JavaPackage)> {
             left: rest.len(),
         });
     };
+
     decode_named_message(&String::from_utf8_lossy(name), content, true)
 }
 
@@ -68,6 +70,7 @@ fn decode_message(name: &str, content: &[u8], may_be_merged: bool) -> ReadResult
                 extra_data: proto.extra_data,
             }
         }
+
         "BranchCommitRequest" => {
             Message::BranchCommit(branch_end_from_proto(decode_superclass(name, content)?)?)
         }
@@ -80,6 +83,7 @@ fn decode_message(name: &str, content: &[u8], may_be_merged: bool) -> ReadResult
         "BranchRollbackResponse" => Message::BranchRollbackResult(branch_ended_from_proto(
             decode_superclass(name, content)?,
         )?),
+
         "GlobalCommitRequest" => {
             Message::GlobalCommit(xid_from_proto(decode_superclass(name, content)?))
         }
@@ -101,6 +105,7 @@ fn decode_message(name: &str, content: &[u8], may_be_merged: bool) -> ReadResult
             let (outcome, status) = global_ended_from_proto(decode_superclass(name, content)?)?;
             Message::GlobalStatusResult(outcome, status)
         }
+
         "GlobalReportRequest" => {
             let proto: shapes::GlobalReport = decode_proto(name, content)?;
             Message::GlobalReport {
@@ -115,6 +120,7 @@ fn decode_message(name: &str, content: &[u8], may_be_merged: bool) -> ReadResult
             let (outcome, status) = global_ended_from_proto(decode_superclass(name, content)?)?;
             Message::GlobalReportResult(outcome, status)
         }
+
         "BranchRegisterRequest" => {
             Message::BranchRegister(branch_register_from_proto(decode_proto(name, content)?)?)
         }
@@ -131,6 +137,7 @@ fn decode_message(name: &str, content: &[u8], may_be_merged: bool) -> ReadResult
         "BranchReportResponse" => Message::BranchReportResult(outcome_from_proto(Some(
             decode_superclass(name, content)?,
         ))?),
+
         "GlobalLockQueryRequest" => Message::GlobalLockQuery(branch_register_from_proto(
             decode_superclass(name, content)?,
         )?),
@@ -141,6 +148,7 @@ fn decode_message(name: &str, content: &[u8], may_be_merged: bool) -> ReadResult
                 lockable: proto.lockable,
             }
         }
+
         "UndoLogDeleteRequest" => {
             let proto: shapes::UndoLogDelete = decode_proto(name, content)?;
             Message::UndoLogDelete {
@@ -152,6 +160,7 @@ fn decode_message(name: &str, content: &[u8], may_be_merged: bool) -> ReadResult
                 })?,
             }
         }
+
         "RegisterTMRequest" => {
             Message::RegisterTm(identify_from_proto(decode_superclass(name, content)?))
         }
@@ -168,6 +177,7 @@ fn decode_message(name: &str, content: &[u8], may_be_merged: bool) -> ReadResult
         "RegisterRMResponse" => {
             Message::RegisterRmResult(identified_from_proto(decode_superclass(name, content)?))
         }
+
         "MergedWarpMessage" if may_be_merged => {
             let proto = decode_merged(name, content)?;
             Message::Merge {
@@ -207,6 +217,7 @@ fn decode_merged(name: &str, content: &[u8]) -> ReadResult<Merged> {
             _ => {}
         }
     }
+
     if messages.max(ids) > MERGED_MAX {
         return Err(ProtobufError::TooMany(messages.max(ids)));
     }

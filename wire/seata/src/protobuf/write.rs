@@ -31,6 +31,7 @@ fn encode_message(names: JavaPackage, message: &Message) -> (&'static str, Vec<u
         kind: type_code(message).into(),
     };
     let request = Request { base: Some(base) };
+
     match message {
         Message::GlobalBegin { timeout_ms, name } => encode_named(
             "GlobalBeginRequest",
@@ -52,6 +53,7 @@ fn encode_message(names: JavaPackage, message: &Message) -> (&'static str, Vec<u
                 extra_data: extra_data.clone(),
             },
         ),
+
         Message::BranchCommit(end) => encode_branch_end("BranchCommitRequest", request, end),
         Message::BranchRollback(end) => encode_branch_end("BranchRollbackRequest", request, end),
         Message::BranchCommitResult(ended) => {
@@ -60,6 +62,7 @@ fn encode_message(names: JavaPackage, message: &Message) -> (&'static str, Vec<u
         Message::BranchRollbackResult(ended) => {
             encode_branch_ended("BranchRollbackResponse", base, ended)
         }
+
         Message::GlobalCommit(xid) => {
             encode_superclass("GlobalCommitRequest", global_end_proto(request, xid))
         }
@@ -76,6 +79,7 @@ fn encode_message(names: JavaPackage, message: &Message) -> (&'static str, Vec<u
                 status: status.map_or(-1, |status| status.byte().into()),
             },
         ),
+
         Message::GlobalCommitResult(outcome, status) => {
             encode_global_ended("GlobalCommitResponse", base, outcome, *status)
         }
@@ -88,6 +92,7 @@ fn encode_message(names: JavaPackage, message: &Message) -> (&'static str, Vec<u
         Message::GlobalReportResult(outcome, status) => {
             encode_global_ended("GlobalReportResponse", base, outcome, *status)
         }
+
         Message::BranchRegister(body) => encode_named(
             "BranchRegisterRequest",
             &branch_register_proto(request, body),
@@ -115,6 +120,7 @@ fn encode_message(names: JavaPackage, message: &Message) -> (&'static str, Vec<u
                 branch_type: body.branch_type.byte().into(),
             },
         ),
+
         Message::BranchReportResult(outcome) => encode_named(
             "BranchReportResponse",
             &SuperclassOnly {
@@ -128,6 +134,7 @@ fn encode_message(names: JavaPackage, message: &Message) -> (&'static str, Vec<u
                 lockable: *lockable,
             },
         ),
+
         Message::UndoLogDelete {
             branch_type,
             resource_id,
@@ -141,6 +148,7 @@ fn encode_message(names: JavaPackage, message: &Message) -> (&'static str, Vec<u
                 branch_type: branch_type.byte().into(),
             },
         ),
+
         Message::RegisterTm(body) => {
             encode_superclass("RegisterTMRequest", identify_proto(base, body))
         }
@@ -160,6 +168,7 @@ fn encode_message(names: JavaPackage, message: &Message) -> (&'static str, Vec<u
         Message::RegisterRmResult(body) => {
             encode_superclass("RegisterRMResponse", identified_proto(base, body))
         }
+
         Message::Merge { messages, ids } => encode_named(
             "MergedWarpMessage",
             &merged_proto(names, base, messages, ids),

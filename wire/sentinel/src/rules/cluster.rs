@@ -41,6 +41,7 @@ impl ClusterConfig {
         let config = config.ok_or_else(|| rule.missing(FLOW_ID))?;
         let flow_id = config.long(FLOW_ID)?.filter(|id| *id > 0);
         let flow_id = flow_id.ok_or_else(|| rule.error(FLOW_ID, "must be a positive integer"))?;
+
         let bounded_field = |field, default, max| match config.positive_integer(field, default)? {
             number if number <= max => Ok(number),
             _ => Err(rule.error(field, format!("must be between 1 and {max}"))),
@@ -50,6 +51,7 @@ impl ClusterConfig {
         if !window_ms.is_multiple_of(samples) {
             return Err(rule.error(SAMPLES, "must divide windowIntervalMs evenly"));
         }
+
         Ok(Self {
             flow_id,
             is_per_client: config.long(THRESHOLD_TYPE) != Ok(Some(1)),
@@ -107,6 +109,7 @@ impl ParamItem {
             Json::String(text) => text.clone(),
             other => other.to_string(),
         };
+
         let class = item["classType"].as_str().unwrap_or("");
         let count = super::fields::as_number(&item["count"]).filter(|count| *count >= 0.0)?;
         crate::encode_argument(&object, class)?;

@@ -41,11 +41,13 @@ impl RuleLists {
                 is_plain: true,
             });
         }
+
         let kinds = json.as_object().ok_or_else(|| {
             RuleError::whole(
                 "rules must be a JSON object, such as {\"flow\": [..], \"degrade\": [..]}, or a list",
             )
         })?;
+
         let mut lists = BTreeMap::new();
         for (name, list) in kinds {
             let kind: RuleKind = name.parse()?;
@@ -57,6 +59,7 @@ impl RuleLists {
                 return Err(RuleError::whole(reason));
             }
         }
+
         Ok(Self {
             lists,
             is_plain: false,
@@ -96,6 +99,7 @@ pub fn cluster_request(text: &str) -> Result<Json, RuleError> {
     let Some(list) = plain_list(&json) else {
         return Ok(json);
     };
+
     let rules = RuleLists::read(&json, list.is_empty().then_some(RuleKind::Flow))?;
     match rules.lists.keys().next() {
         None | Some(RuleKind::Flow | RuleKind::Param) => Ok(rules.into_json()),
@@ -122,6 +126,7 @@ fn infer_kind(list: &[Json]) -> Result<RuleKind, RuleError> {
             "an empty list has no kind: rules must be a JSON object, such as {\"flow\": []}",
         ));
     }
+
     let mut kinds = list.iter().filter_map(RuleKind::infer_from_fields);
     let first = kinds.next().unwrap_or(RuleKind::Flow);
     match kinds.find(|kind| *kind != first) {
@@ -140,12 +145,14 @@ pub fn without_dashboard_fields(rule: &Json) -> Json {
     if !DASHBOARD_FIELDS.iter().any(is_exported) && !rule["rule"].is_object() {
         return rule.clone();
     }
+
     // Parameter and authority rules are nested.
     let fields = rule["rule"].as_object().or(rule.as_object());
     let mut fields = fields.cloned().unwrap_or_default();
     fields.retain(|name, value| {
         !value.is_null() && name != "id" && !DASHBOARD_FIELDS.contains(&name.as_str())
     });
+
     let interval_s = || {
         let unit = usize::try_from(as_long(fields.get("intervalUnit")?)?).ok()?;
         as_long(fields.get("interval")?)?.checked_mul(*INTERVAL_UNITS_S.get(unit)?)

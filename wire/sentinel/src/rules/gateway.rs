@@ -19,6 +19,7 @@ pub(super) fn validate_gateway_rule(rule: &Fields<'_>) -> Result<(), RuleError> 
     rule.integer("burst", 0, 0)?;
     rule.integer("maxQueueingTimeoutMs", 500, 0)?;
     rule.flag("shadow", false)?;
+
     if let Some(item) = rule.object("paramItem")? {
         if item.enum_constant("paramItem.parseStrategy", 0, 4)? >= NAMED_STRATEGY_MIN {
             item.required_text("paramItem.fieldName")?;

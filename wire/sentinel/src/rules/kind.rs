@@ -82,6 +82,7 @@ impl RuleKind {
                  maxQueueingTimeoutMs paramItem shadow"
             }
         };
+
         let is_common = matches!(field, "id" | "resource" | "limitApp" | "regex" | "shadow");
         is_common && !self.is_for_gateways()
             || kind_fields
@@ -93,6 +94,7 @@ impl RuleKind {
     pub(super) fn infer_from_fields(rule: &Json) -> Option<Self> {
         let rule = rule.as_object()?;
         let has_value = |field: &str| rule.get(field).is_some_and(|value| !value.is_null());
+
         let distinctive = [
             (Self::ApiGroup, "apiName"),
             (Self::Param, "paramIdx"),
@@ -107,11 +109,13 @@ impl RuleKind {
             ),
             (Self::Flow, "warmUpPeriodSec refResource"),
         ];
+
         let mut distinctive = distinctive.into_iter();
         if let Some((kind, _)) = distinctive.find(|(_, fields)| fields.split(' ').any(has_value)) {
             // A system rule has no resource, so this is another kind with a wrong field.
             return (kind != Self::System || !has_value("resource")).then_some(kind);
         }
+
         // A flow rule with a misspelt `count` must not become an allow list.
         let is_authority = has_value("limitApp")
             && rule["limitApp"] != "default"

@@ -44,6 +44,7 @@ pub fn unknown_fields(kind: RuleKind, rules: &[Json]) -> Vec<RuleError> {
                 unknown.extend(inner.map(|inner| format!("{:?}", format!("{name}.{inner}"))));
             }
         }
+
         let reason = match &unknown[..] {
             [] => return None,
             [field] => format!("the unknown field {field} has no effect"),
@@ -84,6 +85,7 @@ pub fn find_rule_errors(kind: RuleKind, rules: &[Json]) -> Vec<RuleError> {
         if kind.has_field("clusterMode") && is_cluster(json) {
             ClusterConfig::validate(&rule)?;
         }
+
         match kind {
             RuleKind::Param => ParamItem::read_all(&rule).try_for_each(|item| item.map(drop)),
             RuleKind::Gateway => gateway::validate_gateway_rule(&rule),
@@ -91,6 +93,7 @@ pub fn find_rule_errors(kind: RuleKind, rules: &[Json]) -> Vec<RuleError> {
             _ => Ok(()),
         }
     };
+
     let rules = rules.iter().enumerate();
     rules
         .filter_map(|(index, rule)| check(index, rule).err())

@@ -45,12 +45,14 @@ fn to_strict_json(text: &str) -> Vec<u8> {
             position += length;
             continue;
         }
+
         if let (b']' | b'}', Some(pending_comma)) = (byte, pending_comma) {
             bytes[pending_comma] = b' ';
         }
         if !byte.is_ascii_whitespace() {
             pending_comma = (byte == b',').then_some(position);
         }
+
         position += 1;
         if byte == b'"' {
             while let Some(&byte) = bytes.get(position) {
@@ -61,5 +63,6 @@ fn to_strict_json(text: &str) -> Vec<u8> {
             }
         }
     }
+
     bytes
 }

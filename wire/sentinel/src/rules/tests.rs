@@ -93,6 +93,7 @@ fn the_export_of_the_dashboard_is_converted() {
         for (name, value) in fields.as_object().unwrap() {
             entity[name] = value.clone();
         }
+
         let response = json!({"success": true, "code": 0, "msg": "success", "data": [entity]});
         let expected = json!({ kind.name(): [expected] });
         assert_eq!(read_rule_file(&response.to_string()), Ok(expected.clone()));
@@ -112,6 +113,7 @@ fn unknown_fields_and_duplicate_flow_ids_are_named() {
         json!({"resource": "b", "count": 1, "clusterConfig": {"flowId": 7}}),
         json!({"x": 1, "clusterMode": "true", "clusterConfig": {"flowId": "7", "flowID": 8}}),
     ];
+
     assert_eq!(
         error_messages(unknown_fields(Flow, &rules)),
         [
@@ -130,6 +132,7 @@ fn validation_errors_name_the_invalid_field() {
     let cluster = |config| json!({"count": 1, "clusterMode": true, "clusterConfig": config});
     let route = |item| json!({"resource": "r", "count": 1, "paramItem": item});
     let item = json!({"object": "x", "classType": "int", "count": 1});
+
     for (kind, rule, field) in [
         (Flow, json!({"resource": "r", "threshold": 1}), "count"),
         (Flow, cluster(json!({})), "clusterConfig.flowId"),
@@ -174,6 +177,7 @@ fn validation_errors_name_the_invalid_field() {
         let fields = Vec::from_iter(errors.iter().map(|error| error.field));
         assert_eq!(fields, [field], "{rule}");
     }
+
     assert_eq!(
         find_rule_errors(Gateway, &[route(json!({"parseStrategy": 0}))]),
         []
@@ -221,6 +225,7 @@ fn any_json() -> impl Strategy<Value = Json> {
         prop_oneof![0..5_i64, any::<i64>()].prop_map(Json::from),
         text.prop_map(Json::from),
     ];
+
     leaf.prop_recursive(4, 40, 5, move |inner| {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..4).prop_map(Json::from),

@@ -45,6 +45,7 @@ pub(super) async fn plan_access_keys(
         path: arguments.users_file.clone(),
         ..AccessKeyPlan::default()
     };
+
     let mut accounts = Vec::new();
     for path in &arguments.acl_files {
         let file = version_1::parse_acl_file(&read_text(path)?);
@@ -55,6 +56,7 @@ pub(super) async fn plan_access_keys(
         }
         accounts.extend(file.accounts);
     }
+
     for broker in brokers {
         if source.is_enabled(broker, "aclEnable") && arguments.acl_files.is_empty() {
             let reason = "the broker uses ACL 1.0; pass its plain_acl.yml with --acl-file";
@@ -71,9 +73,11 @@ pub(super) async fn plan_access_keys(
             accounts.extend(version_2::read_accounts(broker, is_authorized).await?);
         }
     }
+
     if let Some(path) = &plan.path {
         plan.lines = read_users(path).map_err(|error| Error::File(path.clone(), error))?;
     }
+
     let names = ExistingNames {
         topics: source.topics.keys().map(String::as_str).collect(),
         groups: source.groups.keys().map(String::as_str).collect(),
@@ -104,6 +108,7 @@ impl AccessKeyPlan {
                 }
             }
         }
+
         for (name, definition) in wanted {
             let (state, definition) = match (definition, self.lines.get(&name)) {
                 (Err(state), _) => (state, None),
@@ -169,6 +174,7 @@ fn write_users(path: &Path, lines: &BTreeMap<String, String>) -> io::Result<()> 
         .create_new(true)
         .mode(0o600)
         .open(&temporary)?;
+
     for (name, definition) in lines {
         writeln!(file, "{name} {definition}")?;
     }

@@ -75,6 +75,7 @@ impl Account {
             let reason = "the name or the secret is empty or contains white space";
             return Err(State::Failed(reason.to_owned()));
         }
+
         let permissions = Vec::from_iter(self.permissions(names)).join(" ");
         if permissions.is_empty() {
             let omission = "the account, which may neither send nor consume";
@@ -87,6 +88,7 @@ impl Account {
         if self.is_admin {
             return ["admin".to_owned()].into();
         }
+
         let mut permissions = BTreeSet::new();
         for (index, rule) in self.rules.iter().enumerate() {
             let (keyword, pattern) = (rule.right.keyword(), &*rule.pattern);
@@ -99,6 +101,7 @@ impl Account {
             {
                 continue;
             }
+
             let is_denied = {
                 let denied = denied.clone();
                 move |name: &str| denied.clone().any(|denial| pattern_covers(denial, name))
@@ -107,6 +110,7 @@ impl Account {
                 permissions.insert(format!("{keyword}:{pattern}"));
                 continue;
             }
+
             let existing = match rule.right {
                 Right::Group => &names.groups,
                 _ => &names.topics,
@@ -120,6 +124,7 @@ impl Account {
                 "{keyword}:{pattern} for names that do not exist yet, because it has exceptions"
             ));
         }
+
         permissions
     }
 }

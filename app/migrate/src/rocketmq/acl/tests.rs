@@ -30,12 +30,14 @@ accounts:
 fn a_plain_acl_file_becomes_lines_of_the_users_file() {
     let file = version_1::parse_acl_file(FILE).unwrap();
     assert!(file.has_global_addresses);
+
     let mut plan = AccessKeyPlan {
         path: Some(PathBuf::new()),
         lines: [("root".to_owned(), "other admin".to_owned())].into(),
         ..AccessKeyPlan::default()
     };
     plan.compare(file.accounts, &existing_names(), false);
+
     assert_eq!(
         Vec::from_iter(plan.lines.values()),
         [
@@ -44,6 +46,7 @@ fn a_plain_acl_file_becomes_lines_of_the_users_file() {
              send:orders send:orders-eu"
         ]
     );
+
     let remaining = Vec::from_iter(
         plan.remaining
             .iter()
@@ -82,6 +85,7 @@ fn policies_keep_their_precedence() {
     let entry = |resource: &str, action: &str, decision: &str| json!({"resource": resource, "actions": [action], "decision": decision});
     let mut office = entry("Group:audit", "Sub", "Allow");
     office["sourceIps"] = json!(["10.0.0.0/8"]);
+
     let acls = json!([
         {"subject": "User:other", "policies": [{"entries": [entry("*", "All", "Allow")]}]},
         {"subject": "User:a", "policies": [
@@ -96,6 +100,7 @@ fn policies_keep_their_precedence() {
             ]},
         ]},
     ]);
+
     let mut account = version_2::fuzz_account(acls.to_string().as_bytes()).unwrap();
     assert_eq!(
         account.users_file_definition(&existing_names()).unwrap(),

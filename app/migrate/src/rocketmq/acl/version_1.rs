@@ -59,6 +59,7 @@ fn parse_account(node: &Node) -> Result<Account, AclFileError> {
     let is_admin = node
         .get("admin")
         .is_some_and(|value| value.value == Value::Bool(true));
+
     let mut account = Account {
         name: required("accessKey")?.to_owned(),
         secret: required("secretKey")?.to_owned(),
@@ -69,6 +70,7 @@ fn parse_account(node: &Node) -> Result<Account, AclFileError> {
         let omission = "whiteRemoteAddress; those clients need the correct secret";
         account.omissions.push(omission.to_owned());
     }
+
     let topic_rights = [(Right::Send, "PUB"), (Right::Consume, "SUB")];
     for (key, default, rights) in [
         ("topicPerms", "defaultTopicPerm", &topic_rights[..]),
@@ -84,6 +86,7 @@ fn parse_account(node: &Node) -> Result<Account, AclFileError> {
                 entries.push((name.trim(), permission));
             }
         }
+
         // A later entry replaces an earlier one, and every entry replaces the default.
         for (name, permission) in entries.into_iter().rev() {
             let permission = permission.trim();
@@ -96,10 +99,12 @@ fn parse_account(node: &Node) -> Result<Account, AclFileError> {
                 }));
         }
     }
+
     if account.is_admin && !list_field(node, "topicPerms")?.is_empty() {
         let omission = "topicPerms, because an admin key may use every topic";
         account.omissions.push(omission.to_owned());
     }
+
     if account.rules.iter().any(|rule| rule.allows) {
         let traces = Rule {
             right: Right::Send,
@@ -108,5 +113,6 @@ fn parse_account(node: &Node) -> Result<Account, AclFileError> {
         };
         account.rules.insert(0, traces);
     }
+
     Ok(account)
 }

@@ -57,11 +57,13 @@ pub(super) async fn read_accounts(
     } else {
         vec![]
     };
+
     let mut accounts = Vec::new();
     for listed in users {
         // Some versions omit the passwords from the list.
         let fields = [("username", &listed.username as _)];
         let user = broker.get(AUTH_GET_USER, &fields).await?;
+
         let mut account = build_account(user, &acls);
         account.name = listed.username;
         if !is_authorized {
@@ -74,6 +76,7 @@ pub(super) async fn read_accounts(
         }
         accounts.push(account);
     }
+
     Ok(accounts)
 }
 
@@ -85,6 +88,7 @@ pub(super) fn build_account(user: User, acls: &[Acl]) -> Account {
         secret: user.password,
         ..Account::default()
     };
+
     let subject = format!("User:{}", account.name);
     let policies = acls.iter().filter(|acl| acl.subject == subject);
     let mut entries = Vec::new();
@@ -92,6 +96,7 @@ pub(super) fn build_account(user: User, acls: &[Acl]) -> Account {
         let is_default = policy.policy_type.eq_ignore_ascii_case("Default");
         entries.extend(policy.entries.iter().map(|entry| (is_default, entry)));
     }
+
     // Custom policies come before default ones, names before prefixes, and long prefixes before
     // short ones. Of two entries for the same resource, the denial is taken to win.
     entries.sort_by_key(|&(is_default, entry)| {
@@ -99,6 +104,7 @@ pub(super) fn build_account(user: User, acls: &[Acl]) -> Account {
         let precision = (resource.ends_with('*'), Reverse(resource.len()));
         (is_default, precision, entry.allows())
     });
+
     for (_, entry) in entries {
         entry.add_rules_to(&mut account);
     }
@@ -127,6 +133,7 @@ impl Entry {
                 format!("the source IPs of the denial of {resource}; it applies everywhere");
             account.omissions.push(omission);
         }
+
         let (kind, pattern) = resource.split_once(':').unwrap_or(("", resource));
         for (right, resource_kind, action) in [
             (Right::Send, "Topic", "Pub"),
@@ -143,6 +150,7 @@ impl Entry {
                 });
             }
         }
+
         let admin_actions = ["Create", "Update", "Delete", "Get", "List"];
         if self.allows()
             && !account.is_admin

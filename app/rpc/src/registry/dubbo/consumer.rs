@@ -28,6 +28,7 @@ pub(super) async fn maintain_provider_list(
     list: watch::Sender<Arc<[Provider]>>,
 ) {
     let lists = || shared.lists.lock().unwrap_or_else(PoisonError::into_inner);
+
     let publish = async |records: Vec<Record>| {
         // A provider that has registered at both levels appears once.
         let mut providers = BTreeMap::new();
@@ -38,6 +39,7 @@ pub(super) async fn maintain_provider_list(
                     .or_insert(provider);
             }
         }
+
         let providers: Arc<[Provider]> = providers.into_values().collect();
         if providers.iter().any(Provider::prefers_fastjson2) {
             shared.has_seen_fastjson2.send_replace(true);
@@ -49,6 +51,7 @@ pub(super) async fn maintain_provider_list(
             list.sender.send_replace(providers);
         }
     };
+
     let update = async {
         match &subject {
             Subject::Service(name) => {
@@ -73,6 +76,7 @@ pub(super) async fn maintain_provider_list(
             }
         }
     };
+
     let unused = async {
         loop {
             list.closed().await;
@@ -83,6 +87,7 @@ pub(super) async fn maintain_provider_list(
             }
         }
     };
+
     tokio::select! {
         _ = unused => {}
         () = update => {}
@@ -96,6 +101,7 @@ pub(super) async fn resolve_provider(record: Record) -> Option<Provider> {
         .await
         .ok()?
         .next()?;
+
     let default = Provider::new(addr);
     let mut provider = Provider {
         weight: record.get("weight").parse().unwrap_or(default.weight),
@@ -136,6 +142,7 @@ async fn follow_service(
     let mut in_use = Vec::new();
     let mut has_published = false;
     let mut rule_feeds = RuleFeeds::default();
+
     loop {
         let listed = providers
             .as_mut()
@@ -143,11 +150,13 @@ async fn follow_service(
         let names = mapping
             .as_mut()
             .map_or(Some(String::new()), |mapping| mapping.current());
+
         let mut round = DiscoveryRound {
             is_complete: listed.is_some() && names.is_some(),
             records: listed.unwrap_or_default(),
             ..DiscoveryRound::default()
         };
+
         let names = names.unwrap_or_default();
         instances.retain(|followed, _| mapped_applications(&names).any(|name| name == followed));
         for name in mapped_applications(&names) {
@@ -163,6 +172,7 @@ async fn follow_service(
                 None => round.is_complete = false,
             }
         }
+
         round
             .records
             .retain(|record| offers_service(record, service));
@@ -193,6 +203,7 @@ async fn follow_service(
             .chain(mapping.as_mut().map(|feed| feed.changed()))
             .chain(rule_feeds.changes())
             .collect();
+
         let _ = timeout(
             if round.has_failed {
                 RETRY_AFTER
@@ -236,12 +247,14 @@ impl DiscoveryRound {
                 .or_default()
                 .push(instance);
         }
+
         for (revision, instances) in revisions {
             let Some(metadata) = load_metadata(shared, application, revision, &instances).await
             else {
                 self.has_failed = true;
                 continue;
             };
+
             for service in metadata
                 .services
                 .values()
@@ -267,6 +280,7 @@ async fn load_metadata(
     if let Some(cached) = shared.metadata.get(application, revision) {
         return Some(cached);
     }
+
     let first = diwan_random::random() as usize % instances.len();
     for instance in instances
         .iter()
@@ -296,6 +310,7 @@ fn interface_level_record(application: &str, instance: &Record, service: &Servic
             .find(|endpoint| endpoint["protocol"] == *service.protocol)?;
         endpoint["port"].as_u64()?.try_into().ok()
     };
+
     let service_parameters = [
         ("protocol", Some(&service.protocol)),
         ("version", service.version.as_ref()),
@@ -304,6 +319,7 @@ fn interface_level_record(application: &str, instance: &Record, service: &Servic
     let service_parameters = service_parameters
         .into_iter()
         .filter_map(|(key, value)| Some((key.to_owned(), value?.clone())));
+
     // Some parameters, such as the start time, belong to the instance. Its weight is Nacos' own.
     let mut parameters = instance.parameters.clone();
     parameters.retain(|key, _| ![REVISION, "weight"].contains(&&**key));

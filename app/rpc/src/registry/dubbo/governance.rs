@@ -31,6 +31,7 @@ pub(super) fn consumer_parameters(
     let peers = [shared.store.address()]
         .into_iter()
         .chain(providers.map(|provider| provider.to_string()));
+
     let mut own_addresses = peers.filter_map(|peer| local_ip_towards(&peer).ok());
     let host = own_addresses.find(|address| !address.is_loopback());
     let host = host.unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string();
@@ -146,6 +147,7 @@ impl RuleFeeds {
         for (key, feed) in &mut self.0 {
             feed.update(key).await;
         }
+
         Rules(
             keys.iter()
                 .filter_map(|key| self.0.get(key)?.rule.clone())

@@ -125,6 +125,7 @@ pub(super) async fn fetch_metadata(
         return serde_json::from_str(&json)
             .map_err(|error| format!("invalid metadata in the registry: {error}"));
     }
+
     let url: Json = serde_json::from_str(instance.get(SERVICE_URL)).unwrap_or_default();
     let service = Record {
         host: instance.host.clone(),
@@ -141,6 +142,7 @@ pub(super) async fn fetch_metadata(
     let provider: Provider = super::consumer::resolve_provider(service)
         .await
         .ok_or("the protocol of its metadata service is not supported")?;
+
     let options = ConsumerOptions {
         version: VERSION.to_owned(),
         unique_id: application.to_owned(),
@@ -154,6 +156,7 @@ pub(super) async fn fetch_metadata(
     );
     let consumer =
         Consumer::discovered(INTERFACE, &discovery, options).map_err(|error| error.to_string())?;
+
     let method = ClientMethod::new(METHOD, vec!["java.lang.String".into()], metadata_codecs());
     let metadata = consumer
         .call(&method, (revision.to_owned(),))

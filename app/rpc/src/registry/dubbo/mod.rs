@@ -151,6 +151,7 @@ impl DubboRegistry {
                 problem: reason.to_owned(),
             })
         };
+
         if url.is_empty()
             || !url
                 .chars()
@@ -163,6 +164,7 @@ impl DubboRegistry {
         if !is_dubbo_binding(options.binding) {
             return invalid("Dubbo's discovery needs the binding Dubbo2 or Triple");
         }
+
         let workers = Workers::shared().map_err(|error| SetupError::Io {
             addr: url.clone(),
             error,
@@ -176,6 +178,7 @@ impl DubboRegistry {
             metadata: metadata::MetadataCache::default(),
             has_seen_fastjson2: watch::Sender::default(),
         });
+
         Ok(Self {
             shared,
             parameters: Arc::default(),
@@ -204,6 +207,7 @@ impl DubboRegistry {
             .lists
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
+
         let list = lists.entry(subject.clone()).or_insert_with(|| {
             let shared = self.shared.clone();
             let sender = watch::Sender::default();
@@ -217,6 +221,7 @@ impl DubboRegistry {
                 has_list: false,
             }
         });
+
         let mut receiver = list.sender.subscribe();
         if list.has_list {
             receiver.mark_changed();

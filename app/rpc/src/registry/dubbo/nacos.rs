@@ -126,6 +126,7 @@ impl Store for NacosStore {
                 .get(key.clone())
                 .await
                 .map_err(|error| error.to_string())?;
+
             let Some(content) =
                 mapping_with_application(current.as_deref().unwrap_or_default(), application)
             else {

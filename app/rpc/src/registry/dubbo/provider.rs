@@ -62,11 +62,13 @@ impl RegistryState {
             exports.remove(address);
             return;
         }
+
         let (application, protocol, port) = (
             &self.options.application,
             self.options.binding.scheme(),
             address.1,
         );
+
         let revision = format!(
             "{:x}",
             md5::compute(json!([application, export.services]).to_string())
@@ -77,6 +79,7 @@ impl RegistryState {
             services: export.services.clone(),
         };
         let metadata = LOCAL_METADATA.insert(application, &revision, metadata);
+
         let url = json!({"protocol": protocol, "port": port.to_string(), "version": VERSION, "dubbo": "2.0.2", "prefer.serialization": "hessian2"});
         let parameters = [
             (REVISION, revision),
@@ -91,6 +94,7 @@ impl RegistryState {
                 json!([{"port": port, "protocol": protocol}]).to_string(),
             ),
         ];
+
         let instance = Record {
             host: address.0.clone(),
             port,
@@ -130,6 +134,7 @@ impl RegistryState {
                     .unwrap_or_default()),
             ),
         ];
+
         let standard = texts.into_iter().filter(|(_, value)| !value.is_empty());
         let standard = standard.map(|(key, value)| (key.to_owned(), value.to_owned()));
         announcement
@@ -163,6 +168,7 @@ impl RegistryState {
                     backoff
                 }
             };
+
             tokio::time::sleep(wait).await;
         }
     }
@@ -206,6 +212,7 @@ impl Registrar for DubboRegistry {
                 () = maintained.keep_mapping() => {}
             }
         });
+
         Ok(Box::new(ListedService {
             entry,
             _running: running,
@@ -317,11 +324,13 @@ impl ServiceEntry {
                 port: self.address.1,
                 parameters: configured.clone(),
             };
+
             if *has_seen_fastjson2.borrow_and_update() && follows_peers {
                 record
                     .parameters
                     .insert(PREFERENCE.to_owned(), "fastjson2,hessian2".to_owned());
             }
+
             let rules = rule_feeds.current(&self.shared, self.key(), &[]).await;
             rules.apply_overrides(&configured, &mut record);
 

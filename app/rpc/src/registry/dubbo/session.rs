@@ -160,6 +160,7 @@ async fn run_session(ensemble: &ZooKeeper, shared: &SharedSession) {
         ..ConnectRequest::default()
     };
     let (mut session, mut last_error) = (fresh.clone(), String::new());
+
     let first = diwan_random::random() as usize % ensemble.servers.len().max(1);
     for server in ensemble.servers.iter().cycle().skip(first) {
         let connected = timeout(REQUEST_TIMEOUT, SessionLink::open(server, &session, shared)).await;
@@ -175,6 +176,7 @@ async fn run_session(ensemble: &ZooKeeper, shared: &SharedSession) {
             }
             Err(error) => error,
         };
+
         if shared.lock().is_stopping {
             return;
         }
@@ -185,6 +187,7 @@ async fn run_session(ensemble: &ZooKeeper, shared: &SharedSession) {
                 "no connection to ZooKeeper; reconnecting"
             );
         }
+
         sleep(RECONNECT_DELAY).await;
     }
 }
@@ -212,6 +215,7 @@ impl<'s> SessionLink<'s> {
             Ok(Connection::new(stream.peer_addr()?, stream))
         });
         let mut connection = stream.map_err(|error| error.to_string())?;
+
         write_packet(connection.write_buffer(), |out| session.write(out));
         let mut granted = None;
         let granted = loop {
@@ -227,6 +231,7 @@ impl<'s> SessionLink<'s> {
                 break granted;
             }
         };
+
         let link = Self {
             shared,
             connection,
@@ -252,6 +257,7 @@ impl<'s> SessionLink<'s> {
                     .map(|(path, view)| Work::Read(path.clone(), *view)),
             );
         });
+
         // Work that the server has rejected. It is retried after the next ping.
         let mut rejected = Vec::new();
         loop {
@@ -262,6 +268,7 @@ impl<'s> SessionLink<'s> {
             if is_stopping {
                 return self.call(&Request::Close).await.map(drop);
             }
+
             if let Some(work) = work {
                 let result = match &work {
                     Work::Write(path) => self.sync_ephemeral_node(path).await,
@@ -281,11 +288,13 @@ impl<'s> SessionLink<'s> {
                 }
                 continue;
             }
+
             let request = self.shared.lock().requests.pop_front();
             if let Some((request, sender)) = request {
                 let _ = sender.send(self.call(&request).await?);
                 continue;
             }
+
             let (shared, ping_interval) = (self.shared, self.ping_interval);
             let woken = tokio::select! {
                 () = shared.has_work.notified() => Ok(None),
@@ -293,6 +302,7 @@ impl<'s> SessionLink<'s> {
                 () = sleep(ping_interval) => Ok(None),
             };
             woken?;
+
             if shared.lock().agenda.is_empty() {
                 let _ = self.call(&Request::Ping).await?;
                 shared.lock().agenda.extend(rejected.drain(..));
@@ -306,6 +316,7 @@ impl<'s> SessionLink<'s> {
             .flush_and_read()
             .await
             .map_err(|error| error.to_string())?;
+
         let mut outcome = None;
         self.connection.drain_packets(|packet| {
             match (
@@ -339,6 +350,7 @@ impl<'s> SessionLink<'s> {
             }
             Ok(())
         })?;
+
         Ok(outcome)
     }
 
@@ -349,6 +361,7 @@ impl<'s> SessionLink<'s> {
         } else {
             self.last_xid
         };
+
         write_packet(self.connection.write_buffer(), |out| {
             request.write(xid, out)
         });
@@ -374,6 +387,7 @@ impl<'s> SessionLink<'s> {
             .get(path)
             .map(|(_, data)| data.clone());
         let (owned, version) = (path.to_owned(), -1);
+
         let is_owned_by_session = match self
             .call(&Request::Exists(PathRequest {
                 path: owned.clone(),
@@ -384,6 +398,7 @@ impl<'s> SessionLink<'s> {
             Ok(Response::Stat(stat)) => Some(stat.ephemeral_owner == self.session_id),
             _ => None,
         };
+
         let delete = Request::Delete(DeleteRequest {
             path: owned.clone(),
             version,
@@ -409,6 +424,7 @@ impl<'s> SessionLink<'s> {
                 create_request(path, data, CreateRequest::EPHEMERAL)
             }
         };
+
         Ok(self.call(&final_request).await?.map(drop))
     }
 
@@ -427,6 +443,7 @@ impl<'s> SessionLink<'s> {
         } else {
             Request::Children
         };
+
         let mut nodes = Nodes::new();
         match self.call(&request(watching(path))).await? {
             Ok(Response::Data(data, _)) => drop(nodes.insert(String::new(), data.0.into())),
@@ -469,6 +486,7 @@ impl<'s> SessionLink<'s> {
             }
             Err(code) => return Ok(Err(code)),
         }
+
         if let Some(sender) = self.shared.lock().watches.get(&(path.to_owned(), view)) {
             sender.send_if_modified(|current| current.replace(nodes) != *current);
         }

@@ -85,6 +85,7 @@ impl DubboSettings {
                 return Err(invalid(&self.registry, reason.into()));
             }
         };
+
         Ok(registry.with_parameters(self.consumer.clone()))
     }
 

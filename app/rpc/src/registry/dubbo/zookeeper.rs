@@ -82,6 +82,7 @@ fn parse_provider_node(name: &str) -> Option<Record> {
     let (protocol, rest) = url.split_once("://")?;
     let (location, query) = rest.split_once('?')?;
     let (host, port) = location.split('/').next()?.rsplit_once(':')?;
+
     let pairs = query
         .split('&')
         .filter_map(|pair| pair.split_once('='))
@@ -160,6 +161,7 @@ impl Store for ZooKeeperStore {
             service.interface,
             pairs.join("&")
         );
+
         Box::new(self.session.keep_ephemeral_node(
             format!("{}/{}", self.providers_path(service), node_name(&url)),
             Vec::new(),
@@ -178,6 +180,7 @@ impl Store for ZooKeeperStore {
             "registrationTimeUTC": unix_ms(),
             "serviceType": "DYNAMIC",
         });
+
         Box::new(self.session.keep_ephemeral_node(
             format!("{}/{id}", self.instances_path(application)),
             data.to_string().into(),
@@ -211,6 +214,7 @@ impl Store for ZooKeeperStore {
                     create_request(&path, application.into(), 0)
                 }
             };
+
             self.session
                 .request(request)
                 .await?

@@ -111,6 +111,7 @@ impl RegistryStateMachine {
         if wanted == Purpose::Subscribe {
             self.lists.add(&id, service, now.monotonic);
         }
+
         let registration = Registration {
             service: service.to_owned(),
             purpose: wanted,
@@ -132,6 +133,7 @@ impl RegistryStateMachine {
         if std::mem::replace(&mut registration.is_ending, true) {
             return;
         }
+
         registration.version += 1;
         registration.timestamp_ms = now.unix_ms;
         if self.connected {
@@ -180,6 +182,7 @@ impl RegistryStateMachine {
         if !self.connected || ticket.connection != self.connection {
             return;
         }
+
         self.in_flight = self.in_flight.saturating_sub(1);
         let id = &ticket.id;
         let Some(registration) = self.registrations.get_mut(id) else {
@@ -189,6 +192,7 @@ impl RegistryStateMachine {
             // The response is stale: the registration has changed and was scheduled again.
             return;
         }
+
         let service = registration.service.clone();
         let regist_id = id.0.clone();
         let reason = match response {
@@ -224,6 +228,7 @@ impl RegistryStateMachine {
                 .unwrap_or_else(|| "the registry did not accept the registration".to_owned()),
             Err(reason) => reason,
         };
+
         self.events.push(RegistryEvent::NotRegistered {
             service,
             regist_id,
@@ -252,6 +257,7 @@ impl RegistryStateMachine {
             .ok_or_else(|| missing("subscribers"))?;
         let version = push.version.ok_or_else(|| missing("version"))?;
         let zones = push.data.ok_or_else(|| missing("data"))?;
+
         let limit = self.config.instances_max;
         let instances: usize = zones.values().map(Vec::len).sum();
         if instances > limit {
@@ -261,6 +267,7 @@ impl RegistryStateMachine {
                 limit,
             });
         }
+
         // SOFARPC consumers in a zone call only that zone's providers. Diwan falls back to all
         // zones if the local one has no instances.
         // sofastack/sofa-rpc:registry/registry-sofa/.../SofaRegistrySubscribeCallback.java
@@ -274,12 +281,14 @@ impl RegistryStateMachine {
                 .map(|(_, boxes)| boxes.clone())
         });
         let boxes = local.unwrap_or_else(|| zones.into_values().flatten().collect());
+
         let unique: BTreeSet<String> = boxes
             .into_iter()
             .filter_map(|data_box| data_box.data)
             .collect();
         let instances: Instances = unique.into_iter().collect();
         let segment = push.segment.unwrap_or_default();
+
         let mut has_subscriber = false;
         for id in subscribers {
             let id = RegistId(id);
@@ -292,6 +301,7 @@ impl RegistryStateMachine {
                 .lists
                 .on_list(&id, update, now.monotonic, &mut self.events);
         }
+
         if has_subscriber {
             Ok(())
         } else {
@@ -318,6 +328,7 @@ impl RegistryStateMachine {
             let Some(registration) = self.registrations.get_mut(&id) else {
                 continue;
             };
+
             registration.progress = Progress::Sent;
             self.in_flight += 1;
             let request = registration.build_request(&id, &self.config.identity);
@@ -328,6 +339,7 @@ impl RegistryStateMachine {
             };
             requests.push((ticket, request));
         }
+
         requests
     }
 

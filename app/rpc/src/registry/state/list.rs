@@ -142,9 +142,11 @@ impl ServiceList {
                 .segments
                 .insert(segment.to_owned(), (version, instances)),
         };
+
         let unique: BTreeSet<&String> = self.segments.values().flat_map(|(_, list)| list).collect();
         let list: Instances = unique.into_iter().cloned().collect();
         self.hidden_until = None;
+
         let kept = self.accepted.as_deref().map(count_addresses);
         let came = count_addresses(&list);
         let hold_time = rule.hold_duration(kept, came);
@@ -154,6 +156,7 @@ impl ServiceList {
             self.accepted = Some(list);
             return PushOutcome::Taken;
         }
+
         let until = self
             .held
             .as_ref()

@@ -93,6 +93,7 @@ impl ServiceLists {
         let Some((service, list)) = self.lists.get_mut(id) else {
             return false;
         };
+
         let service = service.clone();
         let version = update.version;
         match list.push(&update.segment, version, update.instances, &self.guard, now) {
@@ -105,6 +106,7 @@ impl ServiceLists {
             PushOutcome::Waits => {}
             PushOutcome::Taken => self.store_in_snapshot(id),
         }
+
         self.touch(id);
         true
     }
@@ -121,6 +123,7 @@ impl ServiceLists {
             let Some((service, list)) = self.lists.get_mut(&id) else {
                 continue;
             };
+
             let service = service.clone();
             match list.advance(now) {
                 None => {}
@@ -133,6 +136,7 @@ impl ServiceLists {
                     events.push(RegistryEvent::SnapshotUsed { service, instances });
                 }
             }
+
             self.touch(&id);
         }
     }
@@ -155,6 +159,7 @@ impl ServiceLists {
                 changed.push(DeliverableList { service, instances });
             }
         }
+
         changed
     }
 

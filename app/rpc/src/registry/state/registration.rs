@@ -73,6 +73,7 @@ impl Registration {
             attributes: Some(BTreeMap::new()),
             ..BaseRegister::default()
         };
+
         match &self.purpose {
             Purpose::Publish(data) => {
                 let data = Some(data.clone());

@@ -149,6 +149,7 @@ fn registration_fields_match_the_sofaregistry_client() {
     harness.publish("p");
     harness.subscribe();
     harness.connect();
+
     let sent = harness.requests();
     assert_eq!(sent.len(), 2);
     let (Request::PublisherRegister(publisher), Request::SubscriberRegister(subscriber)) =
@@ -156,6 +157,7 @@ fn registration_fields_match_the_sofaregistry_client() {
     else {
         panic!("{:?}", harness.sent)
     };
+
     assert_eq!(
         publisher.base.data_id.as_deref(),
         Some("com.x.Shop:1.0@DEFAULT")
@@ -173,6 +175,7 @@ fn everything_is_registered_again_on_every_connection() {
     let mut harness = Harness::new();
     harness.publish("p");
     assert_eq!(harness.requests(), [], "not connected");
+
     harness.connect();
     assert_eq!(
         harness.requests(),
@@ -192,6 +195,7 @@ fn everything_is_registered_again_on_every_connection() {
         ("sub".to_owned(), EventType::Register, 1),
     ];
     assert_eq!(harness.requests(), both);
+
     // Responses from a closed connection are ignored.
     let late = std::mem::take(&mut harness.sent);
     harness.state.on_disconnected();
@@ -214,9 +218,11 @@ fn failed_registration_is_retried_after_a_second() {
         |_| Ok(RegisterResponse::default()),
         |version| Ok(success_response(version + 1)),
     ];
+
     let mut harness = Harness::new();
     harness.publish("p");
     harness.connect();
+
     for failure in failures {
         assert_eq!(harness.requests().len(), 1);
         harness.respond_to_all(failure);
@@ -230,6 +236,7 @@ fn failed_registration_is_retried_after_a_second() {
         assert_eq!(harness.state.next_deadline(), Some(second));
         harness.advance_ms(1);
     }
+
     assert_eq!(harness.requests().len(), 1);
 }
 
@@ -238,6 +245,7 @@ fn rejected_registration_is_retried_only_after_a_reconnect() {
     let mut harness = Harness::new();
     harness.publish("p");
     harness.connect();
+
     harness.requests();
     harness.respond_to_all(|version| {
         Ok(RegisterResponse {
@@ -247,12 +255,14 @@ fn rejected_registration_is_retried_only_after_a_reconnect() {
             ..RegisterResponse::default()
         })
     });
+
     let refused = RegistryEvent::Refused {
         service: SERVICE.to_owned(),
         regist_id: "p".to_owned(),
         reason: "too much".to_owned(),
     };
     assert_eq!(harness.events(), [refused]);
+
     harness.advance_ms(100_000);
     assert_eq!(harness.requests(), []);
     harness.state.on_disconnected();
@@ -268,6 +278,7 @@ fn deregistration_ends_on_confirmation_or_disconnect() {
     }
     harness.connect();
     assert_eq!(harness.requests().len(), 3);
+
     // Unregister while the first request is in flight. The second request has a new version, and
     // only its response takes effect.
     let early = harness.sent.clone();
@@ -281,6 +292,7 @@ fn deregistration_ends_on_confirmation_or_disconnect() {
         panic!()
     };
     assert_eq!(publisher.data_list, None);
+
     let unregister = std::mem::replace(&mut harness.sent, early);
     harness.respond_to_all(|version| Ok(success_response(version)));
     assert_eq!(harness.state.take_ended(), []);
@@ -298,6 +310,7 @@ fn deregistration_ends_on_confirmation_or_disconnect() {
         harness.state.take_ended(),
         [(RegistId("b".to_owned()), false)]
     );
+
     harness.unregister("c");
     assert_eq!(
         harness.state.take_ended(),
@@ -306,6 +319,7 @@ fn deregistration_ends_on_confirmation_or_disconnect() {
     harness.connect();
     assert_eq!(harness.requests(), []);
     assert_eq!(harness.state.publisher_count(), 0);
+
     harness.unregister("nobody");
     assert_eq!(
         harness.state.take_ended(),
@@ -332,16 +346,19 @@ fn only_newer_and_changed_lists_are_delivered() {
     harness.subscribe();
     harness.connect();
     assert_eq!(harness.delivered_list(), None, "nothing is known");
+
     // The push arrives even before the response to the registration.
     harness.push(10, Vec::new());
     harness.advance_ms(999);
     assert_eq!(harness.delivered_list(), None, "it may be too early to say");
     harness.advance_ms(1);
     assert_eq!(harness.delivered_list(), Some(Vec::new()));
+
     harness.push(11, instances(1..5));
     assert_eq!(harness.delivered_list(), Some(instances(1..5)));
     harness.push(12, instances(1..5));
     assert_eq!(harness.delivered_list(), None);
+
     harness.push(12, instances(1..6));
     harness.push(11, instances(1..7));
     assert_eq!(harness.delivered_list(), None, "nothing newer");
@@ -354,6 +371,7 @@ fn only_newer_and_changed_lists_are_delivered() {
             .count(),
         2
     );
+
     // The providers have unregistered.
     harness.push(13, Vec::new());
     assert_eq!(harness.delivered_list(), Some(Vec::new()));
@@ -381,11 +399,13 @@ fn lower_versions_are_accepted_after_a_reconnect() {
     harness.connect();
     harness.push(1000, instances(1..3));
     harness.delivered_list();
+
     harness.state.on_disconnected();
     assert_eq!(harness.delivered_list(), None, "the list stays");
     harness.connect();
     harness.push(5, instances(1..4));
     assert_eq!(harness.delivered_list(), Some(instances(1..4)));
+
     harness.push(4, instances(1..3));
     assert_eq!(harness.delivered_list(), None);
 }
@@ -413,6 +433,7 @@ fn a_list_that_loses_too_much_after_a_reconnect_is_held_back() {
         harness.push(1, old.clone());
         harness.advance_ms(1000);
         assert_eq!(harness.delivered_list(), Some(old.clone()));
+
         harness.state.on_disconnected();
         harness.connect();
         harness.push(2, new.clone());
@@ -421,12 +442,14 @@ fn a_list_that_loses_too_much_after_a_reconnect_is_held_back() {
         if is_applied {
             continue;
         }
+
         let held = RegistryEvent::ListHeldBack {
             service: SERVICE.to_owned(),
             kept: before.into(),
             came: after.into(),
         };
         assert!(harness.events().contains(&held));
+
         harness.advance_ms(29_999);
         assert_eq!(harness.delivered_list(), None);
         harness.advance_ms(1);
@@ -443,12 +466,14 @@ fn reregistered_instances_release_a_held_back_list() {
     harness.state.on_disconnected();
     harness.delivered_list();
     harness.connect();
+
     // After a registry restart, the providers register again one by one, and one has a new address.
     for count in 0..5 {
         harness.push(2 + i64::from(count), instances(0..count));
         assert_eq!(harness.delivered_list(), None, "{count}");
         harness.advance_ms(100);
     }
+
     harness.push(10, vec!["127.0.0.1:99?p=1".to_owned()]);
     assert_eq!(
         harness.delivered_list().unwrap().len(),
@@ -457,11 +482,13 @@ fn reregistered_instances_release_a_held_back_list() {
     );
     harness.push(11, instances(0..6));
     assert_eq!(harness.delivered_list(), Some(instances(0..6)));
+
     // From now on, removals apply immediately.
     harness.push(12, instances(0..1));
     assert_eq!(harness.delivered_list(), Some(instances(0..1)));
     harness.push(13, Vec::new());
     assert_eq!(harness.delivered_list(), Some(Vec::new()));
+
     let held = harness.events();
     let held = held
         .iter()
@@ -475,13 +502,16 @@ fn instance_with_changed_entry_is_not_listed_twice() {
     harness.subscribe();
     harness.connect();
     harness.push(1, instances(0..4));
+
     harness.state.on_disconnected();
     harness.connect();
     harness.delivered_list();
+
     harness.push(2, vec!["127.0.0.1:3?p=1&weight=7".to_owned()]);
     let mut both = instances(0..3);
     both.push("127.0.0.1:3?p=1&weight=7".to_owned());
     assert_eq!(harness.delivered_list(), Some(both.clone()));
+
     // After the connection closes, the merged list stays in effect.
     harness.state.on_disconnected();
     harness.advance_ms(100_000);
@@ -501,6 +531,7 @@ fn zero_hold_time_applies_every_list_immediately() {
         guard,
         ..Config::default()
     };
+
     let mut harness = Harness::with_config(config, BTreeMap::new());
     harness.subscribe();
     for version in [1, 2] {
@@ -569,6 +600,7 @@ fn data_centres_are_merged_and_the_local_zone_is_preferred() {
     harness.subscribe();
     harness.connect();
     harness.push(10, instances(0..2));
+
     let other = ReceivedData {
         segment: Some("other".to_owned()),
         ..push_message(3, [(ZONE, instances(5..6))])
@@ -613,6 +645,7 @@ fn invalid_push_changes_nothing() {
     harness.connect();
     harness.push(1, instances(0..3));
     harness.delivered_list();
+
     let whole = || push_message(2, [(ZONE, instances(0..1))]);
     let data_id = format!("{SERVICE}@DEFAULT");
     for (push, problem) in [
@@ -657,6 +690,7 @@ fn invalid_push_changes_nothing() {
         assert_eq!(harness.state.on_push(push, harness.now), Err(problem));
         assert_eq!(harness.delivered_list(), None);
     }
+
     // The rejected pushes did not advance the version.
     harness.push(2, instances(0..2));
     assert_eq!(harness.delivered_list(), Some(instances(0..2)));

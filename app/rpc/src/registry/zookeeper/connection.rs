@@ -43,6 +43,7 @@ impl Connection {
                 Interest::READABLE | Interest::WRITABLE
             };
             let ready = self.stream.ready(interest).await?;
+
             if ready.is_writable() && !self.unsent.is_empty() {
                 match self.stream.try_write(&self.unsent) {
                     Ok(written) => drop(self.unsent.drain(..written)),
@@ -50,6 +51,7 @@ impl Connection {
                     Err(error) => return Err(error),
                 }
             }
+
             if ready.is_readable() {
                 self.received.reserve(READ_BYTES);
                 match self.stream.try_read_buf(&mut self.received) {
@@ -75,6 +77,7 @@ impl Connection {
             handle(packet)?;
             offset += size;
         }
+
         self.received.drain(..offset);
         if self.received.is_empty() {
             // An idle connection holds no buffer.

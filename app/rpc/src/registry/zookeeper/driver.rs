@@ -78,6 +78,7 @@ impl Driver {
             retry_after: RETRY_AFTER,
             in_flight_max: IN_FLIGHT_MAX,
         };
+
         let (display, saved) = ListPublisher::new(options, inputs.clone(), lists, stats);
         Self {
             servers: zookeeper.servers,
@@ -101,6 +102,7 @@ impl Driver {
             {
                 return self.close_session().await;
             }
+
             let wait = self.time_until_next_deadline();
             tokio::select! {
                 input = inputs.recv() => {
@@ -125,6 +127,7 @@ impl Driver {
             LinkState::Waiting(until) => Some(until),
             _ => None,
         };
+
         let now = self.now();
         let check = self.abandoned.then_some(now + ABANDONED_CHECK_INTERVAL);
         let deadlines = [
@@ -141,6 +144,7 @@ impl Driver {
 
     fn handle_input(&mut self, input: Input) {
         let now = self.now();
+
         match input {
             Input::Register {
                 id,
@@ -182,32 +186,38 @@ impl Driver {
         if let Err(error) = self.state.advance(now) {
             self.on_connection_lost(error.to_string());
         }
+
         if let LinkState::Waiting(until) = self.link
             && until <= now
         {
             self.take_connect_step();
         }
+
         for packet in self.state.take_packets() {
             if let LinkState::Connected(connection) = &mut self.link {
                 packet.write(connection.write_buffer());
             }
         }
+
         for shown in self.state.take_changed_lists() {
             self.display.deliver_list(shown);
         }
         for event in self.state.take_events() {
             self.display.emit_event(&event);
         }
+
         for (id, is_confirmed) in self.state.take_ended() {
             if let Some(done_sender) = self.deregistration_waiters.remove(&id) {
                 let _ = done_sender.send(is_confirmed);
             }
         }
+
         self.display.write_snapshot_if_due(self.state.lists(), now);
     }
 
     fn take_connect_step(&mut self) {
         let inputs = self.inputs.clone();
+
         match self.dial.next_step() {
             ConnectStep::Ask => {
                 let servers = self.servers.clone();
@@ -261,6 +271,7 @@ impl Driver {
         let LinkState::Connected(connection) = &mut self.link else {
             return;
         };
+
         let was_open = self.state.is_open();
         let state = &mut self.state;
         let read = on_io.and_then(|()| {
@@ -270,11 +281,13 @@ impl Driver {
                     .map_err(|error| error.to_string())
             })
         });
+
         if !was_open && self.state.is_open() {
             let addr = connection.addr;
             self.dial.on_connected();
             self.display.emit_event(&RegistryEvent::Connected { addr });
         }
+
         if let Err(reason) = read {
             self.on_connection_lost(reason);
         }

@@ -41,10 +41,12 @@ impl FromStr for ZooKeeper {
             url: text.to_owned(),
             problem: problem.to_owned(),
         };
+
         let rest = text.strip_prefix("zookeeper://").unwrap_or(text);
         if rest.contains("://") {
             return Err(problem("the scheme must be zookeeper://"));
         }
+
         let (hosts, root) = match rest.find('/') {
             Some(index) => rest.split_at(index),
             None => (rest, ""),
@@ -58,6 +60,7 @@ impl FromStr for ZooKeeper {
         if !root.split('/').skip(1).all(is_name) {
             return Err(problem("invalid ZooKeeper path"));
         }
+
         let hosts = hosts.split(',').map(str::trim);
         let with_port = |host: &str| match host.rsplit_once(':') {
             Some((_, port)) if port.parse::<u16>().is_ok() => host.to_owned(),
@@ -70,6 +73,7 @@ impl FromStr for ZooKeeper {
         if servers.is_empty() {
             return Err(problem("no server given"));
         }
+
         Ok(Self {
             servers,
             root: root.to_owned(),
@@ -106,6 +110,7 @@ pub(in super::super) fn provider_url(
     start_ms: u64,
 ) -> String {
     let (interface, unique_id) = interface_and_unique_id(service);
+
     let numbers = [
         ("weight", Some(u128::from(announcement.weight))),
         ("timeout", announcement.timeout.map(|time| time.as_millis())),
@@ -124,6 +129,7 @@ pub(in super::super) fn provider_url(
     let numbers = numbers
         .into_iter()
         .filter_map(|(key, number)| Some((key, number?.to_string())));
+
     // SOFARPC providers always write version 1.0 here, regardless of the service version.
     let texts = [
         ("version", Some("1.0")),
@@ -138,6 +144,7 @@ pub(in super::super) fn provider_url(
     let texts = texts
         .into_iter()
         .filter_map(|(key, text)| Some((key, text?.to_owned())));
+
     let attributes = announcement.attributes.iter();
     let attributes = attributes.map(|(key, value)| (key.as_str(), value.clone()));
     let pairs: Vec<String> = texts
@@ -167,6 +174,7 @@ pub(crate) fn node_name(instance: &str) -> String {
 /// killed and restarted has two nodes for a while, and the newer one is used.
 pub(super) fn select_instances(names: &[String], service: &str) -> Instances {
     let (_, wanted_unique_id) = interface_and_unique_id(service);
+
     let mut newest: BTreeMap<String, (u64, String)> = BTreeMap::new();
     for name in names {
         let spaced = name.replace('+', " ");
@@ -175,6 +183,7 @@ pub(super) fn select_instances(names: &[String], service: &str) -> Instances {
         if protocol.is_some_and(|protocol| protocol != "bolt") {
             continue;
         }
+
         let (_, query) = text.split_once('?').unwrap_or_default();
         let value = |key: &str| {
             let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
@@ -185,6 +194,7 @@ pub(super) fn select_instances(names: &[String], service: &str) -> Instances {
         if value("uniqueId").unwrap_or_default() != wanted_unique_id {
             continue;
         }
+
         let start_ms = value("startTime").and_then(|time| time.parse().ok());
         let candidate = (start_ms.unwrap_or_default(), text.clone());
         let newest_entry = newest.entry(entry_authority(&text).to_owned()).or_default();
@@ -192,6 +202,7 @@ pub(super) fn select_instances(names: &[String], service: &str) -> Instances {
             *newest_entry = candidate;
         }
     }
+
     let mut list: Instances = newest.into_values().map(|(_, text)| text).collect();
     list.sort();
     list
@@ -224,6 +235,7 @@ mod tests {
         ] {
             assert_eq!(read(text), (servers.to_owned(), root.to_owned()));
         }
+
         for (text, problem) in [
             ("", "no server"),
             ("zookeeper:///x", "no server"),

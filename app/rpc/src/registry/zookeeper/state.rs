@@ -171,6 +171,7 @@ impl SessionStateMachine {
             }
             Purpose::Subscribe => self.lists.add(&id, service, now),
         }
+
         let registration = Registration {
             service: service.to_owned(),
             purpose,
@@ -201,6 +202,7 @@ impl SessionStateMachine {
     pub(super) fn on_opened(&mut self, now: Duration) {
         self.link = LinkState::Greeting;
         self.expire_if_overdue(now);
+
         let (session_id, password) = match &self.session {
             Some(session) => (session.id, session.password.clone()),
             None => (0, Buffer(vec![0; 16])),
@@ -244,6 +246,7 @@ impl SessionStateMachine {
             let handshake = ConnectResponse::decode(packet)?;
             return self.on_handshake_response(handshake, now);
         }
+
         self.last_received = now;
         match ServerPacket::decode(packet)? {
             ServerPacket::Event(event) => self.on_watch_event(&event, now),
@@ -267,6 +270,7 @@ impl SessionStateMachine {
             self.expire_session();
             return Err(ConnectionError::Expired);
         }
+
         self.last_received = now;
         self.link = LinkState::Open;
         self.session = Some(Session {
@@ -274,6 +278,7 @@ impl SessionStateMachine {
             password: handshake.password,
             timeout: Duration::from_millis(timeout),
         });
+
         self.lists.on_connected();
         let ids: Vec<RegistId> = self.registrations.keys().cloned().collect();
         for id in ids {
@@ -309,6 +314,7 @@ impl SessionStateMachine {
         let Some((_, request, request_purpose)) = next else {
             return Err(ConnectionError::OutOfOrder { came, awaited });
         };
+
         let result = match header.code() {
             ErrorCode::OK => Ok(Response::decode(request.op(), packet)?),
             ErrorCode::SESSION_EXPIRED => {
@@ -318,6 +324,7 @@ impl SessionStateMachine {
             code @ ErrorCode::SESSION_MOVED => return Err(ConnectionError::Refused(code)),
             code => Err(code),
         };
+
         match request_purpose {
             RequestPurpose::Prepare => {}
             RequestPurpose::Publish(id, tries) => self.on_create_response(&id, tries, result, now),
@@ -339,6 +346,7 @@ impl SessionStateMachine {
                 Err(code) => self.retry_after_failure(&id, code, now),
             },
         }
+
         Ok(())
     }
 
@@ -356,6 +364,7 @@ impl SessionStateMachine {
         else {
             return;
         };
+
         match result {
             Ok(_) => self.report_registered(id),
             Err(ErrorCode::NO_NODE) if tries < TRIES_MAX => {
@@ -391,6 +400,7 @@ impl SessionStateMachine {
         else {
             return;
         };
+
         let own_session_id = self.session.as_ref().map(|session| session.id);
         match result {
             Ok(Response::Stat(stat)) if Some(stat.ephemeral_owner) == own_session_id => {
@@ -460,6 +470,7 @@ impl SessionStateMachine {
             }
             LinkState::Greeting | LinkState::Open => {}
         }
+
         self.send_due(now);
         Ok(())
     }
@@ -476,6 +487,7 @@ impl SessionStateMachine {
             let Some(registration) = self.registrations.get_mut(&id) else {
                 continue;
             };
+
             registration.due = None;
             let path = registration.path.clone();
             let (request, request_purpose) = match (&registration.purpose, registration.is_ending) {
@@ -490,6 +502,7 @@ impl SessionStateMachine {
                     (Request::Children(watched), RequestPurpose::List(id))
                 }
             };
+
             self.send_request(request, request_purpose);
         }
     }

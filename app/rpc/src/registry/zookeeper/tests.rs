@@ -128,6 +128,7 @@ impl ModelServer {
         if request.last_zxid_seen > self.zxid {
             return false;
         }
+
         let is_new = request.session_id == 0;
         let is_known = self.sessions.contains(&request.session_id);
         if is_new {
@@ -139,12 +140,14 @@ impl ModelServer {
         } else {
             request.session_id
         };
+
         let mut response = ConnectResponse::default();
         if is_new || is_known {
             response.timeout_ms = TIMEOUT.as_millis() as i32;
             response.session_id = self.session;
             response.password = Buffer(vec![7; 16]);
         }
+
         let mut packet = Vec::new();
         response.write(&mut packet);
         self.sent.push(packet);
@@ -188,6 +191,7 @@ impl ModelServer {
             Request::Ping | Request::Close => Ok(Response::Done),
             Request::GetData(_) | Request::SetData(_) => panic!("SOFARPC's layout has no data"),
         };
+
         let header = ReplyHeader {
             xid,
             zxid: self.zxid,
@@ -274,6 +278,7 @@ impl Harness {
             if self.state.advance(self.now).is_err() {
                 return self.drop_connection();
             }
+
             for packet in self.state.take_packets() {
                 assert!(self.connected, "{packet:?}");
                 match &packet {
@@ -287,15 +292,18 @@ impl Harness {
                 }
                 self.requests.push(packet);
             }
+
             self.collect_output();
             if !self.connected || self.server.sent.is_empty() {
                 break;
             }
+
             let packet = self.server.sent.remove(0);
             if self.state.on_packet(&packet, self.now).is_err() {
                 return self.drop_connection();
             }
         }
+
         self.collect_output();
     }
 
@@ -352,10 +360,12 @@ fn published_provider_is_listed_until_it_is_unregistered() {
     harness.subscribe();
     harness.publish(1);
     harness.connect();
+
     // The first list was empty, but it was not applied immediately.
     assert_eq!(harness.shown, [provider_entry(1)]);
     assert_eq!(harness.owner(1), Some(harness.server.session));
     assert_eq!(harness.server.nodes["/r/sofa-rpc"], 0);
+
     harness.server.add_provider(2);
     harness.pump();
     assert_eq!(harness.shown, [provider_entry(1), provider_entry(2)]);
@@ -373,6 +383,7 @@ fn list_follows_the_first_and_the_last_provider() {
     let mut harness = Harness::new();
     harness.subscribe();
     harness.connect();
+
     harness.advance_time(Duration::from_secs(2));
     let emptied =
         |event: &RegistryEvent| matches!(event, RegistryEvent::ListChanged { instances: 0, .. });
@@ -381,9 +392,11 @@ fn list_follows_the_first_and_the_last_provider() {
         1,
         "consumers receive the empty list"
     );
+
     harness.server.add_provider(1);
     harness.pump();
     assert_eq!(harness.shown, [provider_entry(1)]);
+
     let _ = harness
         .server
         .delete(&format!("{PATH}/{}", node_name(&provider_entry(1))));
@@ -398,16 +411,19 @@ fn resumed_session_sees_missed_changes() {
     harness.publish(1);
     harness.connect();
     let session = harness.server.session;
+
     harness.drop_connection();
     harness.server.add_provider(2);
     assert_eq!(harness.shown, [provider_entry(1)], "the list stays");
     harness.now += Duration::from_secs(3);
+
     harness.connect();
     assert_eq!(harness.shown, [provider_entry(1), provider_entry(2)]);
     assert_eq!(
         (harness.server.session, harness.owner(1)),
         (session, Some(session))
     );
+
     // The watch has also been restored.
     harness.server.add_provider(3);
     harness.pump();
@@ -421,9 +437,11 @@ fn expired_session_is_replaced_and_nodes_are_recreated() {
     harness.publish(1);
     harness.connect();
     let before = harness.server.session;
+
     harness.server.expire();
     harness.drop_connection();
     assert_eq!(harness.owner(1), None);
+
     harness.advance_time(Duration::from_secs(2));
     assert_ne!(harness.server.session, before);
     assert_eq!(harness.owner(1), Some(harness.server.session));
@@ -454,6 +472,7 @@ fn wiped_server_is_accepted_after_the_session_expires() {
     harness.publish(1);
     harness.connect();
     assert_eq!(harness.shown.len(), 8);
+
     harness.server.wipe();
     harness.drop_connection();
     harness.advance_time(TIMEOUT);
@@ -461,6 +480,7 @@ fn wiped_server_is_accepted_after_the_session_expires() {
         !harness.state.is_open(),
         "it refuses who has seen more than it has"
     );
+
     harness.advance_time(TIMEOUT);
     assert_eq!(harness.owner(1), Some(harness.server.session));
     assert_eq!(
@@ -468,6 +488,7 @@ fn wiped_server_is_accepted_after_the_session_expires() {
         8,
         "the other providers may still be registering"
     );
+
     harness.advance_time(GuardRule::default().hold);
     assert_eq!(harness.shown, [provider_entry(1)]);
 }
@@ -482,12 +503,14 @@ fn pings_keep_the_session_and_an_unresponsive_server_times_out() {
     let pings =
         pings.filter(|packet| **packet == Packet::Request(Request::PING_XID, Request::Ping));
     assert_eq!((pings.count(), harness.connected), (30, true));
+
     let silence = TIMEOUT * 2 / 3;
     harness.now += silence;
     assert_eq!(
         harness.state.advance(harness.now),
         Err(ConnectionError::Silent(silence))
     );
+
     // The handshake also has a timeout.
     let mut harness = Harness::new();
     harness.state.on_opened(harness.now);
@@ -515,6 +538,7 @@ fn deregistration_while_disconnected_completes_after_reconnect() {
 fn unexpected_responses_close_the_connection() {
     let mut harness = Harness::new();
     harness.connect();
+
     let mut packet = Vec::new();
     let header = ReplyHeader {
         xid: 99,
@@ -528,6 +552,7 @@ fn unexpected_responses_close_the_connection() {
             awaited: None
         })
     );
+
     let error = harness
         .state
         .on_packet(&[1, 2, 3], harness.now)
@@ -638,6 +663,7 @@ async fn serve_connection(
     let mut connection = Connection::new(stream.peer_addr().unwrap(), stream);
     cut.mark_unchanged();
     let mut greeted = false;
+
     loop {
         let moved = tokio::select! {
             moved = connection.flush_and_read() => moved,
@@ -646,6 +672,7 @@ async fn serve_connection(
         if moved.is_err() {
             return;
         }
+
         let handled = connection.drain_packets(|packet| {
             if std::mem::replace(&mut greeted, true) {
                 let (xid, request) = Request::decode(packet).unwrap();
@@ -656,6 +683,7 @@ async fn serve_connection(
             Ok(())
         });
         handled.unwrap();
+
         for packet in server.sent.drain(..) {
             write_packet(connection.write_buffer(), |out| out.extend(&packet));
         }
@@ -669,6 +697,7 @@ async fn list_is_delivered_over_sockets_and_survives_reconnects() {
         .parse()
         .unwrap();
     let (cut, cuts) = watch::channel(0);
+
     tokio::spawn(async move {
         let mut server = ModelServer::default();
         server.add_provider(2);
@@ -677,6 +706,7 @@ async fn list_is_delivered_over_sockets_and_survives_reconnects() {
             server.add_provider(3);
         }
     });
+
     let client = RegistryClient::start(RegistryOptions::new(Servers::ZooKeeper(ensemble))).unwrap();
     let listed = async |wanted: &[u16]| {
         let mut list = client.subscribe(SERVICE);
@@ -691,15 +721,19 @@ async fn list_is_delivered_over_sockets_and_survives_reconnects() {
         let wait = timeout(Duration::from_secs(20), list.wait_for(has_wanted_ports)).await;
         drop(wait.unwrap().unwrap());
     };
+
     let addr = "127.0.0.1:1".parse().unwrap();
     let published = client
         .publish(SERVICE, &Announcement::default(), addr)
         .unwrap();
     listed(&[1, 2]).await;
+
     cut.send_replace(1);
     listed(&[1, 2, 3]).await;
+
     assert!(published.end().await);
     listed(&[2, 3]).await;
+
     let stats: BTreeMap<_, _> = client.stats().snapshot().into_iter().collect();
     assert_eq!((stats["connected"], stats["lost"]), (2, 1));
     assert_eq!(stats["sessions_expired"], 0);

@@ -64,6 +64,7 @@ impl Diff {
             }],
             _ => return Err("give a configuration, --namespaces or --files".into()),
         };
+
         let differing: Vec<&ContentPair> =
             pairs.iter().filter(|pair| pair.old != pair.new).collect();
         if api.node.json {
@@ -77,6 +78,7 @@ impl Diff {
                 print_text(&line_diff(&text(&pair.old), &text(&pair.new)));
             }
         }
+
         Ok(crate::exit_code(differing.is_empty()))
     }
 
@@ -106,6 +108,7 @@ fn compare_namespaces(api: Api<'_>, first: &str, second: &str) -> Result<Vec<Con
             |item: ConfigItem| Some((format!("{}/{}", item.group, item.data_id), item.live?.md5));
         Ok(items.filter_map(md5).collect())
     };
+
     let (old, new, mut pairs) = (md5s(first)?, md5s(second)?, Vec::new());
     for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
         let content = |namespace| {
@@ -122,5 +125,6 @@ fn compare_namespaces(api: Api<'_>, first: &str, second: &str) -> Result<Vec<Con
             });
         }
     }
+
     Ok(pairs)
 }

@@ -208,6 +208,7 @@ impl RunCommand for Config {
             gray: gray.gray.clone(),
             ..Default::default()
         };
+
         match self.command {
             Command::List {
                 text,
@@ -288,6 +289,7 @@ impl Put {
                 .query(&WatcherQuery { audience })
                 .print(format_listeners);
         }
+
         let [_, namespace, _, data_id] = path(&name);
         let extension = data_id.rsplit_once('.').map_or("text", |(_, last)| last);
         let verb = if audience.is_some() {
@@ -309,13 +311,16 @@ impl Put {
             },
             expected_md5: self.expect,
         };
+
         if release.content.trim().is_empty() {
             eprintln!("note: {} is empty", self.file.display());
         }
+
         let others = api
             .get(&["items"])
             .query(&ListQuery::new(&format!("{namespace}/"), Some(1)));
         let is_new = namespace != "public" && others.fetch::<ConfigItemList>()?.items.is_empty();
+
         api.put(&path(&name))
             .json(&release)
             .print(|change| describe_change(api, verb, &name, change))

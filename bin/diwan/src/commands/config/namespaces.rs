@@ -98,11 +98,13 @@ impl CloneArguments {
                 to_data_id: None,
             });
         }
+
         let policy = match self.existing {
             Existing::Abort => ConflictPolicy::Abort,
             Existing::Skip => ConflictPolicy::Skip,
             Existing::Overwrite => ConflictPolicy::Overwrite,
         };
+
         let request = api
             .post(&["namespaces", &self.to, "clone"])
             .query(&TransferQuery {
@@ -112,6 +114,7 @@ impl CloneArguments {
         let report = request
             .json(&CloneItems { items })
             .print_and_return(|report| format_clone_report(report, &self.to))?;
+
         if report.aborted {
             return Err(
                 "the copy was aborted; for conflicts, use --existing skip or --existing overwrite"
@@ -129,6 +132,7 @@ fn format_clone_report(report: &TransferReport, namespace: &str) -> String {
         TransferStatus::Conflict => "conflict",
         TransferStatus::Invalid => "invalid",
     };
+
     let table = columns!(for entry in &report.entries;
         "GROUP" => entry.group, "DATA ID" => entry.data_id, "STATUS" => status(entry.status),
         "COPIED" => entry.written, "ERROR" => entry.error);

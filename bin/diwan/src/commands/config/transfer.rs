@@ -38,9 +38,11 @@ impl Archive {
         let bytes = std::fs::read(&self.file).map_err(|error| format!("{file}: {error}"))?;
         let export = export_format::read_export(&bytes, export_format::BYTES_MAX);
         let export = export.map_err(|error| format!("{file}: {error}"))?;
+
         for name in &export.skipped {
             eprintln!("note: skipped {name}, which is not a configuration");
         }
+
         // The node decides whether formats are checked. It validates the content before it compares
         // the MD5, and no content has this one, so nothing is published.
         let rejected = export.describe_rejected_entries(namespace, |entry| {
@@ -56,6 +58,7 @@ impl Archive {
             )
             .into());
         }
+
         let mut entries = export.entries;
         let name = |item: &export_format::ExportEntry| {
             format!("{namespace}/{}/{}", item.group, item.data_id)
@@ -79,6 +82,7 @@ impl Archive {
             )
             .into());
         }
+
         entries.retain(|entry| policy != Existing::Skip || !stored.contains(&name(entry)));
         let published = entries.len();
         let bar = progress::start_item_bar("Importing", published);
@@ -89,6 +93,7 @@ impl Archive {
             bar.inc(1);
         }
         drop(bar);
+
         api.node.print(
             &json!({ "published": published, "existing": existing }),
             || {
@@ -107,9 +112,11 @@ impl Archive {
         let mut items = namespace_items(api, namespace)?;
         items.retain(|item| item.live.is_some() && item.group != NAMESPACES_GROUP);
         let written = items.len();
+
         for item in progress::start_item_bar("Exporting", written).wrap_iter(items.iter_mut()) {
             *item = api.get(&path(&item.name)).fetch()?;
         }
+
         std::fs::write(&self.file, export_format::write_export(items)?)
             .map_err(|error| format!("{file}: {error}"))?;
         api.node.print(&json!({ "written": written }), || {

@@ -115,6 +115,7 @@ fn run_command(arguments: &Db) -> Result<ExitCode, Error> {
         (Some(Action::Check { config }), _) | (None, Some(config)) => config,
         (None, None) => return Err("--config FILE is required".into()),
     };
+
     let (settings, problems) = match load_settings(path, arguments.pool) {
         Ok(loaded) => loaded,
         Err(problems) => {
@@ -123,6 +124,7 @@ fn run_command(arguments: &Db) -> Result<ExitCode, Error> {
         }
     };
     problems.iter().for_each(|problem| eprintln!("{problem}"));
+
     if arguments.action.is_some() {
         print_users(&settings);
         for database in &settings.databases {
@@ -135,6 +137,7 @@ fn run_command(arguments: &Db) -> Result<ExitCode, Error> {
             .any(|problem| problem.severity > Severity::Note);
         return Ok(ExitCode::from(u8::from(has_warnings)));
     }
+
     let runtime = tokio::runtime::Runtime::new()?;
     let served = runtime.block_on(serve_proxy(arguments, settings));
     // The drain timeout has passed, so the remaining clients are disconnected.
@@ -166,6 +169,7 @@ async fn serve_proxy(arguments: &Db, settings: Settings) -> Result<(), Error> {
     let with_address = |addr: SocketAddr| move |error: std::io::Error| format!("{addr}: {error}");
     let listener = diwan_net::listen(arguments.listen, false).and_then(TcpListener::from_std);
     let listener = listener.map_err(with_address(arguments.listen))?;
+
     let databases: Vec<String> = settings
         .sources
         .iter()
@@ -175,6 +179,7 @@ async fn serve_proxy(arguments: &Db, settings: Settings) -> Result<(), Error> {
         (Some(certificate), Some(key)) => Some(ServerTls::from_files(certificate, key, None)?),
         _ => None,
     };
+
     let mut terminate = signal(SignalKind::terminate())?;
     let logs = async {
         Ok::<_, Error>(match (&arguments.log, &arguments.cluster[..]) {
@@ -191,6 +196,7 @@ async fn serve_proxy(arguments: &Db, settings: Settings) -> Result<(), Error> {
         _ = terminate.recv() => return Ok(()),
         _ = tokio::signal::ctrl_c() => return Ok(()),
     };
+
     let options = StartOptions {
         data: arguments.data.clone(),
         logs,
@@ -203,6 +209,7 @@ async fn serve_proxy(arguments: &Db, settings: Settings) -> Result<(), Error> {
         _ = terminate.recv() => return Ok(()),
         _ = tokio::signal::ctrl_c() => return Ok(()),
     };
+
     if let Some(admin) = arguments.admin {
         let listener = TcpListener::bind(admin)
             .await
@@ -218,6 +225,7 @@ async fn serve_proxy(arguments: &Db, settings: Settings) -> Result<(), Error> {
             signal(SignalKind::hangup())?,
         ));
     }
+
     println!(
         "listening at {}, for {}",
         listener.local_addr()?,
@@ -231,6 +239,7 @@ async fn serve_proxy(arguments: &Db, settings: Settings) -> Result<(), Error> {
         _ = terminate.recv() => {}
         _ = tokio::signal::ctrl_c() => {}
     }
+
     drop(listener);
     let remaining_clients = proxy.drain(Duration::from_secs(10)).await;
     if remaining_clients > 0 {

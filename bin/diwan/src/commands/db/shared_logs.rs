@@ -89,6 +89,7 @@ impl ClusterLogStore {
         let current = self.current.load(Relaxed);
         let node = &self.nodes[current % self.nodes.len()];
         let content = write_request(log, request);
+
         let response = {
             let mut client = self.client.lock().await;
             client.call(node, NODE_CLASS, &content).await
@@ -97,6 +98,7 @@ impl ClusterLogStore {
             Ok(response) => response.await,
             Err(error) => Err(error),
         };
+
         match response {
             // A node rejects an unauthenticated client with a response in another format.
             Ok(response) => read_reply(response).map_err(|failure| match failure {

@@ -48,6 +48,7 @@ pub(super) fn run_tx_command(arguments: &Tx) -> Result<ExitCode, super::Error> {
             format!("{id}: {verb} on {} databases\n", resolved.branches)
         })
     };
+
     match &arguments.action {
         TxAction::Commit(Id { id }) => resolve(id, "commit")?,
         TxAction::Rollback(Id { id }) => resolve(id, "rollback")?,

@@ -34,6 +34,7 @@ impl Import {
             println!("{:#}", json!(import.jobs));
             return Ok(());
         }
+
         let query = JobImportQuery {
             dry_run: false,
             paused: self.paused,

@@ -160,6 +160,7 @@ impl RunCommand for Job {
                 api.node.print(&response, || text);
                 Ok(())
             };
+
         match self.command {
             Command::List(filter) => api.get(&["jobs"]).query(&filter.query()).print(format_jobs),
             Command::Get { name, versions: true, .. } => {
@@ -235,10 +236,12 @@ impl NextDueTimes {
             ..Schedule::default()
         }
         .timing()?;
+
         let (cron, zone) = (
             self.expression.parse::<Cron>()?,
             jiff::tz::TimeZone::get(&self.zone)?,
         );
+
         let after = self.after.unwrap_or_else(diwan_clock::unix_ms);
         let after = Timestamp::from_millisecond(after.try_into()?)?;
         let times = std::iter::successors(Some(after), |after| cron.next(*after, &zone));
@@ -288,6 +291,7 @@ impl Selection {
                 },
             );
         };
+
         let request = api.post(&["jobs", &name, action]).json(&job::Trigger {
             from,
             ..Default::default()

@@ -52,10 +52,12 @@ impl Trigger {
         let id = |triggered| match triggered {
             Triggered::Id { id } | Triggered::Run(Run { id, .. }) => id,
         };
+
         if wait == 0 {
             request.print(|triggered| format!("run {}\n", id(triggered)))?;
             return Ok(ExitCode::SUCCESS);
         }
+
         let id = id(request.fetch()?);
         let (started, spinner) = (
             Instant::now(),
@@ -70,11 +72,13 @@ impl Trigger {
             std::thread::sleep((started.elapsed() / 10).min(Duration::from_millis(500)));
         };
         drop(spinner);
+
         let failed = runs.iter().find(|run| run.state != RunState::Succeeded);
         let shown = failed
             .or(runs.first())
             .map_or(json!({ "id": id }), |run| json!(run));
         api.node.print(&shown, || format_runs(&runs));
+
         match failed {
             None if !runs.is_empty() => Ok(ExitCode::SUCCESS),
             Some(run) if !run.state.is_open() => {
@@ -98,6 +102,7 @@ fn last_attempts(api: Api<'_>, name: &str, id: u64) -> Result<Vec<Run>> {
     else {
         return Ok(Vec::new());
     };
+
     let (due, mut after) = (first.due, Some(id));
     let mut by_shard = BTreeMap::from([(first.shard, first)]);
     while let Some(last) = after {
@@ -112,6 +117,7 @@ fn last_attempts(api: Api<'_>, name: &str, id: u64) -> Result<Vec<Run>> {
             .query(&ListQuery::new("", Some(1_000)));
         let page: RunList = request.fetch()?;
         after = page.runs.last().map(|run| run.id).filter(|_| page.more);
+
         for run in page.runs.into_iter().filter(|run| run.due == due) {
             // Another trigger in the same millisecond also starts with the first attempt.
             if by_shard
@@ -122,6 +128,7 @@ fn last_attempts(api: Api<'_>, name: &str, id: u64) -> Result<Vec<Run>> {
             }
         }
     }
+
     Ok(by_shard.into_values().collect())
 }
 
@@ -152,6 +159,7 @@ impl History {
             after: self.after,
             newest,
         };
+
         let request = api.get(&["runs"]).query(&query).query(&self.filter.query());
         request.print(|list: RunList| format_runs(&list.runs))
     }
@@ -163,6 +171,7 @@ pub(super) fn print_run_log(api: Api<'_>, run: &str, follow: bool) -> Result {
         let query = RunLogQuery { from: Some(from) };
         let request = api.get(&["runs", run, "log"]).query(&query);
         let page = request.print_and_return(|page: &RunLog| page.text.clone())?;
+
         let to = page.to.and_then(|to| u64::try_from(to).ok());
         match to.filter(|to| !page.text.is_empty() && *to >= from) {
             Some(to) => from = to + 1,

@@ -120,6 +120,7 @@ impl JobFields {
                 OptionalField::Script => spec.script = None,
             }
         }
+
         let zone = self.zone.or(spec.schedule.zone.take());
         if self.cron.is_some() {
             spec.schedule = JobSchedule {
@@ -138,6 +139,7 @@ impl JobFields {
         } else {
             spec.schedule.zone = zone;
         }
+
         let script = self
             .script_type
             .zip(self.script.as_deref().map(read_text).transpose()?);
@@ -187,6 +189,7 @@ pub(super) fn put_job(api: Api<'_>, name: &str, spec: &Value) -> Result<(Value, 
     let old: Option<Job> = api.get(&["jobs", name]).fetch_if_exists()?;
     let response: Value = api.put(&["jobs", name]).json(spec).fetch()?;
     let job: Job = decode_response(response.clone())?;
+
     let verb = if old.is_some() { "Updated" } else { "Created" };
     let mut text = match job.next.first() {
         Some(next) => format!(
@@ -208,6 +211,7 @@ fn describe_changes(old: &JobSpec, new: &JobSpec) -> String {
         fields
     };
     let (old, new, default) = (fields(old), fields(new), fields(&JobSpec::default()));
+
     let show = |value: Option<&Value>| match value {
         None => "none".to_owned(),
         Some(Value::Object(script)) => format!("{} script", script["type"]),
@@ -216,6 +220,7 @@ fn describe_changes(old: &JobSpec, new: &JobSpec) -> String {
         }
         Some(value) => value.to_string(),
     };
+
     let names = BTreeSet::from_iter(old.keys().chain(new.keys())).into_iter();
     let lines = names
         .filter(|name| old.get(*name) != new.get(*name))

@@ -57,6 +57,7 @@ impl Command {
             api.post(&["runs", &run.to_string(), "steps", &step, action])
                 .json(&body)
         };
+
         let request = match self {
             Self::List { run } => api.get(&["runs", &run.to_string(), "steps"]),
             Self::Approve(step) => step_request(step, "approve", None),
@@ -80,6 +81,7 @@ fn format_workflow_run(
     let table = columns!(for status in steps;
         "STEP" => status.step.name, "JOB" => status.step.job, "STATE" => json!(status.state), "RUN" => status.run,
         "RESULT" => status.result.split('\n').next(), "NOTE" => status.note);
+
     format!(
         "Run {} of {}, version {version}: {}\n{table}",
         run.id,

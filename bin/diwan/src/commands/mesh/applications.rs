@@ -58,17 +58,20 @@ impl LocalServiceRegistry {
                 attributes.insert(key.to_owned(), value);
             }
         }
+
         let announcement = Announcement {
             serialization: provider.serialization,
             attributes,
             ..Announcement::default()
         };
+
         // The unspecified address stands for the local address of the registry connection, which
         // other hosts can reach.
         let listen_address = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), provider.port);
         let name = strip_default_suffix(provider.service);
         let published = self.registry.publish(&name, &announcement, listen_address);
         let published = published.map_err(|error| error.to_string())?;
+
         self.published().insert(name, (saved, published));
         self.save_published();
         Ok(())
@@ -108,6 +111,7 @@ impl LocalServices for LocalServiceRegistry {
             // On timeout, return an empty provider list.
             let _ = timeout(FIRST_LIST_TIMEOUT, list.changed()).await;
             let providers = list.borrow_and_update().clone();
+
             let urls = providers.iter().map(|provider| {
                 let attributes = provider.attributes.iter();
                 let attributes = attributes.map(|(key, value)| format!("{key}={value}"));
@@ -159,6 +163,7 @@ pub(super) async fn serve_local_api(applications: Applications) {
             return tracing::error!(%address, %error, "failed to bind the local API's port; applications cannot publish or subscribe");
         }
     };
+
     let services = LocalServiceRegistry {
         registry,
         published: Mutex::default(),
@@ -167,5 +172,6 @@ pub(super) async fn serve_local_api(applications: Applications) {
     if took_over {
         services.republish_saved();
     }
+
     diwan_http::server::serve(listener, local_api(Arc::new(services))).await;
 }

@@ -39,6 +39,7 @@ fn format_result(result: QueryResult, since_ms: Option<u64>) -> String {
     for warning in &result.warnings {
         eprintln!("warning: {}", replace_control_chars(warning));
     }
+
     let times = result.series.iter().flat_map(|series| &series.times_ms);
     let Some((first_ms, last_ms)) = times.clone().min().zip(times.max()) else {
         return "No series match.\n".to_owned();
@@ -46,6 +47,7 @@ fn format_result(result: QueryResult, since_ms: Option<u64>) -> String {
     if since_ms.is_none() && first_ms == last_ms {
         return columns!(for series in &result.series; "SERIES" => format_selector(series), "VALUE" => series.values.concat());
     }
+
     let lines = result.series.iter().map(|series| {
         let points = series.times_ms.iter().zip(&series.values);
         let points = points.map(|(ms, value)| (*ms as u64, value.parse().unwrap_or(f64::NAN)));

@@ -85,6 +85,7 @@ impl Command {
                     repeat_ms: put.repeat,
                     skip_resolved: put.skip_resolved,
                 };
+
                 let request = api.put(&["receivers", &put.name]).json(&settings);
                 request.print_confirmation(format!("Stored the receiver {}", put.name))
             }
@@ -98,6 +99,7 @@ impl Command {
                         format!("cannot deliver the test notification to {name}: {error}").into(),
                     );
                 }
+
                 api.node.print(&json!(result), || {
                     format!("Delivered a test notification to {name}\n")
                 });

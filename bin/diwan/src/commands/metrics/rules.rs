@@ -75,6 +75,7 @@ impl Command {
                     .as_deref()
                     .or(stem)
                     .ok_or("specify the name of the rule file with --name")?;
+
                 let (text, count) = read_rule_file(&file)?;
                 let request = api.put(&["rules", name]).json(&RuleFile { text });
                 request.print_confirmation(format!(
@@ -90,6 +91,7 @@ impl Command {
                     .iter()
                     .map(|file| Ok((file.display().to_string(), read_rule_file(file)?.1)));
                 let counts: std::collections::BTreeMap<_, _> = counts.collect::<Result<_>>()?;
+
                 let line = |(file, count)| format!("{file}: {}\n", format_count(count, "rule"));
                 api.node
                     .print(&json!(counts), || counts.iter().map(line).collect());
@@ -120,6 +122,7 @@ fn format_rules(
     }: RuleList,
 ) -> String {
     print_warnings(&warnings);
+
     let state = |rule: &RuleStatus| {
         if rule.kind == RuleKind::Recording {
             "recording"
@@ -127,12 +130,14 @@ fn format_rules(
             rule.state()
         }
     };
+
     let rows = groups
         .iter()
         .flat_map(|group| group.rules.iter().map(move |rule| (group, rule)));
     let mut text = columns!(for (group, rule) in rows;
         "FILE" => group.file, "GROUP" => group.name, "RULE" => rule.name, "STATE" => state(rule),
         "ALERTS" => rule.alerts.len(), "ERROR" => rule.evaluation.as_ref().and_then(|evaluation| evaluation.error.clone()));
+
     if !disabled.is_empty() {
         text += &format!("\nDisabled: {}\n", disabled.join(", "));
     }
@@ -148,6 +153,7 @@ pub(super) fn format_alerts(
     if alerts.is_empty() {
         return "No alert is pending or firing\n".to_owned();
     }
+
     let rows = alerts.into_iter().map(|mut alert| {
         let name = alert.labels.remove("alertname");
         let labels = Vec::from_iter(
@@ -158,6 +164,7 @@ pub(super) fn format_alerts(
         );
         (name, labels.join(" "), alert)
     });
+
     columns!(for (name, labels, alert) in rows;
         "ALERT" => name, "STATE" => alert.state(), "SINCE" => format_time(alert.active_ms as u64),
         "LABELS" => labels, "SUMMARY" => alert.annotations.get("summary").cloned())

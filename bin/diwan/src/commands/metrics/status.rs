@@ -31,18 +31,21 @@ pub(super) fn format_status(MetricsStatus { nodes, warnings }: MetricsStatus) ->
         columns!(for (name, series) in sum_counts(&nodes, |entry| &entry.largest).into_iter().take(10);
         "LARGEST METRICS" => name, "SERIES" => series),
     );
+
     let sources = nodes
         .iter()
         .flat_map(|entry| entry.sources.iter().map(|source| (&entry.node, source)));
     parts.push(columns!(for (node, (name, entry)) in sources;
         "NODE" => node, "SOURCE" => name, "REQUESTS" => entry.requests, "REJECTED" => entry.malformed + entry.unavailable,
         "SAMPLES" => entry.samples, "LAST ERROR" => &entry.last_error));
+
     let dropped = sum_counts(&nodes, |entry| &entry.dropped);
     parts.push(if dropped.is_empty() {
         "No sample has been dropped since the start.\n".to_owned()
     } else {
         columns!(for (reason, samples) in dropped; "DROPPED SINCE THE START" => reason, "SAMPLES" => samples)
     });
+
     let buffers = Vec::from_iter(
         nodes
             .iter()
@@ -53,6 +56,7 @@ pub(super) fn format_status(MetricsStatus { nodes, warnings }: MetricsStatus) ->
             "REMOTE WRITE OF" => node, "QUEUED BYTES" => entry.queued_bytes, "DROPPED BYTES" => entry.dropped_bytes,
             "REJECTED REQUESTS" => entry.rejected_requests, "ERROR" => &entry.error));
     }
+
     parts.extend(
         warnings
             .iter()

@@ -120,6 +120,7 @@ impl Reset {
                 from_ms: from,
             },
         );
+
         let summary = |verb: &str, list: &NewOffsets| {
             let (topic, (skipped, repeated)) = (&reset.topic, list.skipped_and_repeated());
             let (skipped, repeated) = (
@@ -130,16 +131,19 @@ impl Reset {
                 "{verb} group {group} in topic {topic}: {skipped} skipped, {repeated} to consume again."
             )
         };
+
         let text = |verb: &str, list: NewOffsets| {
             let table = columns!(for row in &list.offsets;
                 "BROKER" => row.broker, "QUEUE" => row.queue,
                 "OLD OFFSET" => row.previous, "NEW OFFSET" => row.offset);
             format!("{table}{}\n", summary(verb, &list))
         };
+
         let preview = api.get(&path).query(&reset);
         if dry_run {
             return preview.print(|list| text("Would reset", list));
         }
+
         if !yes && std::io::IsTerminal::is_terminal(&std::io::stdin()) {
             let list: NewOffsets = preview.fetch()?;
             let question = summary("About to reset", &list) + " Continue?";
@@ -147,6 +151,7 @@ impl Reset {
                 return Err("cancelled; no offset was changed".into());
             }
         }
+
         api.post(&path)
             .json(&reset)
             .print(|list| text("Reset", list))
@@ -197,6 +202,7 @@ impl DeadLetters {
                     ids: Some(ids.clone()),
                 });
             }
+
             request.print(|removed: DeadLettersRemoved| {
                 format!(
                     "{verb} {} of group {group}.\n",
@@ -204,6 +210,7 @@ impl DeadLetters {
                 )
             })
         };
+
         let (Self::List { group, .. }
         | Self::Resend(Selection { group, .. })
         | Self::Delete(Selection { group, .. })) = &self;
@@ -213,6 +220,7 @@ impl DeadLetters {
             api.get(&["groups", group])
                 .fetch::<ConsumerGroupDetails>()?;
         }
+
         match &self {
             Self::List { filter, .. } => {
                 let request = api.get(&["groups", group, "dead"]).query(&filter.query());

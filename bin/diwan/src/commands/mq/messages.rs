@@ -55,6 +55,7 @@ impl Send {
             .transpose()?
             .or(body)
             .unwrap_or_default();
+
         let message = SendMessage {
             body,
             tag,
@@ -62,6 +63,7 @@ impl Send {
             delay_ms: delay,
             queue,
         };
+
         let request = api.post(&["topics", &topic, "messages"]).json(&message);
         request.print(|sent: SentMessage| sent.id.cell() + "\n")
     }
@@ -94,6 +96,7 @@ impl Tail {
             from_ms,
             ..TailQuery::default()
         };
+
         loop {
             let request = api.get(&["topics", &self.topic, "messages"]).query(&query);
             let page = request.print_and_return(|page: &mq::Tail| {
@@ -158,6 +161,7 @@ pub(super) fn format_message_details(message: Message) -> String {
             format_message(&message)
         );
     }
+
     // The API keeps its released names for the states.
     let state = |name: &str| match name {
         "given" => "in flight".to_owned(),

@@ -133,6 +133,7 @@ impl Key {
                     may: permissions,
                     keep_secret,
                 };
+
                 let request = api.put(&["message-keys", &name]).json(&key);
                 if keep_secret {
                     request.print_confirmation(format!(

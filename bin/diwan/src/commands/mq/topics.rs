@@ -80,6 +80,7 @@ impl Topic {
             }) => {
                 let (path, kind) = (["topics", &topic], r#type.map(|it| it.to_ascii_uppercase()));
                 let old: Option<TopicDetails> = api.get(&path).fetch_if_exists()?;
+
                 let request = api.put(&path).json(&PutTopic {
                     queues,
                     perm,
@@ -87,6 +88,7 @@ impl Topic {
                     durability,
                     keep_hours,
                 });
+
                 request.print(|_: Value| {
                     let new = api.get(&path).fetch::<TopicDetails>();
                     let new = new.map_or(String::new(), |new| {

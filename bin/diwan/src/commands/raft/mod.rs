@@ -182,6 +182,7 @@ async fn execute_command(arguments: Raft) -> Result<CommandOutput> {
         &target.admin,
         timeout,
     );
+
     let change = match command {
         RaftCommand::Status => return list_members(&mut client, &group, false).await,
         RaftCommand::Peers { alive } => return list_members(&mut client, &group, alive).await,
@@ -239,6 +240,7 @@ async fn execute_command(arguments: Raft) -> Result<CommandOutput> {
             }
         },
     };
+
     Ok(change_outcome(client.at_leader(&change).await?.1))
 }
 
@@ -255,6 +257,7 @@ fn local_status(target: &Target) -> Result<CommandOutput> {
         views.push(RaftGroup::deserialize(&response)?);
         responses.push(response);
     }
+
     Ok(CommandOutput {
         text: status::format_status(&target.group, &views),
         json: responses.into(),
@@ -272,6 +275,7 @@ async fn list_members(
         learners,
     } = client.members(false).await?;
     let (leader, live) = (leader.to_string(), client.members(true).await?);
+
     let voters = voters
         .iter()
         .map(|peer| (peer, if *peer == leader { "leader" } else { "voter" }));
@@ -286,6 +290,7 @@ async fn list_members(
         })
         .filter(|&(.., is_alive)| is_alive || !only_alive)
         .collect();
+
     let table = columns!(for member in &members; "PEER" => member.0, "ROLE" => member.1, "ALIVE" => member.2);
     let members = members
         .iter()
@@ -325,6 +330,7 @@ fn describe_change(what: &str, before: &[String], after: &[String]) -> String {
             vec![name.clone(), change.to_owned()]
         })
         .collect();
+
     if rows.is_empty() {
         format!("{what}: none\n")
     } else {

@@ -8,6 +8,7 @@ pub(super) fn format_status(group: &str, views: &[RaftGroup]) -> String {
     let Some(newest) = views.iter().max_by_key(|view| view.term) else {
         return String::new();
     };
+
     let (version, term) = (newest.version, newest.term);
     let leader = newest.leader.as_deref().unwrap_or("none");
     let mut out = format!("group {group}, version {version}, term {term}, leader {leader}\n\n");
@@ -15,6 +16,7 @@ pub(super) fn format_status(group: &str, views: &[RaftGroup]) -> String {
         "NODE" => view.node, "ROLE" => role_label(view), "MAX VERSION" => view.program_version,
         "TERM" => view.term, "COMMITTED" => view.committed, "APPLIED" => view.applied,
         "LAST" => view.last, "DURABLE" => view.durable, "SNAPSHOT" => view.snapshot.index);
+
     let mut leaders = views.iter().filter(|view| view.role == "leader");
     for view in leaders.clone().filter(|view| !view.followers.is_empty()) {
         out.push('\n');
@@ -23,6 +25,7 @@ pub(super) fn format_status(group: &str, views: &[RaftGroup]) -> String {
             "MATCHED" => follower.matched, "LAG" => follower.lag, "IN FLIGHT" => follower.inflight,
             "IDLE MS" => follower.silent_ms);
     }
+
     if views.iter().any(|view| !view.old_peers.is_empty()) {
         out += "\na membership change is in progress\n";
     }

@@ -37,6 +37,7 @@ pub(super) fn check_definitions(arguments: &CheckArguments) -> crate::Result<Exi
             }
         }
     }
+
     let types = arguments.types.as_deref().map(diwan_generic::read_types);
     let superclasses = match types.transpose() {
         Ok(types) => Superclasses::new(types.unwrap_or_default().superclasses()),
@@ -49,6 +50,7 @@ pub(super) fn check_definitions(arguments: &CheckArguments) -> crate::Result<Exi
     let files = arguments.files.iter().zip(&contents);
     let sources: Vec<Source<'_>> = files.map(|(file, text)| Source { file, text }).collect();
     let findings = check_with(&sources, arguments.strict, &superclasses);
+
     if arguments.json {
         println!(
             "{}",
@@ -127,6 +129,7 @@ mod tests {
             "m.json:2:18: /States/Debit: error[debit-lost]: the saga reaches its last state, and `Debit` may have debited money that is \
              neither credited nor refunded\n    Debit > Succeed\n1 file: 1 error, 0 warnings\n"
         );
+
         let report = findings_to_json(&findings);
         assert_eq!(report["errors"], 1);
         let finding = &report["findings"][0];

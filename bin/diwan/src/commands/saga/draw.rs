@@ -23,6 +23,7 @@ pub(super) fn draw_definition(arguments: &DrawArguments) -> crate::Result<ExitCo
             return Ok(ExitCode::from(2));
         }
     };
+
     let machine = load_named(Some(&arguments.file), &text)?;
     if arguments.svg {
         print!("{}", draw::svg(&machine))

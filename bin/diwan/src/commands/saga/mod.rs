@@ -73,6 +73,7 @@ impl RunCommand for Saga {
             let request = api.post(&["sagas", &id, decision]);
             request.print_confirmation(format!("Applied {decision} to saga {id}."))
         };
+
         match self.command {
             Command::Check(arguments) => return check::check_definitions(&arguments),
             Command::Draw(arguments) => return draw::draw_definition(&arguments),

@@ -142,9 +142,11 @@ pub(super) fn format_saga_details(details: SagaDetails) -> String {
         ("status", outcome),
         ("variables", Value::from(details.variables).to_string()),
     ];
+
     let mut text = fields
         .map(|(name, value)| format!("{name:13} {value}\n"))
         .concat();
+
     if !details.history.is_empty() {
         text += &columns!(for step in details.history;
             "STATE" => step.id, "NAME" => step.state,

@@ -30,6 +30,7 @@ pub(super) fn extract_types(arguments: &TypesArguments) -> crate::Result<ExitCod
             .add_jar(&jar, &arguments.package)
             .map_err(|error| format!("{path}: {error}"))?;
     }
+
     if types.class_count() == 0 {
         return Err("the jars contain no matching class; check --package".into());
     }

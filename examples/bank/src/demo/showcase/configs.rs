@@ -66,6 +66,7 @@ pub(super) async fn create_sample_configs(addresses: Addresses, tasks: &mut Join
         )
         .await?;
     }
+
     for namespace in ["public", "prod", "test"] {
         for (name, content) in OTHER_CONFIGS {
             publish_config(
@@ -89,6 +90,7 @@ pub(super) async fn create_sample_configs(addresses: Addresses, tasks: &mut Join
             .await?;
         }
     }
+
     let name = "public/DEFAULT_GROUP/order-service.yaml";
     publish_config(
         addresses,

@@ -47,6 +47,7 @@ impl Executor {
         } else {
             (3, 100)
         };
+
         for batch in 1..=batches {
             sleep(Duration::from_millis(pause_ms)).await;
             if !self.append_log(
@@ -56,6 +57,7 @@ impl Executor {
                 return;
             }
         }
+
         let (code, message) = match &*handler {
             "syncInventory" => (500, "the warehouse did not respond (a deliberate failure)"),
             _ => (200, "done"),
@@ -64,6 +66,7 @@ impl Executor {
         self.runs()
             .entry(id)
             .and_modify(|run| run.is_running = false);
+
         let result = json!([{ "logId": id, "handleCode": code, "handleMsg": message }]);
         let _ = send_with_retries(
             self.addresses.jobs,
@@ -82,6 +85,7 @@ async fn handle_request(
     let number = |key: &str| request[key].as_u64().unwrap_or(0);
     let (job, id, mut runs) = (number("jobId"), number("logId"), executor.runs());
     let (mut code, mut content) = (200, Value::Null);
+
     match &*route {
         "run" => {
             let lines = vec![format!(
@@ -117,6 +121,7 @@ async fn handle_request(
         }
         _ => {}
     }
+
     Json(json!({ "code": code, "content": content }))
 }
 
@@ -127,6 +132,7 @@ pub(super) async fn start_sample_jobs(addresses: Addresses, tasks: &mut JoinSet<
         "registryKey": APPLICATION,
         "registryValue": format!("http://{}/", listener.local_addr()?),
     });
+
     let executor = Executor {
         addresses,
         runs: Arc::default(),
@@ -135,6 +141,7 @@ pub(super) async fn start_sample_jobs(addresses: Addresses, tasks: &mut JoinSet<
         .route("/{what}", post(handle_request))
         .with_state(executor);
     tasks.spawn(async move { drop(axum::serve(listener, routes).await) });
+
     let register = move || {
         send_with_retries(
             addresses.jobs,
@@ -149,6 +156,7 @@ pub(super) async fn start_sample_jobs(addresses: Addresses, tasks: &mut JoinSet<
             let _ = register().await;
         }
     });
+
     for (name, handler, schedule) in [
         (
             "close-unpaid-orders",

@@ -22,6 +22,7 @@ fn order_message(number: u64) -> Message {
     } else {
         "paid"
     };
+
     let message = Message::new(TOPIC, body.to_string())
         .tag(tag)
         .key(&format!("order-{number}"));
@@ -50,6 +51,7 @@ pub(super) async fn start_sample_messaging(
         options.start_at = StartAt::First;
         options
     };
+
     send_with_retries(
         addresses.admin,
         "PUT /mq/v1/topics/orders",
@@ -69,6 +71,7 @@ pub(super) async fn start_sample_messaging(
         json!({ "topic": TOPIC }),
     )
     .await?;
+
     let reminder = json!({ "body": "rate your order", "delay_ms": 86_400_000 });
     send_with_retries(
         addresses.admin,
@@ -76,14 +79,17 @@ pub(super) async fn start_sample_messaging(
         reminder,
     )
     .await?;
+
     let producer = Producer::start(APPLICATION, options()).await?;
     for number in 0..INITIAL_ORDERS {
         producer.send(order_message(number)).await?;
     }
+
     let consumers = (
         Consumer::start("billing", options(), [(TOPIC, "*")], bill_order).await?,
         Consumer::start("shipping", options(), [(TOPIC, "paid")], async |_| Ok(())).await?,
     );
+
     tasks.spawn(async move {
         let _consumers = consumers;
         for number in INITIAL_ORDERS.. {

@@ -51,6 +51,7 @@ pub(super) async fn start_showcase(addresses: Addresses) -> Result<JoinSet<()>> 
         keep_one_in: 1,
         ..Options::new(addresses.traces.to_string(), APPLICATION)
     })?;
+
     configs::create_sample_configs(addresses, &mut tasks).await?;
     services::start_sample_services(addresses, &mut tasks).await?;
     jobs::start_sample_jobs(addresses, &mut tasks).await?;
@@ -71,6 +72,7 @@ async fn send_with_retries(address: SocketAddr, request: &str, body: Value) -> i
     } else {
         body.to_string().into_bytes()
     };
+
     let (mut http, started) = (JsonClient::new(address), Instant::now());
     loop {
         let error = match http.request_raw(method.clone(), path, body.clone()).await {
@@ -87,6 +89,7 @@ async fn send_with_retries(address: SocketAddr, request: &str, body: Value) -> i
             }
             Err(error) => error,
         };
+
         if started.elapsed() > START_TIMEOUT {
             return Err(error);
         }

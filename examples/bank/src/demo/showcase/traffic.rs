@@ -55,6 +55,7 @@ async fn generate_payments(addresses: Addresses) {
         } else {
             account_name(number % 400)
         };
+
         let pay = async {
             diwan::trace::set("customer", customer.clone());
             let (status, _) = gateway
@@ -66,6 +67,7 @@ async fn generate_payments(addresses: Addresses) {
                 .request_raw(Method::POST, "/transfers", transfer.to_string().into())
                 .await
                 .ok()?;
+
             // The bank keeps few of its spans, unless a user asks for their trace.
             let trace = diwan::trace::current()?.trace().to_owned();
             tokio::spawn(async move {
@@ -78,6 +80,7 @@ async fn generate_payments(addresses: Addresses) {
             });
             status.is_success().then_some(())
         };
+
         diwan::trace::traced("POST /checkout", pay, Option::is_none).await;
         sleep(Duration::from_secs(2)).await;
     }
@@ -95,6 +98,7 @@ pub(super) async fn start_sample_traffic(addresses: Addresses, tasks: &mut JoinS
         )
         .await?;
     }
+
     Guard::global().connect(addresses.guard.to_string(), APPLICATION)?;
     tasks.spawn(generate_guarded_calls());
     tasks.spawn(generate_payments(addresses));

@@ -73,6 +73,7 @@ pub(super) async fn start_sample_transactions(
             "Next": next,
         })
     };
+
     let machine = json!({
         "Name": "refund-order",
         "Comment": "The refund service is deliberately not running",

@@ -28,6 +28,7 @@ fn healthy_report(name: &str) -> HealthReport {
         applied_index: 5,
         ..LogHealth::default()
     };
+
     HealthReport {
         name: name.to_owned(),
         logs: [(LOG.to_owned(), log)].into(),

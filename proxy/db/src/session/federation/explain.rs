@@ -65,6 +65,7 @@ impl Session {
             let Some(subquery) = subqueries.first().filter(|_| shards.is_none()) else {
                 break;
             };
+
             let (name, query) = (
                 format!("@subquery_{number}"),
                 statement.derived(&subquery.query),
@@ -75,9 +76,11 @@ impl Session {
                 self.source_names(&query).unwrap_or_default(),
                 &query.sql,
             );
+
             statement = statement.derived(&subquery.with_text(&name));
             shards = self.source_names(&statement);
         }
+
         if let Some(sources) = shards {
             let select_word = statement
                 .sql
@@ -128,6 +131,7 @@ impl Session {
                 };
                 steps.add("copy", Some(&fragment.table), sources, &sql);
             }
+
             steps.add(
                 "query",
                 None,
@@ -135,6 +139,7 @@ impl Session {
                 &federation.query.sql,
             );
         }
+
         self.client.write_table(&COLUMNS, &steps.0, format).await?;
         Ok((ResponseEnd::Rows, OkPacket::default()))
     }

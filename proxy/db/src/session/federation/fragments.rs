@@ -125,6 +125,7 @@ impl Session {
         query: &LogicalStatement,
     ) -> Result<Box<ScratchConnection>, FederationError> {
         let plan = self.plan_inner(query)?;
+
         let previous = self.client.sink.replace(RowSink::Table(scratch));
         // The binary protocol has the exact values of FLOAT columns.
         let outcome = self
@@ -134,6 +135,7 @@ impl Session {
         else {
             return Err(ServerError::new(1105, b"HY000", "the temporary table was lost").into());
         };
+
         match outcome {
             // The merge was rejected or needed too much memory, or a column no longer exists.
             Err(CommandError::Told(error)) if [1235, 1038, 1054].contains(&error.number) => {
@@ -141,6 +143,7 @@ impl Session {
             }
             outcome => outcome?,
         };
+
         self.finish_rows(&mut scratch).await?;
         Ok(scratch)
     }

@@ -107,6 +107,7 @@ impl Session {
         } else {
             Format::Text
         };
+
         let statement = LogicalStatement {
             sql: sql.to_vec(),
             parameters: parameters.unwrap_or_default().to_vec(),
@@ -150,12 +151,14 @@ impl Session {
             let Some(federation) = self.plan_federation(&statement, true)? else {
                 return Err(rejection.clone().into());
             };
+
             if federation.explains {
                 return self.explain_federation(statement, format).await;
             }
             if !self.is_autocommit && self.transaction.is_none() {
                 self.begin_transaction(false, false);
             }
+
             self.freeze_clock(&statement.sql).await?;
             if let Some(response) = self.substitute_subqueries(&mut statement, format).await? {
                 return Ok(response);
@@ -200,6 +203,7 @@ impl Session {
         if self.held.values().all(|held| held.pin.is_none()) {
             return Ok(());
         }
+
         let mut schema = Schema::default();
         for (part, table) in self.database.planner.unknown_tables(sql, &self.context) {
             let mut held = self
@@ -237,10 +241,12 @@ impl Session {
             else {
                 break;
             };
+
             let Some(written) = self.evaluate_subquery(&subquery, statement).await? else {
                 unsuitable.push(subquery.query);
                 continue;
             };
+
             *statement = statement.derived(&written);
             let plan =
                 self.database
@@ -293,6 +299,7 @@ impl Session {
             {
                 break;
             }
+
             match self.run_federation(&federation, statement, format).await {
                 Ok(response) => return Ok(response),
                 Err(FederationError::Final(error)) => return Err(error),
@@ -317,12 +324,14 @@ impl Session {
         if federation.reads_real_tables {
             self.check_separate_read(source)?;
         }
+
         let backend = self
             .cluster
             .scratch
             .check_out(source, self.core, self.kind, &self.variables)
             .await;
         let backend = backend.map_err(|error| error.to_client_error())?;
+
         // `KILL QUERY` must also reach this connection.
         let connection_key = (source, backend.id);
         self.handle.activity().backends.push(connection_key);
@@ -337,6 +346,7 @@ impl Session {
                 format,
             )
             .await;
+
         let mut activity = self.handle.activity();
         activity.backends.retain(|other| *other != connection_key);
         let (response, backend) = outcome?;
@@ -390,6 +400,7 @@ impl Session {
                 ),
             }
         }
+
         let lanes = self.acquire_lanes(&sources).await?;
         self.return_lanes(lanes);
         Ok(())
@@ -417,11 +428,13 @@ impl Session {
                 .to_vec(),
             None => Vec::new(),
         };
+
         scratch
             .create_tables(federation, &statement.parameters)
             .await
             .map_err(|error| FederationError::Plan(error.to_client_error()))?;
         let mut scratch = self.load_fragments(scratch, federation, statement).await?;
+
         self.clear_diagnostics();
         let parameters = (format == Format::Binary).then_some(&statement.parameters[..]);
         let started = async {
@@ -431,6 +444,7 @@ impl Session {
             send_part(&mut scratch.backend, &federation.query, parameters).await?;
             scratch.backend.read_response_start().await
         };
+
         let response_start = tokio::select! {
             response_start = started => response_start.map_err(|error| error.to_client_error())?,
             () = self.client.packets.closed() => {
@@ -438,6 +452,7 @@ impl Session {
                 return Err(std::io::Error::from(std::io::ErrorKind::ConnectionAborted).into());
             }
         };
+
         let response_start = match response_start {
             ResponseStart::Columns(columns) => {
                 ResponseStart::Columns(scratch::with_real_names(columns, &names, federation))
@@ -452,6 +467,7 @@ impl Session {
                     return Err(error.to_client_error().into());
                 }
             };
+
         let finished = async {
             self.context.found_rows = found_rows(
                 federation.found_rows,
@@ -470,6 +486,7 @@ impl Session {
             }
             Ok::<_, BackendError>(())
         };
+
         finished.await.map_err(|error| error.to_client_error())?;
         Ok(((ending, done), scratch.drop_tables(federation).await))
     }

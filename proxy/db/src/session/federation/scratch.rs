@@ -172,6 +172,7 @@ impl RowLiterals {
             }
             String::from_utf8_lossy(&out).into_owned()
         };
+
         Ok(self
             .columns
             .iter()
@@ -231,12 +232,14 @@ impl ScratchConnection {
         {
             return Err(error);
         }
+
         let mut statements = vec![SET_LOAD_MODE.as_bytes()];
         for fragment in &federation.fragments {
             let FragmentRows::Subquery(_) = fragment.rows else {
                 statements.push(&fragment.create.sql);
                 continue;
             };
+
             let part = Part {
                 source: federation.query.source.clone(),
                 sql: fragment.create.sql.clone(),
@@ -250,6 +253,7 @@ impl ScratchConnection {
             .await?;
             self.backend.discard_response().await?;
         }
+
         self.backend.run_control(&statements).await
     }
 
@@ -272,6 +276,7 @@ impl ScratchConnection {
         if self.used.bytes > REUSE_BYTES_MAX {
             return None;
         }
+
         let tables = federation
             .fragments
             .iter()
@@ -410,6 +415,7 @@ impl ScratchConnection {
         if self.failure.is_some() {
             return false;
         }
+
         let start = if self.batch.is_empty() {
             self.insert.as_bytes()
         } else {
@@ -423,6 +429,7 @@ impl ScratchConnection {
         }
         self.batch.push(b')');
         self.new_rows += 1;
+
         let is_full = self.batch.len() >= BATCH_BYTES && self.failure.is_none();
         if is_full {
             self.failure = Box::pin(self.flush()).await.err();
@@ -450,6 +457,7 @@ impl ScratchConnection {
                 Err(error) => return Err(error.to_client_error().into()),
             }
         }
+
         if !self.batch.is_empty() {
             self.backend
                 .send_query(&self.batch)
@@ -481,9 +489,11 @@ impl ScratchConnection {
         self.backend
             .send(&diwan_mysql::ExecuteRequest::write(statement.id, &[]))
             .await?;
+
         let ResponseStart::Columns(definitions) = self.backend.read_response_start().await? else {
             return Ok(None);
         };
+
         let (literals, mut values, mut bytes) =
             (RowLiterals::new(&definitions), Some(Vec::new()), 0);
         while let Row::Row(row) = self.backend.read_row().await? {
@@ -523,6 +533,7 @@ pub(super) fn with_real_names(
     } else {
         &[]
     };
+
     let renamed = |(index, definition): (usize, Bytes)| {
         let Some(mut column) = Column::read(&definition) else {
             return definition;
@@ -547,5 +558,6 @@ pub(super) fn with_real_names(
         }
         column.write().into()
     };
+
     definitions.into_iter().enumerate().map(renamed).collect()
 }

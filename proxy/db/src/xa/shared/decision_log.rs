@@ -50,6 +50,7 @@ impl Command {
                 &[][..],
             ),
         };
+
         let mut out = BytesMut::with_capacity(9 + rest.len());
         out.put_u8(kind);
         out.put_u64(number);
@@ -61,6 +62,7 @@ impl Command {
         let truncated = |_| DecodeError("truncated command");
         let kind = bytes.try_get_u8().map_err(truncated)?;
         let number = bytes.try_get_u64().map_err(truncated)?;
+
         match kind {
             OPEN => Ok(Self::Open { name: number }),
             DECIDE => Ok(Self::Decide(TransactionId::from_bits(number), bytes)),
@@ -122,6 +124,7 @@ impl DecisionLog {
             out.put_u64(self.restore_count.into());
             out.put_u64(self.complete_since);
         }
+
         for number in [self.name, self.epoch, self.reserved_until_ms] {
             out.put_u64(number);
         }
@@ -130,6 +133,7 @@ impl DecisionLog {
             out.put_u32(u32::try_from(data.len()).unwrap_or(u32::MAX));
             out.put_slice(data);
         }
+
         let chunks = out.chunks(VALUE_BYTES_MAX);
         chunks.map(Bytes::copy_from_slice).collect()
     }
@@ -139,11 +143,13 @@ impl DecisionLog {
         let mut rest = Bytes::from(chunks.concat());
         let version = rest.try_get_u8().map_err(truncated)?;
         let mut number = || rest.try_get_u64().map_err(truncated);
+
         let (restore_count, complete_since) = match version {
             VERSION => (0, 0),
             VERSION_RESTORED => (number()? as u32, number()?),
             _ => return Err(DecodeError("unsupported snapshot version")),
         };
+
         let mut log = Self {
             restore_count,
             complete_since,
@@ -152,6 +158,7 @@ impl DecisionLog {
             reserved_until_ms: number()?,
             decisions: BTreeMap::new(),
         };
+
         while !rest.is_empty() {
             let id = TransactionId::from_bits(rest.try_get_u64().map_err(truncated)?);
             let length = rest.try_get_u32().map_err(truncated)? as usize;

@@ -79,6 +79,7 @@ pub(in crate::xa) async fn open_shared_log(
     config.poll = POLL_INTERVAL;
     config.snapshot_log_bytes = SNAPSHOT_LOG_BYTES;
     config.keep_blocks = 0;
+
     let (opened, opening) = oneshot::channel();
     let driver = LogDriver {
         logs: logs.clone(),
@@ -95,6 +96,7 @@ pub(in crate::xa) async fn open_shared_log(
         next_ticket: 0,
         calls: JoinSet::new(),
     };
+
     let (requests, received) = mpsc::unbounded_channel();
     let failure = watch::Sender::new(None);
     let failed = failure.clone();
@@ -103,6 +105,7 @@ pub(in crate::xa) async fn open_shared_log(
         tracing::info!(worker, reason, "decision log closed");
         failed.send_replace(Some(reason));
     });
+
     // Create the handle first, so that the task is aborted if opening fails or is cancelled.
     let writer = LogWriter::Task(requests, task);
     let OpenedState {
@@ -139,6 +142,7 @@ impl LogDriver {
             if let Some(reason) = self.process_pending() {
                 break reason;
             }
+
             let wait = self.log.next_deadline().saturating_sub(self.now());
             tokio::select! {
                 biased;
@@ -159,6 +163,7 @@ impl LogDriver {
                 () = sleep(wait) => {}
             }
         };
+
         // Requests that are still queued were never proposed, so they can be rejected with
         // certainty and their transactions rolled back.
         requests.close();
@@ -215,6 +220,7 @@ impl LogDriver {
             if requests.is_empty() && steps.is_empty() {
                 return None;
             }
+
             for (id, request) in requests {
                 let (logs, name) = (self.logs.clone(), self.name.clone());
                 self.calls.spawn(async move {
@@ -224,6 +230,7 @@ impl LogDriver {
                     (id, reply.unwrap_or_else(|_| Err(timed_out())))
                 });
             }
+
             for step in steps {
                 if let Err(reason) = self.handle_step(step) {
                     return Some(reason);
@@ -272,6 +279,7 @@ impl LogDriver {
         let used_until_ms = self.state.reserved_until_ms;
         let command = Command::decode(command).map_err(|error| error.to_string())?;
         self.state.apply(command);
+
         match ticket.and_then(|ticket| self.waiting.remove(&ticket)) {
             Some(Waiter::Opening(opening)) => {
                 let state = self.state.clone();
@@ -302,6 +310,7 @@ impl LogDriver {
                             EPOCHS_LOST_MAX + (random() % (15 * u64::from(EPOCHS_LOST_MAX))) as u32;
                         self.propose(&Command::Restored { count, epochs }, Waiter::Nobody);
                     }
+
                     let name = self.first_name;
                     self.propose(&Command::Open { name }, Waiter::Opening(opening));
                 }
@@ -391,6 +400,7 @@ mod tests {
                 })
                 .to_vec()
         };
+
         let (logs, mut backup) = (NodeLogs::default(), Vec::new());
         let lost = take_over_log(&logs).await;
         let (mut before, mut after) = (lost.begin(), lost.begin());
@@ -403,6 +413,7 @@ mod tests {
         apply(&logs, &Bytes::from_static(NodeLogs::RESTORED));
         let undecided = take_over_log(&logs).await.begin().id;
         let next = take_over_log(&logs).await;
+
         let resolutions = [before.id, after.id, undecided].map(|id| next.resolution_for(id));
         assert_eq!(
             resolutions,

@@ -44,16 +44,19 @@ impl KeySource {
             let keys = parse_key_set(&json).map_err(|error| local.error("", error));
             return keys.ok().map(|keys| Self::Local(Arc::new(keys)));
         }
+
         let Some(remote) = provider.section(provider.key_spelling("remote_jwks")) else {
             provider.error("", "needs local_jwks or remote_jwks");
             return None;
         };
+
         let source = remote.section_or_empty(remote.key_spelling("http_uri"))?;
         let uri = source.required_text("uri")?;
         let timeout = read_duration(&source, "timeout").unwrap_or(Duration::from_secs(5));
         let mut request = Callout::get(uri, timeout)
             .map_err(|error| source.error("uri", error.to_string()))
             .ok()?;
+
         if let Some(name) = source.text("cluster") {
             match clusters.get(name) {
                 Some(cluster) => request.destination = Destination::Cluster(cluster.clone()),
@@ -63,6 +66,7 @@ impl KeySource {
                 ),
             }
         }
+
         Some(Self::Remote(Box::new(RemoteKeys {
             request,
             cache_duration: read_duration(&remote, remote.key_spelling("cache_duration"))
@@ -79,6 +83,7 @@ impl KeySource {
             Self::Local(keys) => return Some(keys.clone()),
             Self::Remote(remote) => remote,
         };
+
         let age = remote.cache.load().as_ref().map(|cache| cache.1.elapsed());
         let lock = match age {
             Some(age) if !refresh && age < remote.cache_duration => None,
@@ -86,6 +91,7 @@ impl KeySource {
             Some(_) if !refresh => remote.last_attempt.try_lock().ok(),
             _ => Some(remote.last_attempt.lock().await),
         };
+
         if let Some(mut last_attempt) =
             lock.filter(|last| last.is_none_or(|last| last.elapsed() >= DOWNLOAD_INTERVAL_MIN))
         {
@@ -98,6 +104,7 @@ impl KeySource {
             }
             *last_attempt = Some(Instant::now());
         }
+
         remote.cache.load().as_ref().map(|cache| cache.0.clone())
     }
 }

@@ -38,6 +38,7 @@ impl JwtAuthn {
             .iter()
             .filter_map(|(name, provider)| Provider::read(name, provider, clusters))
             .collect();
+
         let rules = section.sections("rules");
         if rules.is_empty() {
             section.error(
@@ -45,6 +46,7 @@ impl JwtAuthn {
                 "is missing: without a rule, every request would be admitted",
             );
         }
+
         let rules = rules.iter().filter_map(|rule| {
             let requires = rule.section("requires");
             let requirement =
@@ -53,6 +55,7 @@ impl JwtAuthn {
             reject_unknown_keys(rule);
             Some((path, requirement.map(Arc::new)))
         });
+
         Self {
             rules: rules.collect(),
             providers,
@@ -69,6 +72,7 @@ impl JwtAuthn {
         if self.bypass_cors_preflight && is_preflight() {
             return Vec::new();
         }
+
         // An RPC call gets a path, so that it cannot bypass the rules of a listener with several
         // protocols.
         let rpc_path = request
@@ -138,6 +142,7 @@ impl Filter for JwtAuthn {
             add: Vec::new(),
             remove: claim_headers.cloned().collect(),
         };
+
         let mut requirements = self.requirements(request);
         let Some(requirement) = requirements.pop() else {
             return if edits.is_empty() {
@@ -146,6 +151,7 @@ impl Filter for JwtAuthn {
                 Verdict::Edit(edits)
             };
         };
+
         let tokens: Vec<_> = self
             .providers
             .iter()
@@ -156,6 +162,7 @@ impl Filter for JwtAuthn {
             request.target(),
             request.listener().metrics.clone(),
         );
+
         Verdict::Wait(Box::pin(async move {
             let mut result = requirement.check(&providers, &tokens, &mut edits).await;
             for earlier_requirement in requirements {
@@ -187,6 +194,7 @@ fn token_rejection(target: &str, error: &TokenError) -> Failure {
         TokenError::Audience => (403, "Bearer error=\"invalid_token\""),
         _ => (401, "Bearer error=\"invalid_token\""),
     };
+
     let response = LocalResponse {
         headers: [
             ("www-authenticate", challenge),

@@ -79,6 +79,7 @@ impl Provider {
                 .into_iter()
                 .map(str::to_owned)
         };
+
         let headers = section.sections(section.key_spelling("from_headers"));
         let headers = headers.iter().filter_map(|header| {
             let prefix = header
@@ -90,6 +91,7 @@ impl Provider {
                 prefix,
             })
         });
+
         let other_locations = strings("from_params")
             .map(TokenLocation::Parameter)
             .chain(strings("from_cookies").map(TokenLocation::Cookie));
@@ -101,6 +103,7 @@ impl Provider {
             };
             locations = vec![header, TokenLocation::Parameter("access_token".to_owned())];
         }
+
         let claims = section.sections(section.key_spelling("claim_to_headers"));
         let claims = claims.iter().filter_map(|claim| {
             let text = |key| {
@@ -110,6 +113,7 @@ impl Provider {
             };
             Some((text("header_name")?, text("claim_name")?))
         });
+
         Some(Self {
             name: name.to_owned(),
             issuer: section.text("issuer").map(str::to_owned),
@@ -161,6 +165,7 @@ impl Provider {
                 }
             }
         }
+
         tokens
     }
 
@@ -179,12 +184,14 @@ impl Provider {
                     .await?,
             ));
         }
+
         let (token, claims) = verified?;
         if !self.forward {
             edits
                 .remove
                 .extend(tokens.iter().filter_map(|token| token.header.clone()));
         }
+
         let mut set_header =
             |name: &String, value: String| edits.add.push((name.clone(), value, false));
         if let Some(name) = &self.payload_header {
@@ -201,6 +208,7 @@ impl Provider {
                 Some(other) => set_header(name, other.to_string()),
             }
         }
+
         Ok(())
     }
 
@@ -218,6 +226,7 @@ impl Provider {
         {
             return Err(TokenError::Issuer);
         }
+
         // `jsonwebtoken` skips an optional claim that it cannot parse, so each claim that is present
         // is required.
         let mut required: Vec<_> = ["exp", "nbf"]
@@ -231,6 +240,7 @@ impl Provider {
             (validation.validate_aud, validation.validate_nbf) = (!audiences.is_empty(), true);
             validation.leeway = self.clock_skew_seconds;
         };
+
         let mut result = self
             .keys
             .get(false)
@@ -248,6 +258,7 @@ impl Provider {
                 .ok_or(TokenError::NoKeys)?
                 .verify(token, configure_validation);
         }
+
         result.map_err(|error| match &error {
             VerifyError::UnknownKey => TokenError::Invalid,
             VerifyError::Invalid(error) => match error.kind() {

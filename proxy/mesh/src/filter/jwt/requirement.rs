@@ -28,6 +28,7 @@ impl Requirement {
             }
             Some(Self::Provider(index?, audiences))
         };
+
         let list = |key| {
             let list = section.section(section.key_spelling(key))?;
             let requirements = list.sections("requirements");
@@ -41,6 +42,7 @@ impl Requirement {
                     .collect(),
             )
         };
+
         let with_audiences = || {
             let inner = section.section(section.key_spelling("provider_and_audiences"))?;
             inner.required_text(inner.key_spelling("provider_name"))?;
@@ -55,6 +57,7 @@ impl Requirement {
                 ),
             )
         };
+
         let flag = |key, requirement| section.node(section.key_spelling(key)).map(|_| requirement);
         let requirement = provider(section, None)
             .or_else(with_audiences)
@@ -80,12 +83,14 @@ impl Requirement {
                     .verify(&tokens[*index], audiences.as_deref(), edits)
                     .await
             }
+
             Self::All(requirements) => {
                 for entry in requirements {
                     Box::pin(entry.check(providers, tokens, edits)).await?;
                 }
                 Ok(())
             }
+
             Self::Any(alternatives) => {
                 let mut error = TokenError::Missing;
                 for entry in alternatives {
@@ -96,6 +101,7 @@ impl Requirement {
                 }
                 Err(error)
             }
+
             Self::AllowMissing | Self::AllowMissingOrFailed => {
                 let alternatives = Self::Any(
                     (0..providers.len())

@@ -23,12 +23,14 @@ impl Child {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
+
         match &watchdog {
             Ok(watchdog) => _ = command.process_group(watchdog.id() as i32),
             Err(error) => {
                 tracing::warn!(%error, "cannot run /bin/sh, so a plugin stays if the proxy is killed")
             }
         }
+
         match command.spawn() {
             Ok(process) => Ok(Self {
                 process,

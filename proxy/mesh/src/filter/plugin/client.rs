@@ -59,20 +59,25 @@ async fn send_call(
             sender
         }
     };
+
     let request = Request::post("http://plugin/proto.Plugin/Call")
         .header("content-type", "application/grpc")
         .header("te", "trailers")
         .body(Full::from(message::encode_request(headers)))
         .map_err(|error| error.to_string())?;
+
     let response = sender
         .send_request(request)
         .await
         .map_err(|error| error.to_string())?;
+
+    // A gRPC error without a body carries its status in the headers instead of the trailers.
     let header_status = response.headers().get("grpc-status").cloned();
     let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
         .collect()
         .await;
     let body = body.map_err(|error| error.to_string())?;
+
     let status = body
         .trailers()
         .and_then(|trailers| trailers.get("grpc-status"))
@@ -84,6 +89,7 @@ async fn send_call(
             String::from_utf8_lossy(status.as_bytes())
         ));
     }
+
     message::decode_status(&body.to_bytes())
         .ok_or_else(|| "the plugin's response is malformed".to_owned())
 }

@@ -63,6 +63,7 @@ impl Plugin {
             .into_iter()
             .map(str::to_owned)
             .collect();
+
         let phase = match section.text("phase") {
             None | Some("BeforeRoute") => Phase::BeforeRoute,
             Some("AfterRoute") => Phase::AfterRoute,
@@ -74,6 +75,7 @@ impl Plugin {
                 return None;
             }
         };
+
         let allow_on_failure = match section.text("on_failure") {
             None | Some("deny") => false,
             Some("allow") => true,
@@ -82,6 +84,7 @@ impl Plugin {
                 return None;
             }
         };
+
         Some(Self {
             process: Process::new(command, args, log_base),
             timeout: section.duration("timeout").unwrap_or(TIMEOUT_DEFAULT),

@@ -78,6 +78,7 @@ impl Process {
         if self.lock().is_disabled {
             return Err("the plugin is disabled".into());
         }
+
         self.start_if_needed();
         let mut status = self.status_sender.subscribe();
         loop {
@@ -106,10 +107,12 @@ impl Process {
         {
             return;
         }
+
         state.incarnation += 1;
         state.not_before = Some(Instant::now() + state.backoff);
         state.backoff = (state.backoff * 2).min(RESTART_BACKOFF.1);
         self.status_sender.send_replace(Status::Starting);
+
         match self.spawn() {
             Err(error) => {
                 self.status_sender.send_replace(Status::Failed(error));
@@ -117,6 +120,7 @@ impl Process {
             Ok(mut child) => {
                 let output = child.take_stdout();
                 state.child = Some(child);
+
                 let (process, incarnation) = (Arc::downgrade(self), state.incarnation);
                 thread::spawn(move || {
                     let Some(output) = output else { return };
@@ -134,6 +138,7 @@ impl Process {
                         process.handle_exit(incarnation);
                     }
                 });
+
                 let (process, incarnation) = (Arc::downgrade(self), state.incarnation);
                 thread::spawn(move || {
                     thread::sleep(START_TIMEOUT);
@@ -157,6 +162,7 @@ impl Process {
             .filter(|path| path.is_file())
             .unwrap_or_else(|| PathBuf::from(&self.name));
         let cores = thread::available_parallelism().map_or(1, usize::from);
+
         let mut command = Command::new(&program);
         command
             .args(&self.args)
@@ -178,6 +184,7 @@ impl Process {
         if state.incarnation != incarnation {
             return;
         }
+
         let fields: Vec<_> = line.unwrap_or_default().trim().split('|').collect();
         let status = match fields.as_slice() {
             ["1", _, network @ ("tcp" | "unix"), address, "grpc", ..] => {
@@ -193,6 +200,7 @@ impl Process {
                 Status::Failed(format!("invalid plugin handshake line: {line}"))
             }
         };
+
         let failed = matches!(status, Status::Failed(_));
         self.status_sender.send_replace(status);
         drop(state);

@@ -104,12 +104,14 @@ impl Lease {
             &connection.accounting.host.address,
             body.length(),
         );
+
         // The frames of a WebSocket wait until the host has accepted the handshake.
         let frames = request.is_websocket.then(|| std::mem::take(&mut body));
         let transfer = async move { connection.wire.send(out, &mut body, encoding).await };
         self.upload = Upload::start(transfer)
             .await
             .map_err(RequestError::Request)?;
+
         let mut head_search = HeadSearch::default();
         let ParsedResponse {
             mut response,
@@ -117,6 +119,7 @@ impl Lease {
             keep_alive,
         } = poll_fn(|cx| self.poll_head(cx, request, &mut head_search)).await?;
         self.keep_alive = keep_alive;
+
         if response.status == 101 {
             let mut frames = frames
                 .ok_or_else(|| RequestError::lost("the host switched protocols unexpectedly"))?;
@@ -130,6 +133,7 @@ impl Lease {
                 Ok(())
             });
         }
+
         response.body = match self.connection.wire.start_body(framing) {
             Some(complete_body) => complete_body,
             None => Body::streaming(self, framing.length()),
@@ -146,6 +150,7 @@ impl Lease {
         if let Poll::Ready(failure) = self.upload.poll_failure(cx) {
             return Poll::Ready(Err(RequestError::Request(failure)));
         }
+
         let wire = &self.connection.wire;
         loop {
             let parsed = head_search.try_parse(&mut wire.input.borrow_mut(), |input| {

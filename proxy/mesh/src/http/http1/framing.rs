@@ -47,6 +47,7 @@ impl Framing {
                 let count = limit.min(input.len() as u64);
                 (input.split_to(count as usize).freeze(), limit - count)
             };
+
             let (data, next) = match *self {
                 Self::Done => break,
                 Self::UntilClose => (take(u64::MAX).0, Self::UntilClose),
@@ -80,6 +81,7 @@ impl Framing {
                     return Ok((trailers.len() > 0).then_some(Chunk::Trailers(trailers)));
                 }
             };
+
             *self = next;
             return Ok(Some(Chunk::Data(data)));
         }
@@ -107,6 +109,7 @@ fn parse_chunk_size(line: &[u8]) -> Option<Framing> {
             .take_while(|byte| byte.is_ascii_hexdigit())
             .count(),
     );
+
     let size = u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()?;
     let next = if size == 0 {
         Framing::Trailers(head::HeadSearch::default())

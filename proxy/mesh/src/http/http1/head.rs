@@ -53,6 +53,7 @@ impl HeadSearch {
         };
         let should_parse =
             self.scanned < ALWAYS_PARSED_BYTES || input.len() > HEAD_BYTES_MAX || may_have_ended();
+
         let parsed = if should_parse && !input.is_empty() {
             parse(input)?
         } else {
@@ -101,6 +102,7 @@ pub(super) fn parse_request(input: &mut BytesMut) -> Result<Option<ParsedRequest
             .take_while(|byte| matches!(byte, b'\r' | b'\n'))
             .count(),
     );
+
     let mut fields = [const { MaybeUninit::uninit() }; FIELDS_MAX];
     let mut request = httparse::Request::new(&mut []);
     let Some(bytes) = check_parse_status(
@@ -110,6 +112,7 @@ pub(super) fn parse_request(input: &mut BytesMut) -> Result<Option<ParsedRequest
     else {
         return Ok(None);
     };
+
     let method = request
         .method
         .and_then(|method| method.parse::<Method>().ok())
@@ -117,6 +120,7 @@ pub(super) fn parse_request(input: &mut BytesMut) -> Result<Option<ParsedRequest
     if method == Method::CONNECT {
         return Err(ParseError(501, "CONNECT is not supported"));
     }
+
     let (is_http_1_0, mut headers) = (
         request.version == Some(0),
         collect_headers(request.headers, bytes),
@@ -126,12 +130,14 @@ pub(super) fn parse_request(input: &mut BytesMut) -> Result<Option<ParsedRequest
     }
     let target = to_origin_form(request.path.unwrap_or_default(), &mut headers)
         .ok_or(ParseError(400, "invalid request target"))?;
+
     let framing = declared_framing(&headers, is_http_1_0)?.unwrap_or(Framing::Done);
     let is_websocket = method == Method::GET
         && !is_http_1_0
         && framing == Framing::Done
         && upgrades_to_websocket(&headers);
     let keep_alive = remove_hop_by_hop(&mut headers, is_http_1_0, is_websocket);
+
     input.advance(bytes);
     let head = RequestHead {
         method,
@@ -158,12 +164,14 @@ fn to_origin_form(target: &str, headers: &mut Headers) -> Option<String> {
     if target.starts_with('/') || target == "*" {
         return Some(target.to_owned());
     }
+
     let (scheme, rest) = target.split_once("://")?;
     let (authority, rest) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
     let is_http = scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https");
     if !is_http || authority.is_empty() || authority.contains('@') {
         return None;
     }
+
     headers.set("Host", authority);
     Some(if rest.starts_with('/') {
         rest.to_owned()
@@ -182,6 +190,7 @@ pub(super) fn parse_response(
     let mut config = ParserConfig::default();
     // A proxy has to remove such spaces from a response (RFC 9112, 5.1).
     config.allow_spaces_after_header_name_in_responses(true);
+
     let Some(bytes) = check_parse_status(
         config.parse_response_with_uninit_headers(
             &mut parsed,
@@ -193,6 +202,7 @@ pub(super) fn parse_response(
     else {
         return Ok(None);
     };
+
     let status = parsed
         .code
         .filter(|code| *code >= 100)
@@ -215,12 +225,14 @@ pub(super) fn parse_response(
         }
         _ => Framing::Done,
     };
+
     let keep_alive = remove_hop_by_hop(&mut headers, is_http_1_0, is_websocket)
         && framing != Framing::UntilClose;
     let reason = parsed
         .reason
         .filter(|reason| *reason != default_reason_phrase(status))
         .map(Box::from);
+
     input.advance(bytes);
     Ok(Some(ParsedResponse {
         response: Response {
@@ -239,6 +251,7 @@ pub(super) fn parse_trailers(input: &mut BytesMut) -> Result<Option<Headers>, Pa
         input.advance(2);
         return Ok(Some(Headers::default()));
     }
+
     let mut fields = vec![httparse::EMPTY_HEADER; FIELDS_MAX];
     let Some((bytes, fields)) = check_parse_status(
         httparse::parse_headers(truncate_to_head_limit(input), &mut fields),
@@ -247,6 +260,7 @@ pub(super) fn parse_trailers(input: &mut BytesMut) -> Result<Option<Headers>, Pa
     else {
         return Ok(None);
     };
+
     let trailers = collect_headers(fields, bytes);
     input.advance(bytes);
     Ok(Some(trailers))
@@ -264,6 +278,7 @@ fn declared_framing(headers: &Headers, is_http_1_0: bool) -> Result<Option<Frami
         headers.get_all("content-length").map(parse_decimal),
         headers.get_all("transfer-encoding"),
     );
+
     match (lengths.next(), codings.next()) {
         (None, None) => Ok(None),
         (Some(Some(length)), None) if lengths.all(|other| other == Some(length)) => {
@@ -291,6 +306,7 @@ fn declared_framing(headers: &Headers, is_http_1_0: bool) -> Result<Option<Frami
 fn remove_hop_by_hop(headers: &mut Headers, is_http_1_0: bool, is_websocket: bool) -> bool {
     let (mut wants_keep_alive, mut wants_close, mut connection_headers) =
         (!is_http_1_0, false, std::collections::BTreeSet::new());
+
     for option in headers.list_elements("connection") {
         if option.eq_ignore_ascii_case(b"close") {
             wants_close = true;
@@ -300,6 +316,7 @@ fn remove_hop_by_hop(headers: &mut Headers, is_http_1_0: bool, is_websocket: boo
             connection_headers.insert(option.to_ascii_lowercase());
         }
     }
+
     let wants_trailers = headers.list_contains("te", "trailers");
     headers.retain(|name, value| {
         let is_needed = name.eq_ignore_ascii_case(b"host")
@@ -309,6 +326,7 @@ fn remove_hop_by_hop(headers: &mut Headers, is_http_1_0: bool, is_websocket: boo
                 && (connection_headers.is_empty()
                     || !connection_headers.contains(&name.to_ascii_lowercase()))
     });
+
     if wants_trailers && headers.get("te").is_none() {
         headers.push("te", "trailers");
     }
@@ -346,6 +364,7 @@ pub(super) fn write_request(
     if head.headers.get("host").is_none() {
         write_field(out, b"Host", address.as_bytes());
     }
+
     let needs_length = || {
         head.headers.get("content-length").is_some()
             || head.version == HttpVersion::Two
@@ -357,6 +376,7 @@ pub(super) fn write_request(
         Some(length) => BodyEncoding::Length(length),
         None => BodyEncoding::Chunked,
     };
+
     write_fields(out, &head.headers, encoding);
     out.extend_from_slice(if head.is_websocket { UPGRADE } else { b"\r\n" });
     encoding
@@ -379,6 +399,7 @@ pub(super) fn write_response(
     for part in [b"HTTP/1.1 ", &digits[..], b" ", reason.as_bytes(), b"\r\n"] {
         out.extend_from_slice(part);
     }
+
     write_fields(out, &response.headers, encoding);
     if response.status == 101 {
         return out.extend_from_slice(UPGRADE);
@@ -402,6 +423,7 @@ pub(super) fn write_fields(out: &mut Vec<u8>, headers: &Headers, encoding: BodyE
             let _ = write!(out, ": {length}\r\n");
         }
     };
+
     for (name, value) in headers.iter() {
         if name.eq_ignore_ascii_case(b"content-length") && encoding != BodyEncoding::Absent {
             write_length(out, name);
@@ -409,6 +431,7 @@ pub(super) fn write_fields(out: &mut Vec<u8>, headers: &Headers, encoding: BodyE
             write_field(out, name, value);
         }
     }
+
     write_length(out, b"Content-Length");
     if encoding == BodyEncoding::Chunked {
         write_field(out, b"Transfer-Encoding", b"chunked");

@@ -43,6 +43,7 @@ fn encode_request_head(request: &head::ParsedRequest) -> Vec<u8> {
 fn parse_requests(data: &[u8], step: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
     let (mut input, mut chunks) = (BytesMut::new(), data.chunks(step));
     let mut fill = |input: &mut BytesMut| chunks.next().map(|chunk| input.extend_from_slice(chunk));
+
     let next_request = || {
         let mut request = loop {
             match head::parse_request(&mut input).ok()? {
@@ -50,6 +51,7 @@ fn parse_requests(data: &[u8], step: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
                 None => fill(&mut input)?,
             }
         };
+
         let (head, mut content) = (encode_request_head(&request), Vec::new());
         while request.framing != framing::Framing::Done {
             match request.framing.decode(&mut input).ok()? {

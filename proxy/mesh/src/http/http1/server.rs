@@ -80,6 +80,7 @@ pub(in crate::http) async fn serve_connection(caller: Rc<Caller>, socket: Socket
         is_body_reading: Cell::new(false),
         connection_waker: Cell::new(None),
     });
+
     let mut timer = pin!(sleep(caller.listener.idle_timeout));
     let reason = loop {
         let (deadline, mut search) = (
@@ -107,6 +108,7 @@ pub(in crate::http) async fn serve_connection(caller: Rc<Caller>, socket: Socket
             break CloseReason::Peer;
         }
     };
+
     // A connection in the middle of a message cannot move to another process.
     caller.connection.set_not_releasable();
     let discard = async {
@@ -138,6 +140,7 @@ impl Connection {
             }
             Some(Instruction::Drain) | None => {}
         }
+
         loop {
             if let Some(request) = search
                 .try_parse(&mut self.wire.input.borrow_mut(), head::parse_request)
@@ -151,6 +154,7 @@ impl Connection {
                 Poll::Pending => break,
             }
         }
+
         // The timer is moved only when it fires, which saves resetting it for each request.
         while timer.as_mut().poll(cx).is_ready() {
             if timer.deadline() < deadline {
@@ -198,6 +202,7 @@ impl Connection {
         } else {
             request.framing
         };
+
         let body = self.wire.start_body(framing).unwrap_or_else(|| {
             self.is_body_reading.set(true);
             let expects_continue = !request.is_http_1_0
@@ -206,6 +211,7 @@ impl Connection {
             self.interim.set(expects_continue.then_some(CONTINUE));
             Body::streaming(RequestBody(self.clone()), framing.length())
         });
+
         let forced_close = async {
             caller.connection.closing().await;
             sleep(FINISH_TIMEOUT).await;
@@ -216,6 +222,7 @@ impl Connection {
             () = poll_fn(|cx| self.poll_disconnect(cx)) => false,
             () = forced_close => false,
         };
+
         if self.is_body_reading.get() {
             // A mirror may still be reading the body.
             let _ = timeout(FINISH_TIMEOUT, poll_fn(|cx| self.poll_body_dropped(cx))).await;
@@ -232,9 +239,11 @@ impl Connection {
             mut keep_alive,
             ..
         } = request;
+
         let (method, is_websocket) = (head.method.clone(), head.is_websocket);
         let mut exchange = Exchange::begin(caller);
         let response = exchange.run(head, body).await;
+
         let encoding = match response.body.length() {
             _ if response.status == 101 => BodyEncoding::UntilClose,
             _ if !has_body(&method, response.status) => BodyEncoding::Absent,
@@ -242,6 +251,7 @@ impl Connection {
             None if is_one_zero => BodyEncoding::UntilClose,
             None => BodyEncoding::Chunked,
         };
+
         let (mut out, interim) = (
             allocate_output(&response.headers, &response.body),
             self.interim.take(),
@@ -251,6 +261,7 @@ impl Connection {
                 .filter(|unsent| *unsent != CONTINUE)
                 .unwrap_or_default(),
         );
+
         keep_alive &= encoding != BodyEncoding::UntilClose
             && !is_websocket
             && interim.is_none()
@@ -260,6 +271,7 @@ impl Connection {
         } else {
             Some("close")
         };
+
         head::write_response(&mut out, &response, encoding, connection);
         self.wire
             .send(out, &mut exchange.deliver(response.body), encoding)

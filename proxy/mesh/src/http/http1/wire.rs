@@ -104,6 +104,7 @@ impl Wire {
             if chunk.is_some() || framing == Framing::Done {
                 return Poll::Ready(Ok(chunk));
             }
+
             let message = match ready!(self.poll_fill(cx)) {
                 Ok(0) if framing == Framing::UntilClose => return Poll::Ready(Ok(None)),
                 Ok(0) => "the connection was closed before the end of the body".to_owned(),
@@ -179,6 +180,7 @@ fn gather_body_output(
             "the body does not have its declared length",
         )
     };
+
     while out.len() < BUFFER_BYTES {
         let chunk = match body.poll_next(cx)? {
             Poll::Ready(chunk) => chunk,
@@ -189,6 +191,7 @@ fn gather_body_output(
             }
             Poll::Pending => break,
         };
+
         match (chunk, &mut *encoding) {
             (Some(Chunk::Data(data)), _) if data.is_empty() => {}
             (Some(Chunk::Data(_)), BodyEncoding::Absent) => {}

@@ -129,6 +129,7 @@ impl StreamSlot {
                 {
                     return Ok(Self(connection.clone()));
                 }
+
                 let start_dialing = || {
                     let (result, dialing) = watch::channel(None);
                     tokio::task::spawn_local(add_connection(
@@ -144,6 +145,7 @@ impl StreamSlot {
                     .get_or_insert_with(start_dialing)
                     .clone()
             };
+
             let _waiting = acquire_pending_permit(cluster)?;
             let result = dialing
                 .wait_for(Option::is_some)
@@ -167,6 +169,7 @@ impl StreamSlot {
                 "the host does not support WebSockets over HTTP/2",
             ));
         }
+
         let head = build_request_head(request, &self.0.host, body.length());
         let head = head.ok_or_else(|| {
             RequestError::Request(Failure::new(
@@ -174,12 +177,14 @@ impl StreamSlot {
                 "the host name or the path is not valid in HTTP/2",
             ))
         })?;
+
         let has_ended = body.is_finished();
         let (mut pending, stream) = sender
             .send_request(head, has_ended)
             .map_err(|_| RequestError::Refused)?;
         let mut transfer = (!has_ended)
             .then_some(async move { send_body(stream, &mut body, Reason::CANCEL).await });
+
         // The frames of a WebSocket wait until the host has accepted the handshake.
         let mut upload = match transfer.take_if(|_| !request.is_websocket) {
             Some(transfer) => Upload::start(transfer)
@@ -187,6 +192,7 @@ impl StreamSlot {
                 .map_err(RequestError::Request)?,
             None => Upload::default(),
         };
+
         let received = poll_fn(|cx| match upload.poll_failure(cx) {
             Poll::Ready(failure) => Poll::Ready(Err(RequestError::Request(failure))),
             Poll::Pending => Pin::new(&mut pending)
@@ -197,6 +203,7 @@ impl StreamSlot {
         if matches!(received, Err(RequestError::Refused)) {
             self.0.last_refused_at.set(Some(Instant::now()));
         }
+
         let (parts, stream) = received?.into_parts();
         let mut response = Response {
             status: parts.status.as_u16(),
@@ -204,10 +211,12 @@ impl StreamSlot {
             ..Response::default()
         };
         append_fields(&mut response.headers, &parts.headers);
+
         if let Some(transfer) = transfer.filter(|_| parts.status.is_success()) {
             upload = Upload::websocket(transfer);
             accept_websocket(request, &mut response);
         }
+
         if !stream.is_end_stream()
             && (response.status == 101 || has_body(&request.method, response.status))
         {
@@ -255,6 +264,7 @@ fn build_request_head(
         .get("host")
         .filter(|name| !name.is_empty())
         .unwrap_or(default_authority.as_bytes());
+
     // HTTP/1 callers may send characters that `h2` accepts only in encoded form.
     let target = PathAndQuery::try_from(&request.target)
         .or_else(|_| PathAndQuery::try_from(&*path::encode_target(&request.target)))
@@ -264,6 +274,7 @@ fn build_request_head(
     } else {
         Scheme::HTTP
     };
+
     let mut head = hyper::Request::new(());
     *head.uri_mut() = Uri::builder()
         .scheme(scheme)
@@ -274,6 +285,7 @@ fn build_request_head(
     *head.version_mut() = Version::HTTP_2;
     *head.method_mut() = request.method.clone();
     *head.headers_mut() = to_header_map(&request.headers, length, &["host", "sec-websocket-key"]);
+
     if request.is_websocket {
         *head.method_mut() = Method::CONNECT;
         head.extensions_mut()
@@ -322,6 +334,7 @@ async fn add_connection(
     let handshake_error = |reason: &dyn std::fmt::Display| {
         ConnectError::Failed(format!("HTTP/2 handshake: {reason}"))
     };
+
     let connect = async {
         let (socket, open) = connect_to_host(&cluster, &host, &[b"h2"]).await?;
         let handshake = Builder::new()
@@ -333,6 +346,7 @@ async fn add_connection(
             .initial_max_send_streams(0)
             .handshake::<_, Bytes>(socket);
         let (sender, mut driver) = handshake.await.map_err(|error| handshake_error(&error))?;
+
         // The host's limit of streams is known only with its settings.
         let settings = poll_fn(|cx| match Pin::new(&mut driver).poll(cx) {
             Poll::Ready(Ok(())) => Poll::Ready(Err(handshake_error(&"the connection was closed"))),
@@ -343,6 +357,7 @@ async fn add_connection(
         timeout(cluster.connect_timeout, settings)
             .await
             .map_err(|_| handshake_error(&"the host sent no settings"))??;
+
         let connection = Connection {
             sender: RefCell::new(sender),
             host: host.clone(),
@@ -354,6 +369,7 @@ async fn add_connection(
         }
         Ok((connection, driver, open))
     };
+
     let connected = connect.await;
     let (driver, _open) = {
         let mut by_host = worker.http.http2.0.borrow_mut();
@@ -366,6 +382,7 @@ async fn add_connection(
         host_connections.connections.push(Rc::new(connection));
         (driver, open)
     };
+
     drop(cluster);
     // The requests on the connection receive its error themselves.
     let _ = driver.await;

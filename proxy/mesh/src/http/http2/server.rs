@@ -47,6 +47,7 @@ pub(in crate::http) async fn serve_connection(caller: Rc<Caller>, socket: Socket
         Ok(Err(error)) => return close_reason(&error),
         Err(_) => return CloseReason::Idle(idle_timeout),
     };
+
     let mut timer = pin!(sleep(idle_timeout));
     // `closing` is set once the timer counts down to a forced close.
     let (mut is_draining, mut closing) = (false, None);
@@ -69,12 +70,14 @@ pub(in crate::http) async fn serve_connection(caller: Rc<Caller>, socket: Socket
             };
             timer.as_mut().reset(next_deadline);
         }
+
         if (instruction.is_some() || closing.is_some())
             && !std::mem::replace(&mut is_draining, true)
         {
             // GOAWAY makes the caller reconnect, while in-flight requests still complete.
             connection.graceful_shutdown();
         }
+
         while let Poll::Ready(accepted) = connection.poll_accept(cx) {
             match accepted {
                 Some(Ok((request, respond))) => {
@@ -90,6 +93,7 @@ pub(in crate::http) async fn serve_connection(caller: Rc<Caller>, socket: Socket
                 None => return Poll::Ready(closing.take().unwrap_or(CloseReason::Peer)),
             }
         }
+
         closing
             .take_if(|_| timer.as_mut().poll(cx).is_ready())
             .map_or(Poll::Pending, Poll::Ready)
@@ -114,6 +118,7 @@ fn to_request_head(parts: Parts) -> Option<RequestHead> {
         None if headers.get_all("host").count() > 1 => return None,
         None => {}
     }
+
     let is_websocket = parts
         .extensions
         .get::<Protocol>()
@@ -126,6 +131,7 @@ fn to_request_head(parts: Parts) -> Option<RequestHead> {
             base64::engine::general_purpose::STANDARD.encode(nonce),
         );
     }
+
     let method = if is_websocket {
         Method::GET
     } else {
@@ -152,6 +158,7 @@ async fn serve_stream(
         exchange.reject(Cause::Codec);
         return respond.send_reset(Reason::PROTOCOL_ERROR);
     };
+
     let (method, is_websocket) = (head.method.clone(), head.is_websocket);
     let mut body = Body::streaming(
         IncomingBody {
@@ -160,10 +167,12 @@ async fn serve_stream(
         },
         head.headers.number("content-length"),
     );
+
     // A small body has usually arrived with the headers, and is then handled as one piece.
     if let Poll::Ready(Err(failure)) = poll_fn(|cx| Poll::Ready(body.poll_first(cx))).await {
         return exchange.reject(failure.cause);
     }
+
     let mut response = tokio::select! {
         biased;
         response = exchange.run(head, body) => response,
@@ -173,15 +182,18 @@ async fn serve_stream(
         // In HTTP/2, this status would accept the handshake.
         response = local::text_response(502, "the host did not accept the WebSocket\n".to_owned());
     }
+
     let mut length = response.body.length();
     if response.status == 101 {
         (response.status, length) = (200, None);
     } else if !has_body(&method, response.status) {
         (response.body, length) = (Body::default(), response.headers.number("content-length"));
     }
+
     let mut head = hyper::Response::new(());
     *head.status_mut() = StatusCode::from_u16(response.status).unwrap_or(StatusCode::BAD_GATEWAY);
     *head.headers_mut() = to_header_map(&response.headers, length, &["sec-websocket-accept"]);
+
     let mut body = exchange.deliver(response.body);
     let has_ended = body.is_finished();
     if let Ok(stream) = respond.send_response(head, has_ended)

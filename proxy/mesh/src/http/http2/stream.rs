@@ -111,6 +111,7 @@ pub(super) async fn send_body(
             Poll::Ready(next) => Poll::Ready(next.map_err(SendError::Source)),
             Poll::Pending => stream.poll_reset(cx).map(|_| Err(SendError::Receiver)),
         });
+
         let data = match next.await {
             Ok(Some(Chunk::Data(data))) => data,
             Ok(Some(Chunk::Trailers(trailers))) => {
@@ -124,6 +125,7 @@ pub(super) async fn send_body(
                 return Err(error);
             }
         };
+
         if body.is_finished() {
             return stream.send_data(data, true).map_err(closed);
         }
@@ -131,6 +133,7 @@ pub(super) async fn send_body(
             continue;
         }
         stream.send_data(data, false).map_err(closed)?;
+
         // The next chunk is read only when the peer's window is open. The reservation is returned
         // afterwards, so that quiet streams do not hold on to the connection's window.
         stream.reserve_capacity(1);

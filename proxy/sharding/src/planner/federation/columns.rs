@@ -82,6 +82,7 @@ impl<'s> QueryAnalysis<'_, 's> {
         else {
             return false;
         };
+
         let block = &names.blocks[names.members[member].block];
         let items = block.select.iter().flat_map(|select| &select.items);
 

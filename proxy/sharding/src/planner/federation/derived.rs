@@ -239,6 +239,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             bits.push(EditPart::Text(" ".to_owned()));
             rest.start = range.end;
         }
+
         bits.extend([EditPart::Copy(rest), EditPart::Text(")".to_owned())]);
         Some(bits)
     }
@@ -266,6 +267,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                 moved.extend(bits);
             }
         }
+
         if moved.is_empty() {
             return None;
         }
@@ -325,6 +327,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             ));
             replacement.extend(key.descending.then(|| EditPart::Text(" DESC".to_owned())));
         }
+
         replacement.push(EditPart::Text(format!(
             " LIMIT {}",
             offset.saturating_add(count)

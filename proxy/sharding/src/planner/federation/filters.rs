@@ -74,6 +74,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                     .iter()
                     .any(|shared| shared.name == name && shared.members == [member, other])
         };
+
         let is_unique = column.table.is_some() || others.all(is_merged);
         let exists = names
             .has_column(member, &name)
@@ -165,6 +166,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                 .edges
                 .extend(self.equality_edges(columns, block, shared.scope));
         }
+
         filters
     }
 
@@ -178,6 +180,7 @@ impl<'s> QueryAnalysis<'_, 's> {
         if self.is_evaluable_on_shard(condition, block, &mut None) {
             return;
         }
+
         for child in condition.children() {
             match (&condition.kind, &child.kind) {
                 (ExpressionKind::And(_) | ExpressionKind::Or(_), _) => {
@@ -241,6 +244,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             let (member, name) = self.base_column(column.clone());
             self.names.member_column_definition(member, &name)
         });
+
         let is_usable = matches!(definitions, [Some(first), Some(second)] if have_compatible_types(first, second));
         let edge = |own: &MemberColumn, second: &MemberColumn| JoinEdge {
             reduces: is_usable && self.may_reduce(own.0, block, scope, true),

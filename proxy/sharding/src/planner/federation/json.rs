@@ -35,6 +35,7 @@ fn lossy_decimal(token: &[u8]) -> Option<&str> {
     {
         return None;
     }
+
     let text = std::str::from_utf8(token).ok()?;
     let double: f64 = text.parse().ok()?;
 

@@ -148,6 +148,9 @@ impl Planner {
                 Some(current) => (&current.sql[..], current.values(parameters)),
                 None => (sql, parameters.to_vec()),
             };
+
+            // The inner `Err` carries a rewritten statement, which the next iteration plans
+            // instead.
             let step = self.with_analysis(sql, &values, context, |analysis| {
                 analysis.request.reject_side_effects()?;
                 match analysis
@@ -158,6 +161,7 @@ impl Planner {
                     None => analysis.build_federation(uses_subqueries).map(Ok),
                 }
             })?;
+
             match (step, &current) {
                 (None, _) => return Ok(None),
                 (Some(Ok(federation)), None) => return Ok(Some(federation)),
@@ -186,9 +190,11 @@ impl Planner {
             let Ok(statement) = self.cache.parse(request.lexed) else {
                 return Ok(None);
             };
+
             if let Some(rewritten) = request.equivalent_statement(&statement) {
                 return self.with_analysis(&rewritten.sql, parameters, context, action);
             }
+
             let (inner, explains) = match &*statement {
                 Statement::Explain(inner) => (&**inner, true),
                 rewritten => (rewritten, false),
@@ -196,19 +202,23 @@ impl Planner {
             let Statement::Query(query) = inner else {
                 return Ok(None);
             };
+
             let request = &PlanRequest {
                 explains,
                 ..*request
             };
+
             let mut names = request.name_resolver();
             names.trace = Some(AnalysisTrace::default());
             names.analyze_query(query, None, BlockRole::Top);
             let trace = names.trace.take().unwrap_or_default();
+
             let has_locks = request.effects.uses_named_lock
                 || trace.queries.iter().any(|(query, _)| query.locks);
             if has_locks || request.effects.sets_last_id || request.hinted_source().is_some() {
                 return Ok(None);
             }
+
             action(&QueryAnalysis {
                 request,
                 query,
@@ -234,6 +244,7 @@ impl Planner {
                 }
                 _ => None,
             });
+
             let describe = |name: String| {
                 let mut written = Written::default();
                 written.push(format!(
@@ -249,6 +260,7 @@ impl Planner {
             };
             Ok(unknown.map(describe).collect())
         });
+
         tables.ok().flatten().unwrap_or_default()
     }
 }
@@ -308,12 +320,14 @@ impl QueryAnalysis<'_, '_> {
             .common_reads
             .iter()
             .filter(|read| !read.definition.contains(read.at));
+
         let count = |definition: Span| {
             reads
                 .clone()
                 .filter(|read| read.definition == definition)
                 .count()
         };
+
         let repeated = reads.clone().rfind(|read| count(read.definition) > 1);
         let Some(read) = repeated.filter(|_| !self.request.planner.is_mariadb) else {
             return Ok(None);
@@ -321,6 +335,7 @@ impl QueryAnalysis<'_, '_> {
         if self.trace.common_reads.len() > 2 * FRAGMENTS_MAX || lexed.end > EXPANDED_BYTES_MAX {
             return Err(too_many_tables_error());
         }
+
         let name = lexed.byte_range(read.at, read.at + 1);
         let mut replacement = vec![
             EditPart::Text(
@@ -337,6 +352,7 @@ impl QueryAnalysis<'_, '_> {
             EditPart::Text(") ".to_owned()),
         ];
         replacement.extend((!read.has_alias).then(|| EditPart::Copy(name.clone())));
+
         let mut written = self.request.start_with_hints();
         let whole_statement = Span {
             from: 0,
@@ -370,6 +386,7 @@ impl QueryAnalysis<'_, '_> {
                 ));
             }
         }
+
         Ok(required)
     }
 
@@ -378,6 +395,7 @@ impl QueryAnalysis<'_, '_> {
         let query_range = lexed.byte_range(self.query.span.from, self.query.span.to);
         let required = self.required_source()?;
         let described = request.rewrite_for_any_shard(self.query, query_range, required)?;
+
         let source = described
             .as_ref()
             .map(|(source, _)| *source)
@@ -404,10 +422,12 @@ impl QueryAnalysis<'_, '_> {
                 fragments.push(fragment);
             }
         }
+
         self.table_fragments(source, &replaced, &mut fragments, &mut edits)?;
         if fragments.len() > FRAGMENTS_MAX {
             return Err(too_many_tables_error());
         }
+
         let is_rewritten = |span: Span| {
             let bytes = lexed.byte_range(span.from, span.to);
             edits.iter().any(|edit| bytes.contains(&edit.range.start))
@@ -427,6 +447,7 @@ impl QueryAnalysis<'_, '_> {
                 .filter(|(start, _)| is_kept(start))
                 .map(|(_, edit)| edit),
         );
+
         let mut written = Written::default();
         self.request
             .copy_tokens(self.query.span, edits, &mut written);

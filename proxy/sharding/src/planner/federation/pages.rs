@@ -45,6 +45,7 @@ impl QueryAnalysis<'_, '_> {
                         .any(|value| self.has_outer_aggregate(index, value))
                 })
         });
+
         let combines_rows = !select.group.is_empty()
             || select.distinct.is_some()
             || select.aggregates_to_one_row(lexed)
@@ -142,6 +143,7 @@ impl QueryAnalysis<'_, '_> {
         else {
             return false;
         };
+
         let key = table.primary_key();
         let is_in_key = |name: &str| {
             table
@@ -182,6 +184,7 @@ impl QueryAnalysis<'_, '_> {
         {
             return None;
         }
+
         let (offset, count) = self.row_window(block)?;
         let mut clauses = self.page_order_clause(member, table)?;
 
@@ -196,6 +199,7 @@ impl QueryAnalysis<'_, '_> {
                 })
             })
         });
+
         let offset_edit = limit
             .offset
             .filter(|_| is_to_one)
@@ -244,6 +248,7 @@ impl QueryAnalysis<'_, '_> {
             clause.extend(if key.descending { " DESC" } else { "" }.bytes());
             sorted.push(name);
         }
+
         Some(clause)
     }
 }

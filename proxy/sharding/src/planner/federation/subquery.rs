@@ -73,6 +73,7 @@ impl Subquery {
                 "",
             ));
         }
+
         if let Some(text) = self.result_as_literals(columns, rows) {
             return Ok(self.with_text(&text));
         }
@@ -97,6 +98,7 @@ impl Subquery {
             kind::DATETIME | kind::TIMESTAMP => Some("TIMESTAMP "),
             _ => None,
         };
+
         let literal = |row: &Vec<String>| match (&row[..], columns) {
             ([value], [_]) if value == "NULL" => Some(value.clone()),
             ([value], [column])
@@ -150,6 +152,7 @@ impl Subquery {
                 .parameters
                 .extend_from_slice(&surrounding.parameters);
         }
+
         written
     }
 }
@@ -254,6 +257,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                 *role != BlockRole::Expression || !outer.span.contains(span.from)
             }),
         };
+
         let mut columns = self
             .trace
             .columns
@@ -265,6 +269,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             .iter()
             .filter(|read| span.contains(read.at));
         let has_table = names.members.iter().any(|member| matches!(member.kind, MemberKind::Table { name, .. } if span.contains(name.name)));
+
         has_table
             && !self.request.effects.sets_variables
             && columns.all(is_inner_column)
@@ -277,6 +282,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             && span.from >= 2
             && lexed.token_is(span.from - 1, "(")
             && lexed.token_is(span.to, ")");
+
         if !is_operand || lexed.token_is_any(span.from - 2, &["ALL", "ANY", "SOME", "LATERAL", "UNION", "INTERSECT", "EXCEPT", "DISTINCT"])
             || lexed.token_is_any(span.to + 1, &["UNION", "INTERSECT", "EXCEPT", "ORDER", "LIMIT"]) && lexed.token_is(span.from - 2, "(")
             // In `IN ((SELECT ..))`, the inner parentheses do not make the query a scalar.
@@ -337,6 +343,7 @@ impl<'s> QueryAnalysis<'_, 's> {
         let Some(mut value) = names.blocks[block].select?.values().next() else {
             return self.result_column(names.derived_block(names.only_member(block)?)?);
         };
+
         if let ExpressionKind::Call(call) = &value.kind
             && names.lexed.token_is_any(call.name, &["MIN", "MAX"])
         {
@@ -360,6 +367,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                 .query
                 .is_some_and(|own_block| own_block.span == query.span)
         })?;
+
         let mut pending: Vec<_> = self
             .trace
             .conditions
@@ -377,6 +385,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                 }
                 _ => None,
             };
+
             let operand = operand.filter(|operand| {
                 !(operand.span.from..operand.span.to)
                     .any(|index| names.lexed.token_is(index, "BINARY"))
@@ -387,6 +396,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                     self.result_column(own_block)?,
                 ));
             }
+
             pending.extend(
                 value
                     .children()
@@ -418,10 +428,12 @@ impl<'s> QueryAnalysis<'_, 's> {
                 .flat_map(|query| query.order.iter().map(|order| order.value.span));
             items.chain(order).any(|clause| clause.contains(span.from))
         });
+
         let mut usage = self.subquery_usage(query, BlockRole::Expression);
         if is_in_result || usage == SubqueryUsage::Table || !self.is_independent(query) {
             return None;
         }
+
         // Between unlike types, a server converts a list of literals in another way than a column.
         let matches_operand = self.matches_operand(query);
         if usage == SubqueryUsage::In && matches_operand == Some(false) {
@@ -434,6 +446,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                 && query.order.is_empty()
                 && query.limit.is_none()
         });
+
         let mut edits = Vec::new();
         if usage != SubqueryUsage::Exists && self.has_hidden_digits(query) {
             let [item] = &select?.items[..] else {
@@ -446,6 +459,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             if usage != SubqueryUsage::Scalar || !lexed.token_is(call.name, "AVG") || call.window {
                 return None;
             }
+
             let arguments = EditPart::Copy(lexed.byte_range(call.name + 1, value.span.to));
             let replacement = vec![
                 EditPart::Text("SUM".to_owned()),
@@ -468,6 +482,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                 .start;
             edits.push(Edit::replace(start..start, " DISTINCT "));
         }
+
         let limit = if usage == SubqueryUsage::Exists {
             1
         } else {
@@ -482,6 +497,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             ValueDestination::Write => matches_operand == Some(true),
             ValueDestination::Column => true,
         };
+
         Some(Subquery {
             query: standalone,
             accepts_strings,
@@ -500,6 +516,7 @@ impl<'s> QueryAnalysis<'_, 's> {
     ) -> Result<Option<Fragment>, Rejection> {
         let (request, lexed) = (self.request, self.request.lexed);
         let usage = self.subquery_usage(query, role);
+
         let is_grouped = |select: &Select| {
             !select.group.is_empty()
                 || select.distinct.is_some()
@@ -515,9 +532,11 @@ impl<'s> QueryAnalysis<'_, 's> {
         let loses_digits = role == BlockRole::Expression
             && usage != SubqueryUsage::Exists
             && self.has_hidden_digits(query);
+
         if !is_smaller || is_whole || loses_digits || !self.is_independent(query) {
             return Ok(None);
         }
+
         let Some(rows) = self
             .standalone_statement(
                 query,
@@ -528,11 +547,13 @@ impl<'s> QueryAnalysis<'_, 's> {
         else {
             return Ok(None);
         };
+
         // The server derives the column types from the same query on one shard, without running it.
         let range = lexed.byte_range(query.span.from, query.span.to);
         let Some((_, shard)) = request.rewrite_for_any_shard(query, range, Some(source))? else {
             return Ok(None);
         };
+
         let mut create = Written {
             parameters: shard.parameters,
             ..Written::default()
@@ -540,6 +561,7 @@ impl<'s> QueryAnalysis<'_, 's> {
         create.push(format!("CREATE TEMPORARY TABLE {table} SELECT * FROM ("));
         create.push(shard.sql);
         create.push(") AS fragment LIMIT 0");
+
         Ok(Some(Fragment {
             table: table.to_owned(),
             origin: String::new(),

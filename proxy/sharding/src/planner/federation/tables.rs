@@ -39,6 +39,7 @@ fn column_definition(column: &Column) -> String {
     {
         text += &format!(" COLLATE {}", quote_identifier(&column.collation));
     }
+
     // A server may give a TIMESTAMP NOT NULL column automatic values, and an invisible column
     // without a default must be nullable.
     let is_nullable = column.is_nullable || column.is_invisible || column.is_timestamp();
@@ -55,6 +56,7 @@ fn index_definition(column: &Column) -> Option<String> {
         .split(['(', ')'])
         .nth(1)
         .and_then(|length| length.parse().ok());
+
     let prefix = match column.class {
         _ if column.sql_type == "json"
             || length == Some(0) && !matches!(column.class, TypeClass::Time { .. }) =>
@@ -72,6 +74,7 @@ fn index_definition(column: &Column) -> Option<String> {
         TypeClass::Other => return None,
         _ => String::new(),
     };
+
     Some(format!("KEY ({}{prefix})", quote_identifier(&column.name)))
 }
 
@@ -87,9 +90,11 @@ impl<'s> QueryAnalysis<'_, 's> {
     ) -> Result<(), Rejection> {
         let (names, lexed) = (&self.names, self.request.lexed);
         let filters = self.collect_filters();
+
         // The temporary table and the selectivity of each member that can supply join keys.
         let mut loaded: HashMap<usize, (String, Selectivity)> = HashMap::new();
         let mut pending: Vec<(usize, &Table)> = Vec::new();
+
         for (member, from_member) in names.members.iter().enumerate() {
             match &from_member.kind {
                 MemberKind::Derived { blocks, .. } => {
@@ -111,10 +116,12 @@ impl<'s> QueryAnalysis<'_, 's> {
                         loaded.insert(member, (table.clone(), Selectivity::Range));
                     }
                 }
+
                 MemberKind::Table { name, .. }
                     if replaced
                         .iter()
                         .any(|(query, _)| query.span.contains(name.name)) => {}
+
                 MemberKind::Table { .. } if self.uses_quotient(member) => {
                     let mentions = names
                         .mentions
@@ -124,6 +131,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                         mentions.filter_map(|mention| self.request.name_edit(mention.name, None)),
                     );
                 }
+
                 MemberKind::Table {
                     name,
                     location,
@@ -171,6 +179,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                 Some((member, self.page_for_member(member, table, &filters)?))
             })
             .collect();
+
         while let Some((index, selectivity, keys)) =
             self.next_table(&pending, &filters, &pages, &loaded)
         {
@@ -198,6 +207,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             });
             loaded.insert(member, (table, selectivity));
         }
+
         // The temporary tables have aliases, which cannot be qualified with a database.
         for mention in &names.mentions {
             let is_copied = loaded.contains_key(&mention.member)
@@ -232,6 +242,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                 }
                 _ => Selectivity::Range,
             });
+
             let is_sharded = matches!(self.names.members[member].kind, MemberKind::Table { location, .. } if location.is_sharded());
             let page = pages.get(&member).map(|_| Selectivity::Page);
             let own_selectivity = own_selectivity.chain(page).max().unwrap_or(if is_sharded {
@@ -239,12 +250,14 @@ impl<'s> QueryAnalysis<'_, 's> {
             } else {
                 Selectivity::Unsharded
             });
+
             let edges = filters.edges.iter().filter(|edge| edge.reduces);
             let joined = edges
                 .clone()
                 .filter(|edge| edge.own.0 == member)
                 .filter_map(|edge| Some((edge, loaded.get(&edge.other.0)?)));
             let joined = joined.max_by_key(|(_, (_, selectivity))| *selectivity);
+
             let keys = joined.map(|(edge, (table, _))| {
                 let column = quote_identifier(&edge.other.1);
                 JoinKeys {
@@ -254,6 +267,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                     ),
                 }
             });
+
             // The nullable side of an outer join waits for the other side, whose keys reduce it.
             let is_waiting = |member: usize| pending.iter().any(|(other, _)| *other == member);
             let reduces = |own_selectivity: usize, other: usize| {
@@ -264,6 +278,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             let is_dependent = edges.clone().any(|edge| {
                 edge.own.0 == member && is_waiting(edge.other.0) && !reduces(edge.other.0, member)
             });
+
             (
                 index,
                 joined.map_or(own_selectivity, |(_, (_, other))| {
@@ -273,6 +288,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                 is_dependent,
             )
         };
+
         let candidates = pending.iter().enumerate().map(candidate);
         let best = candidates.max_by_key(|(index, selectivity, keys, is_dependent)| {
             (!is_dependent, *selectivity, keys.is_some(), Reverse(*index))
@@ -287,6 +303,7 @@ impl<'s> QueryAnalysis<'_, 's> {
         let words: HashSet<String> = identifiers
             .map(|index| lexed.unquoted_name(index).to_lowercase())
             .collect();
+
         let block = &self.names.blocks[from_member.block];
         let is_in_exists = block.query.is_some_and(|query| {
             query.span.from >= 2
@@ -306,6 +323,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                 }
                 ItemValue::Expression(_) => false,
             });
+
         let needs_all_columns = has_star || words.contains("natural");
         let is_named = |column: &Column| words.contains(&column.name.to_lowercase());
         let mut needed: Vec<_> = table
@@ -313,6 +331,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             .iter()
             .filter(|column| is_named(column) || needs_all_columns && !column.is_invisible)
             .collect();
+
         // A table needs at least one visible column.
         if needed.iter().all(|column| column.is_invisible) {
             needed.extend(table.columns.iter().find(|column| !column.is_invisible));
@@ -352,6 +371,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             .filter(is_joined)
             .filter_map(|column| index_definition(column))
             .take(INDEXES_MAX);
+
         let searches = self
             .member_searches(member)
             .map(|search| format!("{} DOUBLE NULL INVISIBLE", search_column_name(search)));
@@ -377,6 +397,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                 quote_identifier(&template)
             ));
         }
+
         create
     }
 
@@ -469,11 +490,13 @@ impl<'s> QueryAnalysis<'_, 's> {
         else {
             return None;
         };
+
         let alias = self.alias_end(name, has_alias) - 1;
         let mut end = alias + 1;
         while lexed.token_is_any(end, &["USE", "FORCE", "IGNORE"]) {
             end = (end..lexed.tokens.len()).find(|&index| lexed.token_is(index, ")"))? + 1;
         }
+
         let replacement = vec![
             EditPart::Text(format!(" {table} AS ")),
             EditPart::Copy(lexed.byte_range(alias, alias + 1)),
@@ -488,6 +511,7 @@ impl<'s> QueryAnalysis<'_, 's> {
     fn catalog_read(&self, member: usize, name: TableName) -> Option<CatalogRead> {
         let request = self.request;
         let view = request.catalog_view(name)?;
+
         let text = |value: &Expression| match (&value.kind, request.constants().value(value)) {
             (_, Some(Literal::Text(text))) => String::from_utf8(text).ok(),
             (ExpressionKind::Call(call), _)
@@ -499,6 +523,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             }
             _ => None,
         };
+
         let values = |column: &str| {
             let limits = self.names.constraints_on(member, &column.to_lowercase());
             limits.into_iter().find_map(|limit| match limit {
@@ -506,6 +531,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                 _ => None,
             })
         };
+
         Some(CatalogRead {
             view,
             databases: values(view.schema_column),

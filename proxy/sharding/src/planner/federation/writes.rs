@@ -88,6 +88,7 @@ impl Planner {
             let Ok(statement) = self.cache.parse(request.lexed) else {
                 return Ok(None);
             };
+
             if request.effects.sets_variables || request.effects.uses_named_lock {
                 return Ok(None);
             }
@@ -163,6 +164,7 @@ impl<'s> PlanRequest<'s> {
             let rest = read.sql.strip_prefix(start.as_bytes())?;
             read.sql = [format!("SELECT {number}").as_bytes(), rest].concat();
         }
+
         Some(WriteStep::Limit(Box::new(LimitedWrite {
             selection,
             write,
@@ -186,6 +188,7 @@ impl<'s> PlanRequest<'s> {
             }) && portable_columns(lexed, value, &["SYSDATE"])
                 .is_some_and(|columns| columns.is_empty())
         };
+
         let content = |span: Span| {
             let mut written = Written::default();
             self.copy_tokens(span, Vec::new(), &mut written);
@@ -213,6 +216,7 @@ impl<'s> PlanRequest<'s> {
                     TypeClass::Integer { .. } => ("CAST(", " AS SIGNED)".to_owned()),
                     _ => ("CONCAT(", ")".to_owned()),
                 };
+
                 let mut query = Written::default();
                 query.push(format!("SELECT {prefix}"));
                 self.copy_tokens(spans[0], Vec::new(), &mut query);
@@ -252,6 +256,7 @@ impl<'s> PlanRequest<'s> {
             names,
             trace,
         };
+
         let queries = analysis.trace.queries.iter().take(super::FRAGMENTS_MAX);
         queries.filter(|(_, role)| *role == BlockRole::Expression).find_map(|(query, _)| {
             let is_stored = values.iter().any(|value| matches!(&value.kind, ExpressionKind::Query(subquery) if subquery.span == query.span));

@@ -51,6 +51,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 };
             }
         };
+
         let keys = self
             .merge
             .order
@@ -65,6 +66,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 .iter_mut()
                 .for_each(|weight| resolve(&mut weight.position));
         }
+
         for (position, function) in &mut self.merge.functions {
             resolve(position);
             match function {
@@ -80,6 +82,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 _ => {}
             }
         }
+
         for (position, formula) in &mut self.merge.formulas {
             resolve(position);
             formula.visit_positions(&resolve);
@@ -87,6 +90,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         if let Some(filter) = &mut self.merge.filter {
             filter.visit_positions(&resolve);
         }
+
         self.merge.hidden = count;
         let Some(last) = self.select.items.last() else {
             return;
@@ -115,6 +119,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                         .clone(),
                 )
             }
+
             ExpressionKind::Call(call) => match self.mergeable_aggregate(value)? {
                 // MIN and MAX compare ENUM and SET values as strings.
                 (_, Function::Min(_) | Function::Max(_)) => self
@@ -123,6 +128,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 (_, Function::Concat(_)) => None,
                 _ => Some(TypeClass::Double),
             },
+
             ExpressionKind::Constant(index) => {
                 let kind = self.names.lexed.kind(*index)?;
                 matches!(
@@ -134,6 +140,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             ExpressionKind::And(_) | ExpressionKind::Or(_) | ExpressionKind::Compare(..) => {
                 Some(TypeClass::Double)
             }
+
             // Arithmetic yields a number, except for date arithmetic with INTERVAL.
             ExpressionKind::Other(items) => {
                 let lexed = self.names.lexed;
@@ -179,6 +186,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
     ) -> Result<Option<Weight>, Rejection> {
         let class = self.value_class(value);
         let is_instant = self.is_timestamp(value);
+
         let pattern = match class {
             // Local times repeat when daylight saving time ends. The zero value has no Unix time.
             _ if is_instant => "IFNULL(UNIX_TIMESTAMP(#), # + 0)",
@@ -205,6 +213,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             }
             Some(_) => return Ok(None),
         };
+
         // The sort key is the same for all rows of a group, but ONLY_FULL_GROUP_BY requires an
         // aggregate around it.
         let is_grouped = self.splits_groups || !self.select.group.is_empty() && !self.drops_group;
@@ -214,6 +223,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         } else {
             pattern.to_owned()
         };
+
         let mut bits = Vec::new();
         for text in pattern.split('#') {
             bits.extend([
@@ -248,6 +258,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 };
                 self.select.items.iter().position(has_alias)
             });
+
         let resolved = column.and_then(|column| self.names.resolve_column(self.block, column));
         let by_column = resolved.as_ref().and_then(|resolved| {
             self.select.items.iter().position(|item| {
@@ -257,6 +268,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 other.as_ref() == Some(resolved)
             })
         });
+
         // ORDER BY prefers aliases, whereas GROUP BY prefers table columns.
         let is_column = resolved.as_ref().is_some_and(|(member, name)| {
             self.names.member_column_definition(*member, name).is_some()
@@ -290,6 +302,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 .eq_ignore_ascii_case(qualifier),
             ItemValue::Expression(_) => false,
         };
+
         let is_known = self
             .names
             .member_column_definition(member, &name)
@@ -304,6 +317,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             }
         );
         let table = (has_alias && self.names.members.len() > 1).then(|| qualifier.clone());
+
         let is_only = self
             .names
             .members
@@ -336,6 +350,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 "Use the column name",
             );
         }
+
         if let Some(Literal::Integer(position)) = self.request.constants().value(value) {
             let position = usize::try_from(position)
                 .ok()
@@ -357,6 +372,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 descending,
             });
         }
+
         self.check_unambiguous_name(value, is_group)?;
         let item = self.find_select_item(value, is_group);
         if let Some((item, position)) =
@@ -372,6 +388,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 descending,
             });
         }
+
         if let ExpressionKind::Column(column) = &value.kind
             && let Some(position) = self.position_in_star(column)
         {
@@ -382,6 +399,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 descending,
             });
         }
+
         if !may_add {
             return reject(
                 format!(
@@ -391,6 +409,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 "Add it to the select list",
             );
         }
+
         let text = self.span_text(value.span);
         if let Some((_, key)) = self
             .helper_sort_keys
@@ -402,6 +421,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 ..key.clone()
             });
         }
+
         self.check_aliases(value)?;
         let position = self.add_helper_column(
             name,
@@ -427,6 +447,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             return Ok(());
         };
         let name = self.names.lexed.unquoted_name(column.name);
+
         let has_name = |item: &&SelectItem| {
             let resolved = item
                 .alias
@@ -438,6 +459,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                     .eq_ignore_ascii_case(&name)
             })
         };
+
         let matching_items = self.select.items.iter().filter(has_name);
         let is_ambiguous =
             matching_items.count() > 1 || is_group && self.is_column_and_alias(column);
@@ -460,6 +482,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         let is_column = resolved.as_ref().is_some_and(|(member, name)| {
             self.names.member_column_definition(*member, name).is_some()
         });
+
         let shadows_column = |item: &SelectItem| {
             let alias = item
                 .alias
@@ -488,6 +511,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             let is_column = resolved.is_some_and(|(member, name)| {
                 self.names.member_column_definition(member, &name).is_some()
             });
+
             if column.table.is_none() && !is_column && self.select.items.iter().any(is_alias) {
                 return reject(
                     format!("the sort order uses the alias {name} inside an expression"),

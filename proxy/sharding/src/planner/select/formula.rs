@@ -63,9 +63,11 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 Literal::Text(_) => return None,
             }));
         }
+
         if let Some((call, function)) = self.mergeable_aggregate(value) {
             return self.translate_aggregate(value, call, function);
         }
+
         let translate_all = |items: &'r [Expression]| -> Option<Vec<DraftFormula<'r>>> {
             items
                 .iter()
@@ -84,6 +86,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 let operation = Operation::Compare(*comparison);
                 Some(Formula::Call(operation, translate_all(&**sides)?))
             }
+
             ExpressionKind::In(items) => {
                 let (first, rest) = items.split_first()?;
                 let equal = |item| {
@@ -97,6 +100,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 let items: Option<Vec<_>> = rest.iter().map(equal).collect();
                 Some(Formula::Call(Operation::Or, items?))
             }
+
             ExpressionKind::Between(sides) => {
                 let [value, low, high] = &**sides;
                 let end = |comparison, end| {
@@ -117,6 +121,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                     end(Comparison::LessOrEqual, high)?,
                 ))
             }
+
             ExpressionKind::Call(call) if call.is_plain && !call.window && !call.distinct => {
                 self.translate_function(call, names)
             }
@@ -128,6 +133,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             },
             _ => None,
         };
+
         translated.or_else(|| self.translate_group_constant(value, names))
     }
 
@@ -140,6 +146,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         if !self.is_number(value) {
             return None;
         }
+
         let argument = call.arguments.first();
         let copy = |value: &Expression| EditPart::Copy(self.byte_range(value.span));
         let distinct_operand = |function, expression| {
@@ -150,6 +157,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 distinct: argument,
             }))
         };
+
         let part = |name: &str, function| {
             let text = vec![
                 EditPart::Text(format!("{name}(")),
@@ -163,6 +171,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 distinct: None,
             }))
         };
+
         match function {
             // Divide SUM by COUNT, because the intermediate quotient has more digits than AVG
             // displays.
@@ -196,6 +205,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 .map(|item| self.translate_expression(item, names))
                 .collect()
         };
+
         match &call.arguments[..] {
             [_, ..] if has_name("IFNULL") || has_name("COALESCE") => {
                 Some(Formula::Call(Operation::First, items()?))
@@ -245,6 +255,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             ExpressionKind::Between(sides) => sides.first(),
             _ => None,
         };
+
         let end = item.span.to;
         if lexed.token_is(end, "IS") && value.span.to > end + 1 {
             let is_not = lexed.token_is(end + 1, "NOT");
@@ -257,9 +268,11 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             );
             return Some(if is_not { not(inner) } else { inner });
         }
+
         if first.is_some_and(|first| lexed.token_is(first.span.to, "NOT")) {
             return Some(not(self.translate_expression(item, names)?));
         }
+
         let previous_token = item.span.from.checked_sub(1)?;
         let has_prefix =
             |sign: &str| previous_token >= value.span.from && lexed.token_is(previous_token, sign);
@@ -292,6 +305,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             previous_token
                 .is_some_and(|previous_token| self.names.lexed.token_is(previous_token, word))
         };
+
         if !items.iter().enumerate().all(follows_keyword) {
             return None;
         }
@@ -318,6 +332,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             ("/", Operation::Divide),
         ];
         let (first, rest) = items.split_first()?;
+
         // Apply precedence by tracking the sum so far and the product that is added to it next.
         let mut sum: Option<(DraftFormula<'r>, Operation)> = None;
         let mut product = self.translate_expression(first, names)?;
@@ -330,16 +345,19 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 return None;
             }
             last = item;
+
             if matches!(sign, Operation::Multiply | Operation::Divide) {
                 product = binary_formula(*sign, product, next);
                 continue;
             }
+
             let total = match sum.take() {
                 Some((sum, previous_sign)) => binary_formula(previous_sign, sum, product),
                 None => product,
             };
             (sum, product) = (Some((total, *sign)), next);
         }
+
         Some(match sum {
             Some((sum, sign)) => binary_formula(sign, sum, product),
             None => product,
@@ -380,6 +398,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             && !has_aggregate(self.names.lexed, value)
             && self.is_number(value)
             && self.is_grouped(value);
+
         is_constant_in_group.then(|| {
             Formula::Value(FormulaOperand {
                 expression: Some(value),
@@ -411,11 +430,13 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             ExpressionKind::Column(column) => self.names.resolve_column(self.block, column),
             _ => None,
         };
+
         let is_same_expression = |other: &Expression| {
             let resolved = column(value);
             resolved.is_some() && resolved == column(other)
                 || self.span_text(other.span) == self.span_text(value.span)
         };
+
         let is_group = |group: &OrderItem| {
             let position = self.request.constants().value(&group.value);
             let position = match position {
@@ -429,6 +450,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             };
             is_same_expression(target)
         };
+
         let are_children_grouped = match &value.kind {
             ExpressionKind::Column(_) | ExpressionKind::Query(_) | ExpressionKind::Exists(_) => {
                 false
@@ -450,6 +472,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         {
             return Ok(position);
         }
+
         let is_same_operand =
             |(text, function, _): &&(Vec<EditPart>, Option<Function>, ColumnPosition)| {
                 *text == leaf.text && *function == leaf.function
@@ -457,10 +480,12 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         if let Some((_, _, position)) = self.formula_columns.iter().find(is_same_operand) {
             return Ok(position.clone());
         }
+
         let number = self.helper_columns.len();
         let position = self.add_helper_column("EXPRESSION_DERIVED", number, leaf.text.clone());
         self.formula_columns
             .push((leaf.text, leaf.function.clone(), position.clone()));
+
         let function = match (leaf.function, leaf.distinct) {
             (Some(function), Some(argument)) => {
                 Some(self.register_distinct_argument(function, argument)?)
@@ -486,6 +511,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             }
             _ => false,
         };
+
         let item = self
             .select
             .items
@@ -510,6 +536,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 "Rename the alias",
             );
         }
+
         let text = self.span_text(argument.span);
         if !self
             .distinct_arguments

@@ -20,6 +20,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         let ExpressionKind::Call(call) = &value.kind else {
             return None;
         };
+
         let has_name = |name: &str| self.names.lexed.token_is(call.name, name);
         let is_plain = call.is_plain && !call.window && (call.star || call.arguments.len() == 1);
         if has_name("GROUP_CONCAT") && !call.distinct {
@@ -27,6 +28,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 .concat_separator(call)
                 .map(|separator| (call, Function::Concat(separator)));
         }
+
         if !is_plain
             || call
                 .arguments
@@ -35,6 +37,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         {
             return None;
         }
+
         let function = match () {
             () if has_name("COUNT") && call.distinct => Function::CountDistinct(None),
             () if has_name("SUM") && call.distinct => Function::SumDistinct,
@@ -97,6 +100,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                     "List the columns explicitly",
                 );
             };
+
             let existing = self
                 .merge
                 .order
@@ -117,6 +121,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             };
             keys.push(key);
         }
+
         let is_new = |key: &&SortKey| {
             !self
                 .merge
@@ -127,6 +132,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         let new_keys: Vec<SortKey> = keys.iter().filter(is_new).cloned().collect();
         self.merge.order.extend(new_keys);
         self.merge.grouping = Grouping::Sorted(keys);
+
         let spans: Vec<Range<usize>> = unsorted_items
             .into_iter()
             .map(|(item, span)| match item.alias {
@@ -144,6 +150,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         if spans.is_empty() {
             return;
         }
+
         let (index, start, end) = match self.query.order.last() {
             None => (self.select.end, " ORDER BY ", " "),
             Some(_) => {
@@ -159,6 +166,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             }
         };
         let index = self.request.lexed.byte_range(0, index).end;
+
         let mut replacement = vec![EditPart::Text(start.to_owned())];
         for (number, span) in spans.iter().enumerate() {
             if number > 0 {
@@ -168,6 +176,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             replacement.push(EditPart::Text(" ASC".to_owned()));
         }
         replacement.push(EditPart::Text(end.to_owned()));
+
         self.edits.push(Edit {
             range: index..index,
             replacement,
@@ -190,6 +199,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 let Some(argument) = call.arguments.first() else {
                     return Ok(function);
                 };
+
                 let copy = self.byte_range(argument.span);
                 let averages = self.merge.functions.iter();
                 let number = averages
@@ -202,6 +212,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                         EditPart::Text(")".to_owned()),
                     ]
                 };
+
                 let count = self.add_helper_column("AVG_DERIVED_COUNT", number, part("COUNT"));
                 let sum = self.add_helper_column("AVG_DERIVED_SUM", number, part("SUM"));
                 Function::Average(sum, count)
@@ -239,6 +250,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         if !has_aggregate(self.names.lexed, value) {
             return Ok(());
         }
+
         let plain = self
             .mergeable_aggregate(value)
             .filter(|(call, _)| !call.distinct);
@@ -253,6 +265,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             self.merge.formulas.push((position, formula));
             return Ok(());
         };
+
         let function = self.add_aggregate_helpers(value, function)?;
         if let Function::Min(Some(weight)) | Function::Max(Some(weight)) = &function {
             // The sort key of the minimum is the minimum sort key, and likewise for the maximum.
@@ -263,6 +276,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             let weight = weight.position.clone();
             self.merge.functions.push((weight, weight_function));
         }
+
         self.merge.functions.push((position, function));
         Ok(())
     }
@@ -279,6 +293,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                     "List the columns explicitly",
                 );
             };
+
             let Some((call, function)) = self
                 .mergeable_aggregate(value)
                 .filter(|(call, _)| call.distinct)
@@ -286,6 +301,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 self.plan_column_merge(value, ColumnPosition::Start(index))?;
                 continue;
             };
+
             let argument = &call.arguments[0];
             let function = self.register_distinct_argument(function, argument)?;
             let mut replacement = vec![EditPart::Copy(self.byte_range(argument.span))];
@@ -297,6 +313,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 self.merge.names.push((ColumnPosition::Start(index), name));
                 number += 1;
             }
+
             self.edits.push(Edit {
                 range: self.byte_range(value.span),
                 replacement,
@@ -305,6 +322,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 .functions
                 .push((ColumnPosition::Start(index), function));
         }
+
         if self.splits_groups {
             return Ok(());
         }
@@ -312,6 +330,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             let start = self.byte_range(first.span).start;
             self.edits.push(Edit::replace(start..start, "DISTINCT "));
         }
+
         if !select.group.is_empty() {
             // The shards return individual values instead of groups. The sort order keeps each
             // group together.
@@ -328,6 +347,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             return;
         }
         let end = self.request.lexed.byte_range(0, self.select.end).end;
+
         let mut replacement = Vec::new();
         for (number, span) in self.distinct_arguments.iter().enumerate() {
             let is_first = number == 0 && self.select.group.is_empty();
@@ -357,6 +377,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 true,
             )?);
         }
+
         let is_same = query.order.len() == select.group.len()
             && query.order.iter().zip(&select.group).all(|(order, group)| {
                 !order.descending
@@ -364,6 +385,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                         .span_text(order.value.span)
                         .eq_ignore_ascii_case(&self.span_text(group.value.span))
             });
+
         // If the shards sort by the group key, the merger can stream one group at a time. Any other
         // order requires it to hold all groups in memory.
         if query.order.is_empty() || is_same {
@@ -379,12 +401,14 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             self.merge.grouping = Grouping::Sorted(keys);
             return Ok(());
         }
+
         if !may_add {
             return reject(
                 "a DISTINCT aggregate across shards requires ORDER BY to match GROUP BY",
                 "Order by the GROUP BY columns, or group by the shard key",
             );
         }
+
         let mut number = 0;
         for order in &query.order {
             let key = self.resolve_sort_key(order, "ORDER_BY_DERIVED", &mut number, true, false)?;

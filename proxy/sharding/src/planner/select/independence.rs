@@ -19,6 +19,7 @@ pub(in crate::planner) fn check_insert_select(
             "Remove the parentheses",
         );
     };
+
     let is_source = |block: &QueryBlock<'_>| block.role == BlockRole::Top && block.select.is_some();
     let block = names.blocks.iter().position(is_source).unwrap_or_default();
     match cross_shard_clause(names, query, select, block, Some(root)) {
@@ -43,6 +44,7 @@ pub(in crate::planner) fn check_derived_tables(
         else {
             continue;
         };
+
         let root = sharded_origin(names, index);
         let has_tables = names.members.iter().any(|member| {
             let is_unsharded = matches!(
@@ -51,6 +53,7 @@ pub(in crate::planner) fn check_derived_tables(
             );
             member.block == index && !is_unsharded
         });
+
         let clause = if has_tables {
             cross_shard_clause(names, query, select, index, root)
         } else if query.limit.is_some() && query.order.is_empty() {
@@ -59,6 +62,7 @@ pub(in crate::planner) fn check_derived_tables(
         } else {
             None
         };
+
         if let Some(clause) = clause {
             return reject(
                 format!("{clause} in a subquery is not supported across shards"),
@@ -66,6 +70,7 @@ pub(in crate::planner) fn check_derived_tables(
             );
         }
     }
+
     Ok(())
 }
 
@@ -94,6 +99,7 @@ pub(super) fn inherits_order(names: &NameResolver<'_, '_>, block: usize) -> bool
             .query
             .is_some_and(|query| !query.order.is_empty())
     };
+
     let keeps_rows = |select: &Select| {
         select.group.is_empty()
             && select.distinct.is_none()
@@ -138,6 +144,7 @@ fn cross_shard_clause(
     let covers_keys = |values: &mut dyn Iterator<Item = &Expression>| {
         root.is_some_and(|root| covers_shard_keys(names, root, block, values))
     };
+
     match () {
         () if query.limit.is_some() => Some("LIMIT"),
         () if !query.further_operands.is_empty() => Some("UNION"),
@@ -181,6 +188,7 @@ pub(super) fn windows_are_local(names: &NameResolver<'_, '_>, root: usize, block
                 .children()
                 .all(|child| is_local(names, root, block, child))
     }
+
     let QueryBlock {
         select: Some(select),
         query: Some(query),
@@ -189,6 +197,7 @@ pub(super) fn windows_are_local(names: &NameResolver<'_, '_>, root: usize, block
     else {
         return false;
     };
+
     let mut values = select
         .values()
         .chain(query.order.iter().map(|order| &order.value));
@@ -210,12 +219,14 @@ pub(super) fn covers_shard_keys<'e>(
     else {
         return false;
     };
+
     let columns: Vec<(usize, String)> = values
         .filter_map(|value| match &value.kind {
             ExpressionKind::Column(column) => names.resolve_column(block, column),
             _ => None,
         })
         .collect();
+
     let keys = names.key_columns(root);
     !keys.is_empty()
         && keys.iter().all(|key| {

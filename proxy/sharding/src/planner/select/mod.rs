@@ -71,6 +71,7 @@ pub(super) fn plan_merge<'s>(
 ) -> Result<MergePlan, Rejection> {
     let root = placement.root.unwrap_or_default();
     check_derived_tables(names)?;
+
     let top_blocks =
         (0..names.blocks.len()).filter(|&index| names.blocks[index].role == BlockRole::Top);
     let top_blocks: Vec<usize> = top_blocks.collect();
@@ -81,6 +82,7 @@ pub(super) fn plan_merge<'s>(
             "Run the SELECTs separately, or restrict them to the same shard key value",
         );
     };
+
     let unsupported = match () {
         () if select.rollup => Some("WITH ROLLUP"),
         () if select.calc_found_rows => Some("SQL_CALC_FOUND_ROWS"),
@@ -97,6 +99,7 @@ pub(super) fn plan_merge<'s>(
             "Add a condition on the shard key",
         );
     }
+
     let builder = MergeBuilder {
         request,
         names,
@@ -132,6 +135,7 @@ impl PlanRequest<'_> {
                 Rejection::new(1210, b"HY000", "LIMIT must be a non-negative integer", "")
             })
         };
+
         let offset = evaluate_limit.offset.map_or(Ok(0), number)?;
         let clamp = |value: i128| u64::try_from(value).unwrap_or(u64::MAX);
         Ok((clamp(offset), Some(clamp(number(evaluate_limit.count)?))))
@@ -164,6 +168,7 @@ impl MergeBuilder<'_, '_, '_> {
         let mode = self.choose_mode(root)?;
         let select = self.select;
         let has_group = !select.group.is_empty();
+
         match mode {
             MergeMode::Rows => self.plan_order(false)?,
             MergeMode::Distinct => {
@@ -187,6 +192,7 @@ impl MergeBuilder<'_, '_, '_> {
                 } else {
                     self.plan_aggregates()?;
                 }
+
                 self.merge.grouping = Grouping::All;
                 self.plan_having()?;
                 if has_group {
@@ -200,6 +206,7 @@ impl MergeBuilder<'_, '_, '_> {
                 }
             }
         }
+
         let has_formulas = !self.merge.formulas.is_empty() || self.merge.filter.is_some();
         let has_average = |(_, function): &(_, Function)| {
             matches!(function, Function::Average(..) | Function::AverageDistinct)
@@ -212,9 +219,11 @@ impl MergeBuilder<'_, '_, '_> {
                 "Select the plain aggregates and compute the expression in the application",
             );
         }
+
         self.merge.is_uniform = true;
         self.plan_limit()?;
         self.finish_helper_columns();
+
         let is_ordered = !self.query.order.is_empty() || !self.merge.order.is_empty();
         let has_others = self.names.blocks.len() > 1 || self.names.members.len() > 1;
         let may_unite = !is_ordered
@@ -225,6 +234,7 @@ impl MergeBuilder<'_, '_, '_> {
             && !self.union_changes_types()
 // These options are valid only in the first SELECT of a UNION.
 && !(0..select.items[0].span.from).any(|index| self.names.lexed.token_is_any(index, &["SQL_NO_CACHE", "SQL_CACHE", "SQL_BUFFER_RESULT", "HIGH_PRIORITY"]));
+
         Ok(MergePlan {
             edits: self.edits,
             merge: self.merge,
@@ -238,6 +248,7 @@ impl MergeBuilder<'_, '_, '_> {
         let is_grouped = !select.group.is_empty();
         let has_aggregates = select.values().any(|value| has_aggregate(lexed, value))
             || (self.query.order.iter()).any(|order| has_aggregate(lexed, &order.value));
+
         if select.has_windows(self.query) {
             let groups = select.group.iter().map(|group| &group.value);
             let are_groups_local = if is_grouped {
@@ -256,6 +267,7 @@ impl MergeBuilder<'_, '_, '_> {
                 "Partition the window by the shard key",
             );
         }
+
         if !is_grouped && !has_aggregates {
             if select.having.is_some() {
                 return reject(
@@ -277,6 +289,7 @@ impl MergeBuilder<'_, '_, '_> {
                 ),
             };
         }
+
         let (mut unmergeable_count, mut plain_count, mut constants) = (0, 0, 0);
         for value in select.values() {
             let is_aggregate = has_aggregate(lexed, value);
@@ -291,12 +304,14 @@ impl MergeBuilder<'_, '_, '_> {
                 () => constants += 1,
             }
         }
+
         let all_values = select.values().chain(&select.having);
         let mut all_values = all_values.chain(self.query.order.iter().map(|order| &order.value));
         let has_distinct = all_values.any(|value| has_distinct_aggregate(lexed, value));
         plain_count += select.items.len() - select.values().count();
         // With a DISTINCT aggregate, the shards may return no row to supply a constant's value.
         plain_count += if has_distinct { constants } else { 0 };
+
         let unsupported = if !self.can_merge_having() {
             "HAVING"
         } else if select.distinct.is_some() && (has_distinct || !self.can_drop_duplicate_groups()) {
@@ -311,6 +326,7 @@ impl MergeBuilder<'_, '_, '_> {
         } else {
             return Ok(MergeMode::Grouped);
         };
+
         // If the groups include the shard key, each shard computes its groups completely.
         let mut groups = select.group.iter().map(|group| &group.value);
         if is_grouped
@@ -319,6 +335,7 @@ impl MergeBuilder<'_, '_, '_> {
         {
             return Ok(MergeMode::Rows);
         }
+
         reject(
             format!("{unsupported} is not supported across shards"),
             "Group by the shard key, or select plain aggregates and compute the rest in the application",
@@ -398,6 +415,7 @@ impl MergeBuilder<'_, '_, '_> {
         let Some(plan_limit) = self.query.limit else {
             return Ok(());
         };
+
         (self.merge.offset, self.merge.limit) = self.request.evaluate_limit(plan_limit)?;
         let count = i128::from(self.merge.limit.unwrap_or_default());
         let offset = i128::from(self.merge.offset);
@@ -416,6 +434,7 @@ impl MergeBuilder<'_, '_, '_> {
             }
             _ => (offset + count).min(i128::from(u64::MAX)),
         };
+
         let mut write = |index: usize, value: i128| {
             let range = self.request.lexed.byte_range(index, index + 1);
             let replacement = match self.names.lexed.kind(index) {
@@ -427,6 +446,7 @@ impl MergeBuilder<'_, '_, '_> {
                 replacement: vec![replacement],
             });
         };
+
         // Any shard may hold all of the skipped rows. Each one therefore returns `offset + count`
         // rows from the start, and the merger applies the offset.
         if let Some(offset) = plan_limit.offset {

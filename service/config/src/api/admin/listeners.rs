@@ -34,6 +34,7 @@ pub(super) async fn list_item_watchers(
 ) -> Reply<WatcherList> {
     let key = call.extension::<Principal>()?.read(key_from_path(&call)?)?;
     let (query, WatcherQuery { audience }) = (call.list_query()?, call.query()?);
+
     let audience = if audience.is_empty() {
         None
     } else {
@@ -42,11 +43,13 @@ pub(super) async fn list_item_watchers(
             parsed.map_err(|error| ApiError::invalid(format!("invalid audience: {error}")))?;
         Some(parse_audience(parsed)?)
     };
+
     let item = configuration.item(&key);
     let releases = item.iter().flat_map(|item| item.releases());
     let release_numbers: BTreeMap<String, u64> = releases
         .map(|entry| (entry.md5.clone(), entry.number))
         .collect();
+
     let (mut watchers, mut unreachable) = (Vec::new(), Vec::new());
     for (node, result) in configuration.watchers_on_all_nodes(&key).await {
         let clients = match result {
@@ -56,6 +59,7 @@ pub(super) async fn list_item_watchers(
                 continue;
             }
         };
+
         for entry in clients {
             if !query.matches(&entry.ip) && !query.matches(&entry.application) {
                 continue;
@@ -78,6 +82,7 @@ pub(super) async fn list_item_watchers(
             });
         }
     }
+
     let names = item.iter().flat_map(|item| item.grays.keys());
     let mut grays = BTreeMap::from_iter(names.map(|name| (name.clone(), GrayProgress::default())));
     for entry in &watchers {
@@ -86,6 +91,7 @@ pub(super) async fn list_item_watchers(
             progress.current += usize::from(entry.is_current);
         }
     }
+
     let current = watchers.iter().filter(|entry| entry.is_current).count();
     let selected = audience.map(|_| {
         watchers
@@ -93,6 +99,7 @@ pub(super) async fn list_item_watchers(
             .filter(|entry| entry.gets_it == Some(true))
             .count()
     });
+
     let page = query.page(watchers);
     Ok(Json(WatcherList {
         watchers: page.items,
@@ -112,10 +119,12 @@ pub(super) async fn list_client_listeners(
 ) -> Reply<ListenedList> {
     let (caller, query) = (call.extension::<Principal>()?, call.list_query()?);
     let ListenerQuery { ip } = call.query()?;
+
     let mut watched = configuration.watched_by(caller, &ip).await;
     watched.retain(|(key, _)| query.matches(&key.to_string()));
     watched.sort_unstable();
     watched.dedup();
+
     let page = query.page(watched);
     let mut items = Vec::new();
     for (key, md5) in page.items {
@@ -134,6 +143,7 @@ pub(super) async fn list_client_listeners(
             md5,
         });
     }
+
     Ok(Json(ListenedList {
         items,
         more: page.more,

@@ -31,6 +31,7 @@ pub(super) async fn list_namespaces(
     for id in caller.namespaces() {
         namespaces.entry(id.to_owned()).or_default();
     }
+
     let namespaces = namespaces.into_iter().map(
         |(id, (NamespaceDescription { name, description }, configs))| {
             let id = if id.is_empty() {
@@ -46,11 +47,13 @@ pub(super) async fn list_namespaces(
             }
         },
     );
+
     let matches = namespaces.filter(|namespace| {
         [&namespace.id, &namespace.name, &namespace.description]
             .iter()
             .any(|text| query.matches(text))
     });
+
     let page = call.sorted_page(matches.collect(), &SORT_FIELDS)?;
     Ok(Json(NamespaceList {
         namespaces: page.items,
@@ -82,6 +85,7 @@ pub(super) async fn put_namespace(
         description,
         create,
     } = call.json_or_default()?;
+
     for (field, text, chars_max) in [
         ("name", &name, NAME_CHARS_MAX),
         ("description", &description, DESCRIPTION_CHARS_MAX),
@@ -93,10 +97,12 @@ pub(super) async fn put_namespace(
             ));
         }
     }
+
     let exists_error = ApiError::already_exists("namespace", &key.data_id);
     if create && configuration.namespaces(caller).contains_key(&key.data_id) {
         return Err(exists_error);
     }
+
     let publish = publish_json_command(
         key,
         &NamespaceDescription { name, description },
@@ -120,6 +126,7 @@ pub(super) async fn remove_namespace(
         .await
         .map_err(ApiError::unavailable)?;
     let count = count.ok_or_else(|| ApiError::missing("namespace", id))?;
+
     if count > 0 {
         let message = format!("namespace {id} has {count} configurations: delete them first");
         return Err(ApiError::new(ErrorCode::Conflict, message).with_reason(
@@ -127,6 +134,7 @@ pub(super) async fn remove_namespace(
             &[("name", id), ("count", &count)],
         ));
     }
+
     configuration
         .apply_for_caller(&call, Command::Remove { key, gray: None })
         .await

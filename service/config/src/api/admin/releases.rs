@@ -37,15 +37,18 @@ async fn find_release(
         Some(number) => item.releases().find(|release| release.number == number),
         None => item.earlier.front(),
     };
+
     if let Some(release) = retained {
         return Ok(release.clone());
     }
+
     let missing = || ApiError::missing("release", format!("{} of {}", number.unwrap_or(0), **key));
     let is_wanted = |release: &Release| Some(release.number) == number;
     let listed = load_history(configuration, key, None)
         .await?
         .into_iter()
         .find(is_wanted);
+
     let full_history = load_history(
         configuration,
         key,
@@ -106,6 +109,7 @@ pub(super) async fn rollback_command(
     let is_archived = number
         .zip(oldest)
         .is_some_and(|(number, oldest)| number < oldest);
+
     if expected_md5.is_none() && !is_archived {
         return Ok(Command::Rollback {
             key: Key::clone(key),
@@ -113,6 +117,7 @@ pub(super) async fn rollback_command(
             author,
         });
     }
+
     let release = find_release(configuration, key, number).await?;
     Ok(Command::Publish(Publish {
         key: Key::clone(key),

@@ -47,6 +47,7 @@ pub(super) async fn export_items(
         stored_namespace(call.path_parameter("namespace")),
     );
     caller.read(Items::all(ItemKind::Config, &namespace))?;
+
     let ExportQuery { group, items } = call.query()?;
     let write = move || {
         let names: Option<BTreeSet<_>> = items.as_ref().map(|list| {
@@ -62,12 +63,14 @@ pub(super) async fn export_items(
                     .as_ref()
                     .is_none_or(|names| names.contains(&(&*key.group, &*key.data_id)))
         });
+
         export_format::write_export(
             items
                 .map(|(key, item)| describe_live(&key, &item, true))
                 .collect(),
         )
     };
+
     let file = tokio::task::spawn_blocking(write)
         .await
         .map_err(ApiError::internal)?;
@@ -87,13 +90,16 @@ pub(super) async fn import_items(
 ) -> Reply<TransferReport> {
     let invalid = |error| ApiError::invalid_field("file", error);
     let size = export_format::unpacked_size(&call.body, UPLOAD_BYTES_MAX).map_err(invalid)?;
+
     // The entries are in memory once, whereas a reservation is four times the size that is passed.
     let reservation = CLIENT_MEMORY.try_reserve(size.saturating_sub(2 * call.body.len()) / 4);
     let _reservation = reservation.map_err(ApiError::unavailable)?;
+
     let file = call.body.clone();
     let export =
         tokio::task::spawn_blocking(move || export_format::read_export(&file, UPLOAD_BYTES_MAX));
     let export = export.await.map_err(ApiError::internal)?.map_err(invalid)?;
+
     let unreadable = export
         .not_utf8
         .into_iter()
@@ -109,6 +115,7 @@ pub(super) async fn import_items(
         unrecognized: export.skipped,
         ..TransferReport::default()
     };
+
     let candidates = export.entries.into_iter().map(|entry| TransferCandidate {
         group: entry.group,
         data_id: entry.data_id,
@@ -129,6 +136,7 @@ pub(super) async fn clone_items(
             format!("select 1 to {CLONE_ITEMS_MAX} configurations"),
         ));
     }
+
     let mut candidates = Vec::new();
     for item in items {
         let key = caller.read(Key::new(&item.namespace, &item.group, &item.data_id)?)?;
@@ -145,6 +153,7 @@ pub(super) async fn clone_items(
             content: live.content,
         });
     }
+
     publish_candidates(&configuration, &call, candidates, TransferReport::default()).await
 }
 
@@ -159,6 +168,7 @@ fn validate_candidate(
     if !seen.insert(key.clone()) {
         return Err("another entry has the same group and data ID".into());
     }
+
     let publish = Publish {
         key,
         about: candidate.about,
@@ -179,6 +189,7 @@ async fn publish_candidates(
     let (caller, namespace) = (call.extension::<Principal>()?, namespace_from_path(call)?);
     caller.write(Items::all(ItemKind::Config, &namespace))?;
     let TransferQuery { policy, dry_run } = call.query()?;
+
     let (mut publishes, mut seen) = (Vec::new(), BTreeSet::new());
     for mut candidate in candidates {
         let mut entry = TransferEntry {
@@ -187,6 +198,7 @@ async fn publish_candidates(
             ..TransferEntry::default()
         };
         candidate.about.author = resolve_author(call, String::new())?;
+
         match validate_candidate(configuration, &namespace, candidate, &mut seen)
             .map_err(|error| error.to_string())
         {
@@ -198,6 +210,7 @@ async fn publish_candidates(
                     Some(live) if live.content == publish.content => TransferStatus::Same,
                     Some(_) => TransferStatus::Conflict,
                 };
+
                 // The log decides whether a value exists, because this node's copy may be behind.
                 publish.expected_md5 = (policy != ConflictPolicy::Overwrite).then(String::new);
                 let overwrites =
@@ -207,14 +220,17 @@ async fn publish_candidates(
                 }
             }
         }
+
         report.entries.push(entry);
         // Validation is slow, and other requests share this thread.
         tokio::task::yield_now().await;
     }
+
     report.aborted = report.entries.iter().any(|entry| {
         entry.status == TransferStatus::Invalid
             || entry.status == TransferStatus::Conflict && policy == ConflictPolicy::Abort
     });
+
     for (index, publish) in publishes {
         if dry_run || report.aborted {
             break;
@@ -237,5 +253,6 @@ async fn publish_candidates(
             }
         }
     }
+
     Ok(Json(report))
 }

@@ -32,6 +32,7 @@ pub(super) fn account_routes() -> Router<SharedConfiguration> {
     let users = post(create_user).put(set_password).delete(remove_user);
     let roles = post(assign_role).delete(unassign_role);
     let permissions = post(grant_permission).delete(revoke_permission);
+
     Router::new()
         .route("/nacos/v1/auth/users", users.clone().get(list_users))
         .route("/nacos/v1/auth/users/search", get(search_user_names))
@@ -144,10 +145,12 @@ async fn set_password(call: OpenApiCall) -> Reply {
     if !call.caller.is_stored_user(name) {
         require_user_admin(&call)?;
     }
+
     let command = Command::Users(UserChange::Password {
         name: call.required_parameter("username")?.to_owned(),
         password: hash_password_parameter(&call, "newPassword").await?,
     });
+
     let authorised = Principal::unrestricted();
     call.configuration
         .apply_change(&authorised, command)
@@ -234,6 +237,7 @@ async fn list_permissions(call: OpenApiCall) -> Reply {
         #[serde(flatten)]
         permission: &'a Permission,
     }
+
     let users = require_user_admin(&call)?;
     let mut rows = Vec::new();
     for (role, definition) in users.named_roles() {
@@ -242,6 +246,7 @@ async fn list_permissions(call: OpenApiCall) -> Reply {
             rows.extend(permissions.map(|permission| ListedPermission { role, permission }));
         }
     }
+
     Ok(call.version.respond(call.paginate(&rows, |row| row)))
 }
 

@@ -92,6 +92,7 @@ pub(super) fn envelope_response(
         message: Option<&'a str>,
         data: T,
     }
+
     let envelope = Envelope {
         code,
         message,
@@ -233,6 +234,7 @@ impl FromRequest<SharedConfiguration> for OpenApiCall {
         // The port has already applied the route's own limit.
         let body = to_bytes(body, FILE_BYTES_MAX).await;
         let body = body.map_err(|_| StatusCode::PAYLOAD_TOO_LARGE)?;
+
         Ok(Self {
             configuration: Arc::clone(configuration),
             caller,

@@ -57,6 +57,7 @@ fn requested_scope(call: &OpenApiCall) -> Result<CapacityScope<'_>, Error> {
         ApiVersion::V3 => ("namespaceId", "groupName"),
         _ => ("tenant", "group"),
     };
+
     let is_namespace = !call.parameter(namespace).is_empty();
     let field = if is_namespace { namespace } else { group };
     let name = call.parameter(field);
@@ -64,6 +65,7 @@ fn requested_scope(call: &OpenApiCall) -> Result<CapacityScope<'_>, Error> {
         let message = format!("At least one of the parameters {group} and {namespace} is required");
         return Err(Error::invalid(message).with_kind(PARAMETER_MISSING));
     }
+
     let kind = if is_namespace { "namespace" } else { "group" };
     Ok(CapacityScope {
         is_namespace,
@@ -92,6 +94,7 @@ async fn read_capacity(call: OpenApiCall) -> Reply {
     call.caller.require(Role::Viewer)?;
     let scope = requested_scope(&call)?;
     let (release, limits) = load_stored_limits(&call, &scope.key).await?;
+
     let counted_items = call.configuration.scan(&call.caller).filter(|(key, item)| {
         // A group's capacity applies only to `public`.
         let belongs = if scope.is_namespace {
@@ -101,6 +104,7 @@ async fn read_capacity(call: OpenApiCall) -> Reply {
         };
         belongs && item.live.is_some() && !is_description(key) && key.group != CAPACITY_GROUP
     });
+
     let modified = release.map(|stored_release| stored_release.at_ms);
     let summary_fields = [
         ("id", Value::from(config_id(&scope.key).to_string())),
@@ -109,6 +113,7 @@ async fn read_capacity(call: OpenApiCall) -> Reply {
         ("gmtCreate", modified.into()),
         ("gmtModified", modified.into()),
     ];
+
     let limits = LIMITS.map(|(name, default)| {
         let limit = limits.get(name).copied().filter(|limit| *limit > 0);
         (name, limit.unwrap_or(default).into())
@@ -121,6 +126,7 @@ async fn read_capacity(call: OpenApiCall) -> Reply {
 async fn update_capacity(call: OpenApiCall) -> Reply {
     call.caller.require(Role::Operator)?;
     let scope = requested_scope(&call)?;
+
     let mut changes = BTreeMap::new();
     for (name, _) in LIMITS
         .iter()
@@ -134,13 +140,17 @@ async fn update_capacity(call: OpenApiCall) -> Reply {
         let message = "At least one of quota, maxSize, maxAggrCount and maxAggrSize is required";
         return Err(Error::invalid(message).with_kind(PARAMETER_MISSING));
     }
+
     let (release, mut limits) = load_stored_limits(&call, &scope.key).await?;
     limits.extend(changes);
+
+    // The compare-and-set keeps a concurrent update of another limit from being overwritten.
     let expected_md5 = release.map(|entry| entry.md5).unwrap_or_default();
     let publish = publish_json_command(scope.key, &limits, Some(expected_md5));
     call.configuration
         .apply_change(&call.caller, publish)
         .await?;
+
     let success_message = format!("updated the capacity of {} {}", scope.field, scope.name);
     Ok(call.version.respond_enveloped(Some(&success_message), true))
 }

@@ -94,6 +94,7 @@ async fn server_state(State(configuration): State<SharedConfiguration>, uri: Uri
     let is_cluster = configuration.node_count() > 1;
     let mode = if is_cluster { "cluster" } else { "standalone" };
     let auth_enabled = configuration.login.is_some().to_string();
+
     version.respond(BTreeMap::from([
         ("version", Some(nacos_release(version))),
         ("diwan_version", Some(env!("CARGO_PKG_VERSION"))),
@@ -135,6 +136,7 @@ struct ClusterMember {
 async fn list_members(call: &OpenApiCall) -> Result<Vec<ClusterMember>, Error> {
     call.caller.require(Role::Viewer)?;
     let members = call.configuration.members().await;
+
     let members = members.iter().map(|member| {
         let address = &member.endpoints.nacos;
         let (ip, port) = address.rsplit_once(':').unwrap_or((address, ""));

@@ -33,6 +33,7 @@ fn config_not_found() -> Error {
 pub(super) async fn read_v1(call: OpenApiCall) -> Reply {
     let release = find_release(&call).await?.ok_or_else(config_not_found)?;
     let mut response = release.content.to_string().into_response();
+
     for (name, value) in [
         ("config-type", content_type(&release)),
         ("content-md5", &release.md5),
@@ -44,6 +45,7 @@ pub(super) async fn read_v1(call: OpenApiCall) -> Reply {
             response.headers_mut().insert(name, value);
         }
     }
+
     Ok(response)
 }
 
@@ -65,10 +67,12 @@ pub(super) async fn read_v3(call: OpenApiCall) -> Reply {
         encrypted_data_key: &'a str,
         last_modified: u64,
     }
+
     let Some(release) = find_release(&call).await? else {
         // This route reports a miss with status 200.
         return Ok(envelope_response(NOT_FOUND.0, Some(NOT_FOUND.1), ()));
     };
+
     Ok(call.version.respond(ConfigContent {
         result_code: 200,
         error_code: 0,
@@ -148,6 +152,7 @@ pub(super) async fn read_beta(call: OpenApiCall) -> Reply {
         expr: &'a str,
         priority: i32,
     }
+
     let (key, item) = find_item(&call, |item| item.grays.contains_key(BETA_GRAY_NAME)).await?;
     let beta = item.as_ref().and_then(|item| {
         let gray = item.grays.get(BETA_GRAY_NAME)?;
@@ -155,6 +160,7 @@ pub(super) async fn read_beta(call: OpenApiCall) -> Reply {
             Audience::Ips(ips) => Vec::from_iter(ips.iter().map(ToString::to_string)).join(","),
             _ => String::new(),
         };
+
         let rule = GrayRule {
             r#type: BETA_GRAY_NAME,
             version: "1.0.0",
@@ -168,6 +174,7 @@ pub(super) async fn read_beta(call: OpenApiCall) -> Reply {
             beta_ips,
         })
     });
+
     if beta.is_none() && call.version == ApiVersion::V3 {
         return Err(Error::not_found("Config is not in beta."));
     }
@@ -183,6 +190,7 @@ pub(super) async fn stop_beta(call: OpenApiCall) -> Reply {
 
 pub(super) async fn publish_config(call: OpenApiCall) -> Reply {
     call.reject_other_operations("")?;
+
     let expected_md5 = [call.header("casMd5"), call.parameter("casMd5")];
     let expected_md5 = expected_md5.into_iter().find(|md5| !md5.is_empty());
     let parameter = |name: &str| call.parameter(name).to_owned();
@@ -193,6 +201,7 @@ pub(super) async fn publish_config(call: OpenApiCall) -> Reply {
         gray: parse_gray_release(call.header("betaIps"), call.parameter("tag"))?,
         content: call.required_parameter("content")?.into(),
     };
+
     match publish_or_create(&call.configuration, &call.caller, publish).await {
         Ok(()) => Ok(call.version.respond(true)),
         // Version 1 reports a failed compare-and-set as `false`, not as an HTTP error.

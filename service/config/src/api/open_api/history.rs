@@ -78,6 +78,7 @@ struct ConfigChange<'a> {
 /// Returns the changes that produced `releases`. Both lists start with the newest.
 fn changes_from_releases(releases: &[Release]) -> Vec<ConfigChange<'_>> {
     let mut changes = Vec::new();
+
     for (index, release) in releases.iter().enumerate() {
         changes.extend(
             release
@@ -89,6 +90,7 @@ fn changes_from_releases(releases: &[Release]) -> Vec<ConfigChange<'_>> {
                     operation: "D",
                 }),
         );
+
         let follows_deletion = releases
             .get(index + 1)
             .is_some_and(|older| older.deletion.is_some());
@@ -100,6 +102,7 @@ fn changes_from_releases(releases: &[Release]) -> Vec<ConfigChange<'_>> {
             operation: if is_creation { "I" } else { "U" },
         });
     }
+
     changes
 }
 
@@ -115,11 +118,13 @@ fn history_record<'a>(
         at_ms,
         operation,
     } = *change;
+
     // The author of a deletion is recorded only in the audit log.
     let has_author = operation != "D";
     let time = DateTime::from_unix_ms(at_ms.cast_signed());
     let timestamp = format!("{}T{}+00:00", time.date, time.time());
     let summary = ReleaseSummary::new(call.version, key, release);
+
     HistoryRecord {
         summary: summary.with_id(revision).with_content(with_content),
         times: match call.version {

@@ -92,8 +92,10 @@ async fn list_connections(call: OpenApiCall) -> Reply {
         app_name: &'a str,
         labels: &'a BTreeMap<String, String>,
     }
+
     call.caller.require(Role::Viewer)?;
     let connections = call.configuration.connections.all();
+
     let description = connections.iter().filter_map(|connection| {
         let session = connection.session.get()?;
         let description = ConnectionDescription {
@@ -152,6 +154,7 @@ fn reconnect_connections<'a>(
         // A redirected client sends its credentials to the new address.
         call.caller.require(Role::Admin)?;
     }
+
     connections.for_each(|connection| send_connect_reset(connection, redirect_address));
     Ok(match call.version {
         ApiVersion::V3 => call.version.respond(()),
@@ -162,11 +165,13 @@ fn reconnect_connections<'a>(
 /// Returns the number of connections of each node.
 async fn list_node_loads(call: OpenApiCall) -> Reply {
     call.caller.require(Role::Viewer)?;
+
     let loads = call.configuration.cluster_loads().await;
     let counts = || loads.iter().map(|node_load| node_load.connections);
     let average = counts().sum::<usize>() / loads.len();
     let threshold = average as f64 * 1.1;
     let is_v3 = call.version == ApiVersion::V3;
+
     let describe = |load: &NodeLoad| {
         let (address, count) = (&load.address, load.connections);
         if is_v3 {
@@ -175,6 +180,7 @@ async fn list_node_loads(call: OpenApiCall) -> Reply {
         let count = count.to_string();
         json!({ "address": address, "metric": { "sdkConCount": count, "conCount": count } })
     };
+
     let member_count = call.configuration.node_count();
     Ok(loader_format(&call).respond(json!({
         "detail": Vec::from_iter(loads.iter().map(describe)),
@@ -191,6 +197,7 @@ async fn list_node_loads(call: OpenApiCall) -> Reply {
 
 async fn rebalance_cluster(call: OpenApiCall) -> Reply {
     call.caller.require(Role::Operator)?;
+
     // Java accepts the suffix of a float literal.
     let factor = match call.parameter("loaderFactor").trim_end_matches(['f', 'F']) {
         "" => Some(0.1),
@@ -200,6 +207,7 @@ async fn rebalance_cluster(call: OpenApiCall) -> Reply {
             .filter(|value| (0.0..=1.0).contains(value)),
     };
     let factor = factor.ok_or_else(|| Error::invalid("loaderFactor must be from 0 to 1"))?;
+
     let is_done = call.configuration.rebalance(factor).await;
     Ok(match (call.version, is_done) {
         (ApiVersion::V3, true) => call.version.respond(()),

@@ -54,6 +54,7 @@ pub fn nacos_public_router(configuration: Configuration) -> Router {
 
 fn config_routes() -> Router<SharedConfiguration> {
     let write_routes = post(configs::publish_config).delete(configs::remove_config);
+
     Router::new()
         .route(
             "/nacos/v1/cs/configs",

@@ -66,6 +66,7 @@ pub(super) struct ReleaseSummary<'a> {
 impl<'a> ReleaseSummary<'a> {
     pub(super) fn new(version: ApiVersion, key: &'a Key, release: &'a Release) -> Self {
         let (group, namespace) = (&*key.group, version.display_namespace(&key.namespace));
+
         Self {
             id: config_id(key).to_string(),
             data_id: &key.data_id,

@@ -78,6 +78,7 @@ fn readable_namespaces(call: &OpenApiCall) -> BTreeMap<String, Namespace> {
             };
             (id, namespace)
         };
+
     namespaces.into_iter().map(describe).collect()
 }
 
@@ -151,11 +152,13 @@ async fn update_namespace(call: OpenApiCall) -> Reply {
 
 async fn store_description(call: &OpenApiCall, id: &str, expected_md5: Option<String>) -> Reply {
     call.caller.write(DESCRIPTION_ITEMS)?;
+
     // Version 1 reports every rejection as `false`.
     let reject = |message: String| match call.version {
         ApiVersion::V1 => Ok(call.version.respond(false)),
         _ => Err(Error::invalid(message).with_kind(ILLEGAL_NAMESPACE)),
     };
+
     let key = match (
         Key::new(id, "group", "id"),
         Key::new("", NAMESPACES_GROUP, id),
@@ -163,12 +166,14 @@ async fn store_description(call: &OpenApiCall, id: &str, expected_md5: Option<St
         (Ok(_), Ok(key)) if id != "public" => key,
         _ => return reject(format!("namespaceId [{id:.128}] mismatch the pattern")),
     };
+
     let name = call
         .parameters
         .first_non_empty(["namespaceShowName", "namespaceName"]);
     if name.contains(['@', '#', '$', '%', '^', '&', '*']) {
         return reject(format!("namespaceName [{name:.128}] contains illegal char"));
     }
+
     let description = NamespaceDescription {
         name: name.to_owned(),
         description: call.parameter("namespaceDesc").to_owned(),

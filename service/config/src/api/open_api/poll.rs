@@ -37,12 +37,17 @@ pub(super) async fn long_poll(call: OpenApiCall) -> Reply {
             };
             Failure::new(code, error)
         })?;
+
     let client_timeout =
         Duration::from_millis(call.header("Long-Pulling-Timeout").parse().unwrap_or(0));
     let deadline = Instant::now() + client_timeout.saturating_sub(TIMEOUT_MARGIN).min(HOLD_MAX);
     let may_wait =
         call.header("Long-Pulling-Timeout-No-Hangup") != "true" && !client_timeout.is_zero();
+
     let (configuration, client) = (&call.configuration, call.client());
+
+    // The watcher is registered before the values are compared, so that a change in between is not
+    // missed.
     let watcher = configuration.watchers().register_long_poll();
     let mut keys = Vec::new();
     for config in &listened_configs {
@@ -53,6 +58,7 @@ pub(super) async fn long_poll(call: OpenApiCall) -> Reply {
             keys.push((key, config));
         }
     }
+
     let client_values = keys
         .iter()
         .map(|(key, config)| (Key::clone(key), Some(config.md5.clone())));
@@ -63,6 +69,7 @@ pub(super) async fn long_poll(call: OpenApiCall) -> Reply {
         .iter()
         .map(|(key, config)| (key, &*config.md5))
         .collect();
+
     loop {
         let outdated = configuration
             .check_outdated(&client, &client_values)
@@ -72,6 +79,7 @@ pub(super) async fn long_poll(call: OpenApiCall) -> Reply {
             .zip(outdated)
             .filter(|(_, is_outdated)| *is_outdated);
         let changed: Vec<_> = changed.map(|((_, config), _)| *config).collect();
+
         if !changed.is_empty()
             || !may_wait
             || timeout_at(deadline, watcher.next_changes()).await.is_err()

@@ -19,6 +19,7 @@ pub(super) async fn live_items(
     is_wanted: impl Fn(&Key, &Release) -> bool,
 ) -> Result<Vec<(Key, Arc<Item>)>, Error> {
     call.caller.read(Items::all(ItemKind::Config, namespace))?;
+
     let lookup = || {
         let items = call.configuration.scan(&call.caller).filter(|(key, item)| {
             key.namespace == namespace
@@ -27,6 +28,7 @@ pub(super) async fn live_items(
         });
         Some(items.collect::<Vec<_>>()).filter(|items| !items.is_empty())
     };
+
     Ok(call.configuration.find(lookup).await?.unwrap_or_default())
 }
 
@@ -50,6 +52,7 @@ pub(super) async fn search_configs(call: OpenApiCall) -> Reply {
     let content = call
         .parameters
         .first_non_empty(["config_detail", "configDetail"]);
+
     let items = live_items(&call, call.namespace(), |key, live| {
         matches_filter(is_exact, &key.data_id, call.parameter("dataId"))
             && matches_filter(is_exact, &key.group, call.group())
@@ -59,6 +62,7 @@ pub(super) async fn search_configs(call: OpenApiCall) -> Reply {
             && matches_filter(false, &live.content, content)
     });
     let items = items.await?;
+
     let page = call.paginate(&items, |item| {
         describe_live_item(&call, item, call.version != ApiVersion::V3)
     });

@@ -140,6 +140,7 @@ pub(super) async fn export_configs(call: OpenApiCall) -> Reply {
         .parameters
         .first_non_empty(["tenant", "namespace", "namespaceId"]);
     let ids = parse_ids(call.parameter("ids"))?;
+
     let items = live_items(&call, stored_namespace(namespace), |key, live| {
         let matches_names = matches_filter(true, &key.group, call.group())
             && matches_filter(true, &live.about.application, call.parameter("appName"))
@@ -152,10 +153,12 @@ pub(super) async fn export_configs(call: OpenApiCall) -> Reply {
         let has_id = || ids.contains(&config_id(key)) || ids.contains(&live.revision);
         matches_names && (ids.is_empty() || has_id())
     });
+
     let items = items.await?.into_iter();
     let items = items.map(|(key, item)| admin::describe_live(&key, &item, true));
     let file = export_format::write_export(items.collect());
     let file = file.map_err(|error| Failure::new(Code::ServerError, error))?;
+
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream"),
         (
@@ -190,9 +193,11 @@ fn authorise_target<'a>(
 pub(super) async fn import_configs(call: OpenApiCall) -> Reply {
     let target = authorise_target(&call, "import")?;
     let mut report = ImportReport::default();
+
     let Some(file) = uploaded_file(&call.body) else {
         return Ok(report.rejection_response(DATA_EMPTY, "the request contains no file"));
     };
+
     let size = match export_format::unpacked_size(&file, UPLOAD_BYTES_MAX) {
         Ok(size) => size,
         Err(error) => return Ok(report.rejection_response(PARSING_FAILED, &error.to_string())),
@@ -201,6 +206,7 @@ pub(super) async fn import_configs(call: OpenApiCall) -> Reply {
     // Entries are in memory once, whereas a reservation is four times the size that is passed.
     let reservation = CLIENT_MEMORY.try_reserve(size.saturating_sub(2 * call.body.len()) / 4);
     let _reservation = reservation.map_err(|error| Failure::new(Code::Unavailable, error))?;
+
     let export = match export_format::read_export(&file, UPLOAD_BYTES_MAX) {
         Ok(export) => export,
         Err(ImportError::Metadata(message)) => {
@@ -208,6 +214,7 @@ pub(super) async fn import_configs(call: OpenApiCall) -> Reply {
         }
         Err(error) => return Ok(report.rejection_response(PARSING_FAILED, &error.to_string())),
     };
+
     report.unrecognized_count = export.skipped.len();
     let unrecognized = export.skipped.into_iter();
     report.unrecognized_data = unrecognized
@@ -217,6 +224,7 @@ pub(super) async fn import_configs(call: OpenApiCall) -> Reply {
     report.fail_data = unreadable
         .map(|(group, data_id)| ReportedConfig::new(group, data_id, export_format::NOT_UTF8))
         .collect();
+
     let candidates = export.entries.into_iter().map(|entry| ImportCandidate {
         group: entry.group,
         data_id: entry.data_id,
@@ -238,11 +246,13 @@ pub(super) async fn clone_configs(call: OpenApiCall) -> Reply {
         #[serde(alias = "targetDataId")]
         data_id: Option<String>,
     }
+
     let target = authorise_target(&call, "clone")?;
     if call.body.len() > LIST_BYTES_MAX {
         let message = format!("the list of configurations exceeds {LIST_BYTES_MAX} bytes");
         return Err(Failure::new(Code::TooLarge, message).into());
     }
+
     let selections: Vec<Option<Selection>> = serde_json::from_slice(&call.body)
         .map_err(|error| Error::invalid(format!("invalid list of configurations: {error}")))?;
     let mut selected = BTreeMap::new();
@@ -252,9 +262,11 @@ pub(super) async fn clone_configs(call: OpenApiCall) -> Reply {
         let id = id.ok_or_else(|| Error::invalid("the ID of a configuration must be a number"))?;
         selected.entry(id).or_insert(selection);
     }
+
     if selected.is_empty() {
         return Ok(ImportReport::default().rejection_response(NO_SELECTION, ""));
     }
+
     let mut items = find_items_by_id(&call, &selected.keys().copied().collect()).await?;
     let candidates = selected.into_iter().filter_map(|(id, selection)| {
         let (key, item) = items.remove(&id)?;
@@ -267,6 +279,7 @@ pub(super) async fn clone_configs(call: OpenApiCall) -> Reply {
             content: live.content,
         })
     });
+
     publish_candidates(&call, target, candidates.collect(), ImportReport::default()).await
 }
 
@@ -279,6 +292,7 @@ fn validate_candidates(
 ) -> Vec<Publish> {
     let parameter = |name: &str| call.parameter(name).to_owned();
     let author = release_metadata(parameter, &call.caller, &call.client()).author;
+
     let mut publishes = Vec::new();
     for candidate in candidates {
         let (group, data_id) = (&candidate.group, &candidate.data_id);
@@ -291,6 +305,7 @@ fn validate_candidates(
                 continue;
             }
         };
+
         let publish = Publish {
             key,
             about: About {
@@ -302,6 +317,7 @@ fn validate_candidates(
             gray: None,
             content: candidate.content,
         };
+
         match call.configuration.validate_content(&publish) {
             Ok(()) => publishes.push(publish),
             Err(error) => report
@@ -309,6 +325,7 @@ fn validate_candidates(
                 .push(ReportedConfig::new(group, data_id, error)),
         }
     }
+
     publishes
 }
 
@@ -322,6 +339,7 @@ async fn publish_candidates(
         validate_candidates(call, target, candidates, &mut report),
         target.1,
     );
+
     if !report.fail_data.is_empty() {
         let failed = report.fail_data.iter();
         let names =
@@ -331,6 +349,7 @@ async fn publish_candidates(
     if publishes.is_empty() {
         return Ok(report.rejection_response(DATA_EMPTY, "no configuration was found"));
     }
+
     let existing =
         |key: &Key| ReportedConfig::new(&key.group, &key.data_id, "the configuration exists");
     if policy == ConflictPolicy::Abort {
@@ -343,6 +362,7 @@ async fn publish_candidates(
             }
         }
     }
+
     for publish in publishes {
         if !report.fail_data.is_empty() {
             break;
@@ -362,6 +382,7 @@ async fn publish_candidates(
             }
         }
     }
+
     report.skip_count = report.skip_data.len();
     Ok(call.version.respond_enveloped(Some("success"), report))
 }

@@ -32,6 +32,7 @@ pub(in crate::rules) fn split_into_messages(
         };
         groups.entry(key).or_default().push(notification);
     }
+
     let chunk_size = if matches!(kind, ReceiverKind::Alertmanager | ReceiverKind::Webhook) {
         ALERTS_PER_REQUEST
     } else {
@@ -89,6 +90,7 @@ pub(super) fn webhook_body(receiver: &str, notifications: &[&Notification]) -> V
             "fingerprint": format!("{:016x}", fingerprint(&notification.alert.labels)),
         })
     };
+
     json!({
         "receiver": receiver,
         "status": notifications.iter().map(|notification| status_name(notification)).min(),
@@ -152,6 +154,7 @@ pub(in crate::rules) fn chat_text(notifications: &[&Notification]) -> String {
             .or_default()
             .push(notification);
     }
+
     let total: usize = groups.values().map(Vec::len).sum();
     // The last line needs the rest.
     let mut remaining_bytes = TEXT_BYTES_MAX - 100;
@@ -161,6 +164,7 @@ pub(in crate::rules) fn chat_text(notifications: &[&Notification]) -> String {
             .map(|rest| remaining_bytes = rest)
             .is_some()
     };
+
     // The headings come first, and then the groups take turns, so that a large one hides no other.
     let heading = |((status, name), group): (&(&str, &str), &Vec<_>)| {
         sanitize_line(&format!(
@@ -170,6 +174,7 @@ pub(in crate::rules) fn chat_text(notifications: &[&Notification]) -> String {
         ))
     };
     let mut sections = Vec::from_iter(groups.iter().map(heading).take_while(&mut try_reserve));
+
     let mut listed_count = 0;
     for _ in 0..10 {
         for (section, group) in sections.iter_mut().zip(groups.values_mut()) {
@@ -179,6 +184,7 @@ pub(in crate::rules) fn chat_text(notifications: &[&Notification]) -> String {
             }
         }
     }
+
     let mut text = format!("Diwan alerts\n{}", sections.concat());
     if listed_count < total {
         text += &format!("{} more: run `diwan metrics alerts`", total - listed_count);

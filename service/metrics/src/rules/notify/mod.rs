@@ -42,12 +42,14 @@ impl Leader {
             Ok(receiver) => receiver,
             Err(error) => return self.record_attempt(&name, Some(error.to_string())),
         };
+
         let is_alertmanager = receiver.settings.kind == ReceiverKind::Alertmanager;
         let (mut changes, mut resent_ms) = (self.metrics.rules.changes.subscribe(), None);
         loop {
             let Some((position, repeated_ms, is_queued)) = self.delivery_progress(&name) else {
                 return;
             };
+
             let (notifications, position, repeated_ms) = if is_queued {
                 sleep(GROUP_WAIT).await;
                 let ledger = self.host.state().lock();
@@ -73,11 +75,13 @@ impl Leader {
                 let _ = timeout(IDLE_INTERVAL, changes.changed()).await;
                 continue;
             };
+
             let accepted =
                 Vec::from_iter(notifications.into_iter().filter(|it| receiver.accepts(it)));
             for part in message::split_into_messages(receiver.settings.kind, &accepted) {
                 self.send_until_settled(&receiver, &part).await;
             }
+
             // Resending to Alertmanager is not recorded, because it happens every minute.
             let delivered_command = || Command::Delivered {
                 receiver: name.clone(),
@@ -94,6 +98,7 @@ impl Leader {
             {
                 sleep(RETRY_INTERVAL).await;
             }
+
             if receiver.is_chat() && !accepted.is_empty() {
                 sleep(CHAT_PAUSE).await;
             }
@@ -121,10 +126,12 @@ impl Leader {
             (_, Some(0)) => i64::MAX,
             (_, Some(ms)) => i64::try_from(ms).unwrap_or(i64::MAX),
         };
+
         let is_due = |since_ms: i64| (now_ms() - since_ms).abs() >= interval_ms;
         if last_ms.is_some_and(|it| !is_due(it)) {
             return None;
         }
+
         let logged = {
             let ledger = self.host.state().lock();
             // An alert that has just fired is also in the queue, and must not be sent twice.
@@ -137,6 +144,7 @@ impl Leader {
             }
             ledger.alerts.clone()
         };
+
         let (rules, mut firing) = (lock_ignoring_poison(&self.rules), Vec::new());
         for (key, alerts) in &logged {
             for (id, alert) in alerts.iter().filter(|(_, it)| it.fired_ms.is_some()) {
@@ -150,6 +158,7 @@ impl Leader {
                 });
             }
         }
+
         firing.retain(|it| receiver.accepts(it));
         (last_ms.is_none() || firing.iter().filter_map(|it| it.alert.fired_ms).any(is_due))
             .then_some(firing)
@@ -164,12 +173,14 @@ impl Leader {
                 &receiver.name,
                 result.as_ref().err().map(ToString::to_string),
             );
+
             let counter = match result {
                 Ok(()) => &counters.delivered_messages,
                 Err(SendError::Rejected(_)) => &counters.rejected_messages,
                 Err(SendError::Unavailable(_)) => &counters.retried_messages,
             };
             counter.fetch_add(1, Relaxed);
+
             if !matches!(result, Err(SendError::Unavailable(_))) {
                 return;
             }
@@ -203,6 +214,7 @@ pub(super) fn standalone_alert(
 ) -> Arc<Alert> {
     alerting::truncate_values(&mut labels);
     alerting::truncate_values(&mut annotations);
+
     let time_ms = now_ms();
     Arc::new(Alert {
         labels,
@@ -217,6 +229,7 @@ impl Notifier for Metrics {
     fn notify(&self, alarm: Alarm) -> Task<'_, Result<(), SubmitError>> {
         Box::pin(async {
             let to_submit_error = |error: RuleError| SubmitError::NotDone(error.to_string());
+
             let host = &self.rules.member().map_err(to_submit_error)?.host;
             let has_receivers = || !host.state().lock().receivers.is_empty();
             // This node's copy can lag, for example right after a restart.
@@ -226,6 +239,7 @@ impl Notifier for Metrics {
             {
                 return Ok(());
             }
+
             self.rules
                 .submit(Command::Notify(standalone_alert(alarm)))
                 .await

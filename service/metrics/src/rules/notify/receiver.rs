@@ -56,12 +56,14 @@ fn parse_selector(selector: &str) -> Result<Vec<Matcher>, SettingsError> {
     let query = Query::parse(&format!("ALERTS{{{inner}}}"))
         .ok()
         .filter(Query::is_selector);
+
     let invalid = || {
         SettingsError(
             r#"the selector is invalid: expected label matchers such as {severity="critical"}"#
                 .to_owned(),
         )
     };
+
     let mut matchers = query
         .and_then(|it| it.selectors().ok())
         .ok_or_else(invalid)?
@@ -92,6 +94,7 @@ impl Receiver {
             repeat_ms,
             ..
         } = &settings;
+
         let authority = url
             .split_once("://")
             .and_then(|(_, rest)| rest.split(['/', '?']).next());
@@ -107,6 +110,7 @@ impl Receiver {
         } else if repeat_ms.is_some_and(|it| (1..REPEAT_MS_MIN).contains(&it)) {
             return invalid("the interval of reminders must be 0 or at least one minute");
         }
+
         let mut endpoint =
             Endpoint::parse(url, headers.as_deref().unwrap_or_default()).map_err(SettingsError)?;
         if *kind == ReceiverKind::Alertmanager && !endpoint.path.contains(ALERTMANAGER_PATH) {
@@ -114,6 +118,7 @@ impl Receiver {
         } else if !endpoint.path.starts_with('/') {
             endpoint.path.insert(0, '/');
         }
+
         let matchers = parse_selector(selector.as_deref().unwrap_or_default())?;
         Ok(Self {
             name: name.to_owned(),
@@ -148,6 +153,7 @@ impl Receiver {
         now_ms: i64,
     ) -> (String, Value) {
         let (mut path, secret) = (self.endpoint.path.clone(), self.settings.secret.as_deref());
+
         let body = match self.settings.kind {
             ReceiverKind::Alertmanager => message::alertmanager_body(notifications, now_ms),
             ReceiverKind::Webhook => message::webhook_body(&self.name, notifications),
@@ -173,6 +179,7 @@ impl Receiver {
                 body
             }
         };
+
         (path, body)
     }
 
@@ -187,6 +194,7 @@ impl Receiver {
             .request(Method::POST)
             .uri(path)
             .header(header::CONTENT_TYPE, "application/json");
+
         match self
             .client
             .send(
@@ -212,6 +220,7 @@ impl Receiver {
         body: &[u8],
     ) -> Result<(), SendError> {
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
+
         // The codes are those for a busy server and for too many messages.
         let (code, text, transient_codes): (_, _, &[i64]) = match self.settings.kind {
             ReceiverKind::DingTalk => (&body["errcode"], &body["errmsg"], &[-1, 130_101, 410_100]),
@@ -223,6 +232,7 @@ impl Receiver {
             ),
             ReceiverKind::Alertmanager | ReceiverKind::Webhook => (&Value::Null, &Value::Null, &[]),
         };
+
         let reason = match code.as_i64() {
             Some(code) if code != 0 => format!(
                 "error {code}: {}",
@@ -232,6 +242,7 @@ impl Receiver {
             None if self.is_chat() => "the response has no result code: check the URL".to_owned(),
             _ => return Ok(()),
         };
+
         let is_busy = status.is_server_error() || matches!(status.as_u16(), 408 | 429);
         if is_busy
             || code
@@ -251,14 +262,18 @@ impl Receiver {
             headers,
             ..
         } = &self.settings;
+
         let sources = [Some(url), secret.as_ref(), headers.as_ref()]
             .into_iter()
             .flatten();
         let parts =
             sources.flat_map(|it| it.split(|it: char| it.is_whitespace() || "/?&=:".contains(it)));
+
+        // Short parts, such as `https`, are not treated as credentials.
         let text = parts
             .filter(|it| it.len() >= 6)
             .fold(text.to_owned(), |text, part| text.replace(part, "***"));
+
         text.chars()
             .filter(|it| !it.is_control())
             .take(200)

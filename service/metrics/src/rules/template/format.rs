@@ -24,6 +24,7 @@ pub(super) fn format_general(value: f64, precision: Option<usize>) -> String {
     let Some((mantissa, exponent)) = rounded.split_once('e') else {
         return rounded;
     };
+
     if (-4..digits.unwrap_or(6) as i32).contains(&exponent.parse().unwrap_or(0)) {
         rounded.parse().unwrap_or(value).to_string()
     } else if mantissa.contains('.') {
@@ -72,6 +73,7 @@ pub(super) fn humanize_duration(seconds: f64) -> String {
     } else if seconds.abs() < 60.0 {
         return humanize_number(seconds) + "s";
     }
+
     let (sign, total) = (if seconds < 0.0 { "-" } else { "" }, seconds.abs() as u64);
     let parts = [
         (total / 86_400, 'd'),
@@ -79,6 +81,7 @@ pub(super) fn humanize_duration(seconds: f64) -> String {
         (total / 60 % 60, 'm'),
         (total % 60, 's'),
     ];
+
     let parts = parts
         .iter()
         .skip_while(|(count, _)| *count == 0)
@@ -147,15 +150,18 @@ pub(super) fn format_printf(
     while let Some((text, mut rest)) = format.split_once('%') {
         output += text;
         check_size(output.len())?;
+
         let (flags, width) = (take_prefix(&mut rest, "+-# 0"), take_number(&mut rest)?);
         let precision = if take_prefix(&mut rest, ".").is_empty() {
             None
         } else {
             Some(take_number(&mut rest)?)
         };
+
         let mut characters = rest.chars();
         let verb = characters.next();
         format = characters.as_str();
+
         output += &match verb.map(|verb| (verb, (verb != '%').then(|| arguments.next()))) {
             None => "%!(NOVERB)".to_owned(),
             Some((_, None)) => "%".to_owned(),
@@ -171,6 +177,7 @@ pub(super) fn format_printf(
             },
         };
     }
+
     Ok(output + format)
 }
 

@@ -66,6 +66,7 @@ fn compile_regex(pattern: &str) -> Result<Regex, TemplateError> {
 fn replace_all(pattern: &str, replacement: &str, text: &str) -> Result<String, TemplateError> {
     let (mut output, mut end) = (String::new(), 0);
     let references = replacement.matches('$').count();
+
     for captures in compile_regex(pattern)?.captures_iter(text) {
         let Some(matched) = captures.get(0) else {
             continue;
@@ -76,6 +77,7 @@ fn replace_all(pattern: &str, replacement: &str, text: &str) -> Result<String, T
         captures.expand(replacement, &mut output);
         end = matched.end();
     }
+
     Ok(output + &text[end..])
 }
 
@@ -91,6 +93,7 @@ fn join_values(
         output += &value.to_string();
         check_size(output.len())?;
     }
+
     Ok(output)
 }
 
@@ -108,6 +111,7 @@ fn to_title_case(text: &str) -> String {
                 .chain(characters),
         )
     };
+
     words.map(capitalize).collect()
 }
 

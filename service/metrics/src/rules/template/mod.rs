@@ -159,6 +159,7 @@ impl Template {
         for (name, field) in PREDEFINED_VARIABLES {
             scope.insert(name, root.clone().into_field(field)?);
         }
+
         let mut expansion = Expansion {
             environment,
             scopes: vec![scope],
@@ -203,6 +204,7 @@ impl<'a> Expansion<'a> {
     ) -> Result<(), TemplateError> {
         for node in nodes {
             self.count_step()?;
+
             match node {
                 TemplateNode::Text(text) => self.output += text,
                 TemplateNode::Action(pipeline) => match self.evaluate_pipeline(pipeline, cursor)? {
@@ -216,6 +218,7 @@ impl<'a> Expansion<'a> {
                     otherwise,
                 } => {
                     let value = self.evaluate_pipeline(pipeline, cursor)?;
+
                     self.scopes.push(BTreeMap::new());
                     self.bind_variables(pipeline, [value.clone(), value.clone()]);
                     match kind {
@@ -227,6 +230,7 @@ impl<'a> Expansion<'a> {
                     self.scopes.pop();
                 }
             }
+
             check_size(self.output.len())?;
         }
         Ok(())
@@ -301,6 +305,7 @@ impl<'a> Expansion<'a> {
         cursor: &TemplateValue,
     ) -> Result<TemplateValue, TemplateError> {
         self.count_step()?;
+
         let mut arguments = Vec::new();
         for term in terms {
             let value = self.evaluate_term(term, cursor)?;
@@ -311,11 +316,13 @@ impl<'a> Expansion<'a> {
             arguments.push(value);
         }
         arguments.extend(piped);
+
         let result = functions::call_function(name, &arguments, self.environment)
             .or_else(|error| template_error(format_args!("{name}: {error}")))?;
         if let TemplateValue::Text(text) = &result {
             check_size(text.len())?;
         }
+
         Ok(result)
     }
 
@@ -325,6 +332,7 @@ impl<'a> Expansion<'a> {
         cursor: &TemplateValue,
     ) -> Result<TemplateValue, TemplateError> {
         self.count_step()?;
+
         let (value, fields) = match term {
             Term::Constant(value) => return Ok(value.clone()),
             Term::Function(name) => return self.evaluate_call(name, &[], None, cursor),
@@ -346,6 +354,7 @@ impl<'a> Expansion<'a> {
                 }
             }
         };
+
         fields
             .iter()
             .try_fold(value, |value, name| value.into_field(name))

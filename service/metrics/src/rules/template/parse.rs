@@ -73,6 +73,7 @@ pub(super) fn parse_template(text: &str) -> ParseResult<Vec<TemplateNode>> {
         .chain(["$"])
         .map(str::to_owned)
         .collect();
+
     match (TemplateParser {
         rest: text,
         variables,
@@ -166,6 +167,7 @@ impl<'a> TemplateParser<'a> {
                 text = text.trim_ascii_end();
             }
             nodes.push(TemplateNode::Text(text.to_owned()));
+
             self.skip_space();
             if self.eat("/*") {
                 self.rest = self.rest.split_once("*/").map_or("", |(_, rest)| rest);
@@ -182,6 +184,7 @@ impl<'a> TemplateParser<'a> {
                 self.close_action()?;
             }
         }
+
         nodes.push(TemplateNode::Text(
             std::mem::take(&mut self.rest).to_owned(),
         ));
@@ -204,6 +207,7 @@ impl<'a> TemplateParser<'a> {
         let outer_variable_count = self.variables.len();
         let pipeline = self.parse_pipeline(if kind == BlockKind::Range { 2 } else { 1 })?;
         self.close_action()?;
+
         let (body, mut closer) = self.parse_nodes()?;
         let mut otherwise = Vec::new();
         if let BlockTerminator::Else = closer {
@@ -221,6 +225,7 @@ impl<'a> TemplateParser<'a> {
                 None => self.close_action().and_then(|()| self.parse_nodes())?,
             };
         }
+
         self.variables.truncate(outer_variable_count);
         match closer {
             BlockTerminator::End => Ok(TemplateNode::Block {
@@ -236,6 +241,7 @@ impl<'a> TemplateParser<'a> {
     /// Reads `$a :=`, `$a =` or `$a, $b :=`, if the pipeline starts with one of them.
     fn parse_declaration(&mut self, variables_max: usize) -> Pipeline {
         let (start, mut variables) = (self.rest, Vec::new());
+
         loop {
             self.skip_space();
             if variables.len() == variables_max || !self.eat("$") {
@@ -254,12 +260,14 @@ impl<'a> TemplateParser<'a> {
                 break;
             }
         }
+
         self.rest = start;
         Pipeline::default()
     }
 
     fn parse_pipeline(&mut self, variables_max: usize) -> ParseResult<Pipeline> {
         let mut pipeline = self.parse_declaration(variables_max);
+
         loop {
             let mut terms = Vec::new();
             loop {
@@ -274,17 +282,20 @@ impl<'a> TemplateParser<'a> {
                 }
                 terms.push(self.parse_term()?);
             }
+
             match terms[..] {
                 [] => return template_error("an action or a part of a pipeline is empty"),
                 [Term::Function(_), ..] => {}
                 [_] if pipeline.commands.is_empty() => {}
                 _ => return template_error("only a function accepts arguments"),
             }
+
             pipeline.commands.push(terms);
             if !self.eat("|") {
                 break;
             }
         }
+
         if pipeline.is_assignment {
             pipeline
                 .variables
@@ -377,6 +388,7 @@ impl<'a> TemplateParser<'a> {
             if self.eat("\"") {
                 return Ok(text);
             }
+
             let escapes = [
                 ("\\\\", '\\'),
                 ("\\\"", '"'),
@@ -388,6 +400,7 @@ impl<'a> TemplateParser<'a> {
                 .rest
                 .strip_prefix("\\u")
                 .and_then(|it| u32::from_str_radix(it.get(..4)?, 16).ok());
+
             if let Some(character) = code.and_then(char::from_u32) {
                 text.push(character);
                 self.rest = &self.rest[6..];

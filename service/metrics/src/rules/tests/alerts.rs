@@ -25,6 +25,7 @@ fn instantiate_for_series(
         labels: Labels::from_iter(*labels),
         value,
     }));
+
     instantiate_alerts(
         "A",
         rule,
@@ -58,6 +59,7 @@ impl Scenario {
             annotations,
             ..AlertingFields::default()
         };
+
         let mut scenario = Self {
             rule,
             ..Self::default()
@@ -104,11 +106,13 @@ impl Scenario {
             second * 1_000,
             BTreeSet::from_iter(missing.iter().map(ToString::to_string)),
         );
+
         let logged = self.ledger.alerts.get("").cloned().unwrap_or_default();
         self.tracked = self
             .tracked
             .advance(&self.rule, &logged, alerts, (time_ms, &missing));
         let (changed, ended) = self.tracked.differences_from_log(&logged);
+
         if !changed.is_empty() || !ended.is_empty() {
             self.writes += 1;
             let transition = Transition {
@@ -121,6 +125,7 @@ impl Scenario {
             self.apply(Command::Alerts(transition.clone())).unwrap();
             self.apply(Command::Alerts(transition)).unwrap();
         }
+
         self.ledger
             .alerts
             .values()
@@ -166,6 +171,7 @@ fn alert_fires_after_its_for_duration_and_only_state_changes_are_logged() {
         (90, false, "inactive"),
         (100, false, "inactive"),
     ];
+
     for (second, is_true, state) in steps {
         assert_eq!(
             scenario.evaluate_at(second, is_true, &[]),
@@ -173,6 +179,7 @@ fn alert_fires_after_its_for_duration_and_only_state_changes_are_logged() {
             "{second}"
         );
     }
+
     assert_eq!(
         (scenario.writes, scenario.queued_seconds()),
         (5, vec![(60, None), (60, Some(90))])
@@ -197,8 +204,10 @@ fn keep_firing_for_holds_an_alert_across_short_gaps() {
 fn a_new_leader_continues_the_alerts_and_waits_for_samples() {
     let mut scenario = Scenario::new(30, 0);
     scenario.evaluate_at(0, true, &[]);
+
     scenario.fail_over();
     assert_eq!(scenario.evaluate_at(30, true, &[]), "firing");
+
     scenario.fail_over();
     assert_eq!(
         [
@@ -207,6 +216,7 @@ fn a_new_leader_continues_the_alerts_and_waits_for_samples() {
         ],
         ["firing"; 2]
     );
+
     scenario.fail_over();
     assert_eq!(scenario.evaluate_at(2_000, false, &[]), "firing");
     assert_eq!(
@@ -231,6 +241,7 @@ fn alert_is_not_resolved_while_a_node_that_it_may_need_is_missing() {
         ],
         ["firing"; 3]
     );
+
     assert_eq!(
         scenario.evaluate_at(9_000 + GRACE_S, false, &[]),
         "inactive"
@@ -248,6 +259,7 @@ fn alert_is_not_resolved_while_a_node_that_it_may_need_is_missing() {
 #[test]
 fn an_evaluation_of_a_deposed_leader_or_of_old_rules_is_rejected() {
     let mut scenario = Scenario::new(0, 0);
+
     for transition in [
         Transition {
             epoch: 0,
@@ -272,6 +284,7 @@ fn queue_is_bounded_and_trimmed_to_the_slowest_receiver() {
     for _ in 0..QUEUE_MAX + 5 {
         scenario.apply(Command::Notify(Arc::default())).unwrap();
     }
+
     assert_eq!(
         (
             scenario.ledger.queued_from(0).len(),
@@ -279,6 +292,7 @@ fn queue_is_bounded_and_trimmed_to_the_slowest_receiver() {
         ),
         (QUEUE_MAX, 5)
     );
+
     for (receiver, position, remaining) in [
         ("first", u64::MAX, QUEUE_MAX),
         ("second", 105, QUEUE_MAX - 100),
@@ -292,6 +306,7 @@ fn queue_is_bounded_and_trimmed_to_the_slowest_receiver() {
             .unwrap();
         assert_eq!(scenario.ledger.queued_from(0).len(), remaining);
     }
+
     scenario
         .apply(Command::Receiver {
             name: "second".to_owned(),
@@ -305,6 +320,7 @@ fn queue_is_bounded_and_trimmed_to_the_slowest_receiver() {
 fn the_number_and_size_of_alerts_are_limited() {
     let mut scenario = Scenario::new(0, 0);
     let changed = (0..10_001).map(|id| (id, Arc::default())).collect();
+
     let error = scenario
         .apply(Command::Alerts(Transition {
             changed,
@@ -321,6 +337,7 @@ fn the_number_and_size_of_alerts_are_limited() {
         instantiate_for_series(&scenario.rule, &[[("a", &long_text), ("b", "1")]], 1.0),
         Err(RuleError::LabelsTooLarge)
     ));
+
     let duplicate_series = [
         [("__name__", "x"), ("a", "1")],
         [("__name__", "y"), ("a", "1")],
@@ -334,6 +351,7 @@ fn the_number_and_size_of_alerts_are_limited() {
         "description".to_owned(),
         Template::parse(&long_text).unwrap(),
     );
+
     let (_, alert) = instantiate_for_series(&scenario.rule, &duplicate_series[..1], 1.0)
         .unwrap()
         .pop_first()

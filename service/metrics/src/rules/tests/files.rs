@@ -40,6 +40,7 @@ fn all_fields_are_read_with_any_line_ending() {
             (group.interval_ms, group.query_offset_ms, group.limit),
             (Some(30_000), 60_000, 10)
         );
+
         let labels = |index: usize| format!("{:?}", group.rules[index].labels);
         assert_eq!(labels(0), r#"{"severity": "info", "team": "shop"}"#);
         assert_eq!(
@@ -47,6 +48,7 @@ fn all_fields_are_read_with_any_line_ending() {
             r#"{"severity": "page", "team": "shop", "tier": "1"}"#
         );
         assert_eq!(group.rules[1].expression, "job:up\n  == 0");
+
         let alerting = group.rules[1].alerting.as_ref().unwrap();
         assert_eq!(
             (alerting.for_ms, alerting.keep_firing_for_ms),
@@ -119,6 +121,7 @@ fn the_size_of_a_file_is_limited_before_and_after_expansion() {
         "groups:\n- name: a\n  rules:\n  - &r {{alert: a, expr: up, labels: {{a: {}}}}}\n",
         "x".repeat(100_000)
     );
+
     for (text, expected) in [
         ("#".repeat(300_000), "exceeds 256 KiB"),
         (head.clone() + &"  - *r\n".repeat(20), "exceed 1 MiB"),
@@ -152,12 +155,14 @@ fn rule_keys(text: &str, disabled: &[&str]) -> BTreeSet<String> {
             rules: 0,
         },
     )]);
+
     let catalog = RuleCatalog::new(
         1,
         &files,
         disabled.iter().map(ToString::to_string).collect(),
     );
     assert_eq!(catalog.warnings, [""; 0]);
+
     catalog
         .groups
         .iter()

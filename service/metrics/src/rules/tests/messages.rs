@@ -29,6 +29,7 @@ fn build_notification(name: &str, host: &str, summary: &str, is_resolved: bool) 
         fired_ms: Some(NOW_MS - 60_000),
         ..Alert::default()
     });
+
     Notification {
         alert,
         resolved_ms: is_resolved.then_some(NOW_MS),
@@ -56,6 +57,7 @@ fn each_chat_service_gets_its_format_and_signature() {
         build_notification("Down", "a", "a is down", false),
         "Diwan alerts\n[FIRING:1] Down\n- a is down (host=a)",
     );
+
     let request = |kind, path| build_receiver(kind, path).build_request(&[&alert], NOW_MS);
     let body = json!({ "msgtype": "text", "text": { "content": text } });
     let signed = "/robot/send?access_token=t&timestamp=1700000000000&sign=0QWYb8Ux63Sm4BhHaJNL3lv5mqW1sLFoks7vu%2BHFFi4%3D";
@@ -67,6 +69,7 @@ fn each_chat_service_gets_its_format_and_signature() {
         request(WeCom, "/send?key=t"),
         ("/send?key=t".to_owned(), body)
     );
+
     let sign = "nf8qXYDct5R8V0YnauPWm9vbZFHplIurhxxtAjd5AZw=";
     let body = json!({ "msg_type": "text", "content": { "text": text }, "timestamp": "1700000000", "sign": sign });
     assert_eq!(request(Feishu, "/hook/t"), ("/hook/t".to_owned(), body));
@@ -78,6 +81,7 @@ fn alertmanager_and_webhooks_get_the_times_of_each_alert() {
         &build_notification("Down", "a", "s", false),
         &build_notification("Down", "b", "s", true),
     ];
+
     for (base, expected) in [
         ("", "/api/v2/alerts"),
         ("/am/", "/am/api/v2/alerts"),
@@ -95,6 +99,7 @@ fn alertmanager_and_webhooks_get_the_times_of_each_alert() {
             ]
         );
     }
+
     let (_, body) = build_receiver(Webhook, "/").build_request(&alerts, NOW_MS);
     assert_eq!(
         [
@@ -112,6 +117,7 @@ fn alertmanager_and_webhooks_get_the_times_of_each_alert() {
         [&body["commonLabels"], &body["commonAnnotations"]],
         [&json!({ "alertname": "Down" }), &json!({ "summary": "s" })]
     );
+
     // Debian's Alertmanager 0.25 returns this fingerprint for the same labels.
     assert_eq!(
         format!("{:016x}", fingerprint(&alerts[0].alert.labels)),
@@ -126,11 +132,13 @@ fn many_alerts_are_summarised_in_one_chat_message() {
             .map(|host| build_notification("Down", &host.to_string(), &"长".repeat(300), false)),
     );
     notifications.push(build_notification("Slow", "a", "a was slow", true));
+
     assert_eq!(
         [DingTalk, Webhook, Alertmanager]
             .map(|kind| split_into_messages(kind, &notifications).len()),
         [1, 3, 2]
     );
+
     let text = chat_text(&split_into_messages(WeCom, &notifications)[0]);
     assert!(
         text.len() <= TEXT_BYTES_MAX && text.contains("[FIRING:600] Down\n"),
@@ -171,6 +179,7 @@ fn errors_in_a_response_are_classified_and_have_no_credentials() {
         |reason: &str| Err(SendError::Rejected(reason.to_owned())),
         |reason: &str| Err(SendError::Unavailable(reason.to_owned())),
     );
+
     for (kind, status, body, expected) in [
         (DingTalk, 200, r#"{"errcode":0,"errmsg":"ok"}"#, Ok(())),
         (
@@ -230,6 +239,7 @@ fn errors_in_a_response_are_classified_and_have_no_credentials() {
 #[test]
 fn invalid_settings_are_rejected_without_being_quoted() {
     let valid = || receiver_settings(Webhook, "/");
+
     for invalid in [
         ReceiverSettings {
             url: "ftp://127.0.0.1/token-123".to_owned(),
@@ -282,6 +292,7 @@ fn a_receiver_selects_alerts_by_labels_and_state() {
             ..receiver_settings(Webhook, "/")
         };
         let receiver = Receiver::new("ops", settings).unwrap();
+
         let cases = [("a", false), ("a", true), ("b", false)];
         assert_eq!(
             cases.map(|(host, is_resolved)| receiver.accepts(&build_notification(

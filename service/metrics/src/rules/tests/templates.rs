@@ -10,6 +10,7 @@ fn expand_template(source: &str, value: f64) -> Result<String, TemplateError> {
     ]);
     let element = VectorElement { labels, value };
     let query = |text: &str| Ok(vec![element.clone(); if text == "many" { 100 } else { 1 }]);
+
     Template::parse(source)?.expand(
         &element,
         &TemplateEnvironment {
@@ -39,6 +40,7 @@ fn templates_expand_as_in_prometheus() {
 #[test]
 fn unsupported_and_excessive_templates_are_errors() {
     let nested = format!("{{{{ {}1{} }}}}", "(".repeat(10_000), ")".repeat(10_000));
+
     for (source, expected) in [
         ("{{ template \"a\" }}", "`template` is not supported"),
         ("{{ $value | toTime }}", "`toTime` is not supported"),

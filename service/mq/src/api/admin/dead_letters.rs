@@ -40,6 +40,7 @@ pub(super) async fn list_dead_letters(
 ) -> Reply<DeadLetterList> {
     let (group, (query, per_log)) = (call.path_parameter("group"), paging_parameters(&call)?);
     let (topic, is_filtered) = (dead_letter_topic(group), !query.contains.is_empty());
+
     // Without a filter, the index gives the total, and only the messages of the page are read.
     let scan_limit = if is_filtered {
         query.scan_limit()
@@ -51,6 +52,7 @@ pub(super) async fn list_dead_letters(
     } else {
         per_log.min(scan_limit)
     };
+
     let (mut page, mut match_count, mut count, body_query) = (Vec::new(), 0, 0, call.query()?);
     for log in messages.all_logs() {
         count += count_dead_letters(&log.frozen_state(), group);
@@ -58,6 +60,7 @@ pub(super) async fn list_dead_letters(
         let records = log
             .scan_state(move |state| oldest_dead_letters(state, &group, per_log))
             .await;
+
         for (queue, offset, position) in records.map_err(ApiError::internal)? {
             if match_count == scan_limit {
                 break;
@@ -81,6 +84,7 @@ pub(super) async fn list_dead_letters(
             match_count += 1;
         }
     }
+
     let (more, total) = if is_filtered {
         (
             match_count > query.end(),
@@ -106,9 +110,11 @@ pub(super) async fn remove_dead_letters(
     if action != "resend" && action != "drop" {
         return Err(ApiError::missing("action", action));
     }
+
     if let DeadLetterSelection { ids: Some(ids) } = call.json_or_default()? {
         return remove_selected(&messages, group, &ids, action == "resend").await;
     }
+
     let mut count = 0;
     for log in messages.all_logs() {
         // Fix the number of batches first, because a resent message may soon become a dead letter
@@ -132,6 +138,7 @@ async fn remove_selected(
             format!("expected up to {MESSAGES_PER_LOG_MAX} IDs from the list of dead letters"),
         ));
     }
+
     let mut count = 0;
     for log in messages.all_logs() {
         let positions: Vec<_> = ids
@@ -141,6 +148,7 @@ async fn remove_selected(
         if positions.is_empty() {
             continue;
         }
+
         // Before log version 4, every node applies the command as a tick.
         let CommandResult::Each(removed) = log
             .submit(Command::RemoveDead {
@@ -154,6 +162,7 @@ async fn remove_selected(
         };
         count += removed.len();
     }
+
     Ok(Json(DeadLettersRemoved { messages: count }))
 }
 
@@ -174,6 +183,7 @@ async fn remove_batch(
                 .map_err(ApiError::internal)?,
         );
     }
+
     let resend_commands = letters.iter().filter(|_| resends).map(|letter| {
         Command::Back(SendBack {
             group: group.into(),
@@ -194,6 +204,8 @@ async fn remove_batch(
     {
         messages.submit_all(resend_commands.to_vec()).await?;
     }
+
+    // The letters are dropped only after they have been resent, so a failure loses none.
     let queues = letters.chunk_by(|letter, next| letter.queue == next.queue);
     for last in queues.filter_map(<[_]>::last).collect::<Vec<_>>() {
         let drop_command = Command::Drop {
@@ -203,6 +215,7 @@ async fn remove_batch(
         };
         messages.submit(drop_command).await?;
     }
+
     messages.catch_up().await;
     Ok(letters.len())
 }

@@ -27,8 +27,10 @@ fn connected_consumers(messages: &MessageLog, group: &str) -> BTreeMap<String, C
             let subscriptions = member.consumer.unwrap_or_default().subscriptions;
             (id, member.link.peer, member.language, subscriptions)
         });
+
         let grpc = log.grpc_clients().consumers(group).into_iter();
         let grpc = grpc.map(|it| (it.id, it.peer, "gRPC", it.subscriptions));
+
         let clients = remoting.chain(grpc);
         let clients = clients.map(|(id, peer, language, subscriptions)| ConsumerClient {
             id,
@@ -39,6 +41,7 @@ fn connected_consumers(messages: &MessageLog, group: &str) -> BTreeMap<String, C
                 .map(|(topic, it)| (topic, it.expression.clone()))
                 .collect(),
         });
+
         consumers.extend(clients.map(|client| (client.id.clone(), client)));
     }
     consumers
@@ -51,6 +54,7 @@ async fn lag_ages(
     topic: Option<&str>,
 ) -> BTreeMap<Name, u64> {
     let mut ages = BTreeMap::<Name, u64>::new();
+
     for log in messages.all_logs() {
         for ((group, name), lag) in log.lags_of_groups(|name| groups.contains(&**name)).await {
             if topic.is_none_or(|topic| *topic == *name) {
@@ -78,6 +82,7 @@ pub(super) async fn list_groups(
         SortOrder::parse(&sort, &SORT_FIELDS)?,
         topic.as_deref().map(Name::from),
     );
+
     let page = list_from_all_logs(&messages, move |states| {
         let mut totals = BTreeMap::<&Name, ConsumerGroup>::new();
         for state in states {
@@ -100,6 +105,7 @@ pub(super) async fn list_groups(
                 total.dead += count_dead_letters(state, name);
             }
         }
+
         let matching_groups = totals
             .into_iter()
             .filter(|(_, it)| !behind || it.lag > 0 || it.dead > 0);
@@ -111,6 +117,7 @@ pub(super) async fn list_groups(
         let page = order.page(&query, matching_groups.collect(), |left, right| {
             (sort_key(&left.1), left.0).cmp(&(sort_key(&right.1), right.0))
         });
+
         let groups = page.items.into_iter().map(|(name, group)| ConsumerGroup {
             name: name.to_string(),
             ..group
@@ -121,6 +128,7 @@ pub(super) async fn list_groups(
             total: page.total,
         }
     });
+
     let mut list = page.await?;
     let lagging = list.groups.iter().filter(|group| group.lag > 0);
     let ages = lag_ages(
@@ -129,6 +137,7 @@ pub(super) async fn list_groups(
         topic.as_deref(),
     )
     .await;
+
     for group in &mut list.groups {
         group.members = connected_consumers(&messages, &group.name).len();
         group.lag_ms = ages.get(&*group.name).copied().unwrap_or(0);
@@ -140,6 +149,7 @@ pub(super) async fn put_group(messages: MessageLog, call: ApiRequest) -> Reply<E
     let name = call.path_parameter("group");
     check_group(name).map_err(|error| ApiError::invalid_name("group", error))?;
     let request: PutGroup = call.json_or_default()?;
+
     for log in messages.all_logs() {
         log.catch_up().await;
         let existing = log
@@ -175,6 +185,7 @@ pub(super) async fn get_group(
 ) -> Reply<ConsumerGroupDetails> {
     let name = call.path_parameter("group");
     let (mut config, mut queues, mut lag, mut dead) = (None, Vec::new(), 0, 0);
+
     for log in messages.all_logs() {
         let state = log.frozen_state();
         let now_ms = state.timeout_ms(log.now_ms());
@@ -183,6 +194,7 @@ pub(super) async fn get_group(
         };
         config.get_or_insert_with(|| group.config.clone());
         dead += count_dead_letters(&state, name);
+
         for backlog in state.backlogs(group) {
             let (offset, next) = (backlog.offset.unwrap_or(0), backlog.queue.next_offset());
             lag += backlog.lag();
@@ -201,9 +213,11 @@ pub(super) async fn get_group(
             });
         }
     }
+
     let config = config.ok_or_else(|| ApiError::missing("group", name))?;
     let ages = lag_ages(&messages, [name].into(), None).await;
     let (members, clients) = connected_consumers(&messages, name).into_iter().unzip();
+
     Ok(Json(ConsumerGroupDetails {
         name: name.to_owned(),
         config: ConsumerGroupSettings {
@@ -247,10 +261,12 @@ async fn plan_or_apply_reset(
     let from_ms = from_ms.map_or(-1, |ms| ms as i64);
     let (group, topic) = (Name::from(group), Name::from(&*topic));
     let (mut all_rows, mut rejection) = (Vec::new(), None);
+
     for log in messages.all_logs() {
         let result = async {
             let offsets = offsets::plan_reset(&log, &group, &topic, from_ms, None, None).await?;
             let previous = committed_offsets(&log, &group, &topic);
+
             let rows = offsets.iter().map(|(_, queue, offset)| QueueOffset {
                 broker: log.settings().broker_name.to_string(),
                 queue: *queue,
@@ -263,6 +279,7 @@ async fn plan_or_apply_reset(
             }
             Ok(rows)
         };
+
         match result.await {
             Ok(rows) => all_rows.extend(rows),
             // The group may have consumed from other logs only.
@@ -270,6 +287,7 @@ async fn plan_or_apply_reset(
             Err(error) => return Err(error.into()),
         }
     }
+
     match rejection.filter(|_| all_rows.is_empty()) {
         Some(error) => Err(error.into()),
         None => Ok(Json(NewOffsets { offsets: all_rows })),

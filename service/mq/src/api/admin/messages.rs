@@ -22,12 +22,14 @@ const SAME_ID_MAX: usize = 256;
 pub(super) async fn send_message(messages: MessageLog, call: ApiRequest) -> Reply<SentMessage> {
     let topic = call.path_parameter("topic");
     check_topic(topic).map_err(ApiError::invalid)?;
+
     let request: SendMessage = call.json()?;
     if request.body.is_empty() || request.body.len() > BODY_BYTES_MAX {
         return Err(ApiError::invalid(format!(
             "the message body must be between 1 and {BODY_BYTES_MAX} bytes long"
         )));
     }
+
     let queues = messages
         .state()
         .lock()
@@ -38,12 +40,14 @@ pub(super) async fn send_message(messages: MessageLog, call: ApiRequest) -> Repl
         let reason = format!("topic {topic} has {queues} writable queues, numbered from 0");
         return Err(ApiError::invalid(reason));
     }
+
     let mut properties = Properties::default();
     for (name, value) in [(key::TAGS, request.tag), (key::KEYS, request.key)] {
         if let Some(value) = value {
             properties.set(name, value);
         }
     }
+
     let sent = messages.send(ProducedMessage {
         topic: topic.into(),
         queue: Some(request.queue),
@@ -60,6 +64,7 @@ pub(super) async fn send_message(messages: MessageLog, call: ApiRequest) -> Repl
         is_half: false,
     });
     let sent = sent.await?;
+
     Ok(Json(SentMessage {
         id: sent
             .stored
@@ -95,12 +100,14 @@ pub(super) fn describe_message(
     // Do not cut a character in two.
     let end = (0..=end).rfind(|end| text.is_none_or(|text| text.is_char_boundary(*end)));
     let body = &full_body[..end.unwrap_or(0)];
+
     let trace = message
         .properties
         .get("traceparent")
         .and_then(|it| it.split('-').nth(1));
     let properties = message.properties.iter();
     let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned()));
+
     Message {
         id: format_offset_id(messages, message.position),
         topic: message.topic.to_string(),
@@ -126,6 +133,7 @@ pub(super) fn describe_message(
 pub(super) async fn tail_topic(messages: MessageLog, call: ApiRequest) -> Reply<Tail> {
     let (name, query) = (call.path_parameter("topic"), call.query::<TailQuery>()?);
     let mut after = query.after.iter().flat_map(|after| after.split(';'));
+
     let (mut tail_messages, mut cursors) = (Vec::new(), Vec::new());
     for log in messages.all_logs() {
         let (log_messages, cursor) = tail_log(&log, name, &query, after.next()).await?;
@@ -136,9 +144,11 @@ pub(super) async fn tail_topic(messages: MessageLog, call: ApiRequest) -> Reply<
         );
         cursors.push(cursor);
     }
+
     if cursors.iter().all(Option::is_none) {
         return Err(ApiError::missing("topic", name));
     }
+
     tail_messages.sort_by_key(|message| (message.stored_ms, message.queue, message.offset));
     let cursors: Vec<String> = cursors.into_iter().map(Option::unwrap_or_default).collect();
     Ok(Json(Tail {
@@ -155,6 +165,7 @@ async fn tail_log(
     after: Option<&str>,
 ) -> Result<(Vec<DeliveredMessage>, Option<String>), ApiError> {
     let limit = query.limit.unwrap_or(100).min(MESSAGES_PER_LOG_MAX);
+
     let end_offsets: Option<Vec<u64>> = {
         let state = messages.state().lock();
         let topic = state.topic(name);
@@ -168,6 +179,7 @@ async fn tail_log(
     let Some(end_offsets) = end_offsets else {
         return Ok((Vec::new(), None));
     };
+
     let mut next_offsets = end_offsets.clone();
     if let Some(after) = after.filter(|after| !after.is_empty()) {
         let after: Result<Vec<u64>, _> = after.split(',').map(str::parse).collect();
@@ -180,6 +192,7 @@ async fn tail_log(
                 .map_err(ApiError::internal)?;
         }
     }
+
     let mut matching = Vec::new();
     for (queue, offset) in (0..).zip(&mut next_offsets) {
         while matching.len() < limit {
@@ -195,6 +208,7 @@ async fn tail_log(
             {
                 continue;
             }
+
             let message = messages
                 .read_for_delivery(&name.into(), queue, record_offset, record.place)
                 .await
@@ -209,6 +223,7 @@ async fn tail_log(
             matching.extend(message.filter(has_key));
         }
     }
+
     let next_offsets: Vec<String> = next_offsets.iter().map(ToString::to_string).collect();
     Ok((matching, Some(next_offsets.join(","))))
 }
@@ -250,6 +265,7 @@ async fn find_message_in_log(
             .copy_record(position)
             .map_or(position, |copy| copy.of)
     });
+
     let queued = match offset_id {
         Some(position) => {
             let find = messages.scan_segments(move |reader| reader.find_message(None, position));
@@ -258,6 +274,7 @@ async fn find_message_in_log(
         None => Ok(Vec::new()),
     };
     let mut queued = queued.map_err(ApiError::internal)?;
+
     if queued.is_empty() {
         // Some clients' unique IDs also parse as offset IDs.
         let search = messages.search_by_key(
@@ -269,6 +286,7 @@ async fn find_message_in_log(
         queued = search.await.map_err(ApiError::internal)?;
         queued.reverse();
     }
+
     let scan = messages.scan_state(move |state| {
         let queued = queued
             .into_iter()
@@ -301,6 +319,7 @@ async fn find_message_in_log(
         }
         found
     });
+
     for (topic, queue, offset, position, waits_for) in scan.await.map_err(ApiError::internal)? {
         let Some(message) = messages
             .read_for_delivery(&topic, queue, offset, position)
@@ -313,6 +332,7 @@ async fn find_message_in_log(
         {
             continue;
         }
+
         let mut found = describe_message(messages, &message, BodyQuery::default());
         if let Some(reason) = waits_for {
             (found.offset, found.waits_for) = (None, Some(reason.to_owned()));
@@ -322,6 +342,7 @@ async fn find_message_in_log(
         }
         return Ok(Some(found));
     }
+
     Ok(None)
 }
 
@@ -335,6 +356,7 @@ fn delivery_states(state: &Broker, message: &DeliveredMessage) -> Vec<Delivery> 
             .filter(|copied| !copied.is_dead)
             .map(|copied| copied.times)
             .max();
+
         let attempts = progress.attempts(message.offset);
         let delivery_state = match attempts {
             _ if is_dead => "dead",
@@ -348,6 +370,7 @@ fn delivery_states(state: &Broker, message: &DeliveredMessage) -> Vec<Delivery> 
             }
             None => "waiting",
         };
+
         Some(Delivery {
             group: name.to_string(),
             state: delivery_state.to_owned(),
@@ -369,6 +392,7 @@ pub(super) async fn list_half_messages(
 ) -> Reply<HalfMessageList> {
     let (HalfMessageQuery { stuck }, (query, per_log)) = (call.query()?, paging_parameters(&call)?);
     let (mut transactions, mut total) = (Vec::new(), 0);
+
     for log in messages.all_logs() {
         let state = log.frozen_state();
         let matches = state
@@ -386,6 +410,7 @@ pub(super) async fn list_half_messages(
             total += 1;
         }
     }
+
     let more = total > query.offset.saturating_add(transactions.len());
     Ok(Json(HalfMessageList {
         transactions,
@@ -411,6 +436,7 @@ pub(super) async fn list_delayed_messages(
             .flat_map(|(log, state)| state.delayed_messages().map(move |entry| (log, entry)));
         let page = query
             .scan(&mut delayed_entries.filter(|(_, (.., waiter))| query.matches(&waiter.topic)));
+
         let messages = page
             .items
             .into_iter()

@@ -48,6 +48,7 @@ fn newest_with_tag(
         .topic(name)
         .into_iter()
         .flat_map(|topic| topic.queues());
+
     let mut newest = Vec::new();
     for ((number, queue), range) in queues.zip(ranges) {
         let (first, mut end) = (
@@ -61,6 +62,7 @@ fn newest_with_tag(
                 .map_or(queue.first_unsealed(), |run| run.start);
             let from = end.saturating_sub(PAGE_RECORDS).max(run_start).max(first);
             let records = reader.records(name, number, from, (end - from) as usize)?;
+
             let tagged = records
                 .into_iter()
                 .rev()
@@ -73,6 +75,7 @@ fn newest_with_tag(
             }));
             end = from;
         }
+
         newest.sort_unstable_by_key(|record| Reverse(record.position));
         newest.truncate(count);
     }
@@ -94,6 +97,7 @@ async fn find_candidates(
             .search_by_key(topic, checksums, period_ms, KEY_MATCHES_MAX)
             .await;
     }
+
     let name = Name::from(query.topic.as_deref().unwrap_or_default());
     let queues = log
         .frozen_state()
@@ -111,6 +115,7 @@ async fn find_candidates(
                     .await?;
         }
     }
+
     let tag = query.tag.as_deref().map(checksum);
     log.scan_segments(move |reader| newest_with_tag(reader, &name, ranges, tag, count))
         .await
@@ -134,12 +139,14 @@ async fn search_log(
         if matches.len() == count || bytes > BODIES_BYTES_MAX {
             return Ok((matches, true));
         }
+
         let Some(message) = log
             .read_for_delivery(&topic, queue, offset, position)
             .await?
         else {
             continue;
         };
+
         // The index has only checksums, and lacks the times of unsealed messages.
         let has_key = |key: &String| {
             period.includes(message.stored_ms)
@@ -156,6 +163,7 @@ async fn search_log(
             matches.push(message);
         }
     }
+
     Ok((matches, false))
 }
 
@@ -164,6 +172,7 @@ pub(super) async fn search_messages(messages: MessageLog, call: ApiRequest) -> R
         call.query::<MessageQuery>()?,
         (call.query()?, call.query()?),
     );
+
     let logs = messages.all_logs();
     match &query.topic {
         Some(topic)
@@ -181,11 +190,14 @@ pub(super) async fn search_messages(messages: MessageLog, call: ApiRequest) -> R
         }
         _ => {}
     }
+
     let limit = query
         .limit
         .unwrap_or(DEFAULT_LIMIT)
         .min(MESSAGES_PER_LOG_MAX);
     let mut list = MessageList::default();
+
+    // One message more than the limit is requested, to find out whether there are more.
     for log in &logs {
         let (matches, more) = search_log(log, &query, options, limit + 1)
             .await
@@ -193,6 +205,7 @@ pub(super) async fn search_messages(messages: MessageLog, call: ApiRequest) -> R
         list.messages.extend(matches);
         list.more |= more;
     }
+
     list.messages
         .sort_by_key(|message| Reverse(message.stored_ms));
     list.more |= list.messages.len() > limit;

@@ -78,10 +78,12 @@ impl NameServerConnection {
         if let Some((key, secret)) = &self.access_key {
             command.sign(key, secret, body);
         }
+
         let mut frame = Vec::new();
         command.write(body, &mut frame);
         let (reply, body) =
             timeout(REQUEST_TIMEOUT, self.send_and_await_response(&frame)).await??;
+
         match reply.code {
             response::SUCCESS => Ok(body),
             code => {

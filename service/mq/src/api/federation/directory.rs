@@ -119,6 +119,7 @@ impl BrokerGroup {
         {
             return false;
         }
+
         if !incoming.members.is_empty()
             || self
                 .registrations()
@@ -129,6 +130,7 @@ impl BrokerGroup {
                     || incoming.members.contains(&member.address)
             });
         }
+
         // RocketMQ brokers do not list their group. One may take a free ID, or replace a master of
         // an earlier epoch.
         let holder = self.members.get(&incoming.id);
@@ -192,6 +194,7 @@ impl BrokerDirectory {
             .0
             .get(&incoming.name)
             .and_then(|it| it.members.get(&incoming.id));
+
         // A master that was paused may still register with an earlier epoch.
         let is_superseded = holder.is_some_and(|holder| {
             holder.registration.address != incoming.address && holder.state_version > state_version
@@ -200,6 +203,7 @@ impl BrokerDirectory {
         if is_superseded || !self.0.get(&incoming.name).is_none_or(admits) {
             return Err(RegistrationError::NameInUse(incoming.name));
         }
+
         match existing {
             Some(existing) if existing.name != incoming.name => {
                 return Err(RegistrationError::AddressInUse(incoming.address));
@@ -209,14 +213,17 @@ impl BrokerDirectory {
             }
             _ => {}
         }
+
         let is_changed = existing.is_none_or(|existing| existing.id != incoming.id);
         self.check_capacity(&incoming.name, &table.topics)?;
+
         let group = self.0.entry(incoming.name.clone()).or_default();
         let members = &mut group.members;
         members.retain(|_, member| member.registration.address != incoming.address);
         // Without a master, consumers still read from a slave.
         let sets_topics = incoming.id == MASTER_ID || !members.contains_key(&MASTER_ID);
         let is_master = incoming.id == MASTER_ID;
+
         let member = RegisteredBroker {
             registration: incoming,
             grpc_address: table.grpc_address,
@@ -224,6 +231,7 @@ impl BrokerDirectory {
             last_seen: now,
         };
         members.insert(member.registration.id, member);
+
         if sets_topics {
             group.merge_topics(table.topics, now);
         }
@@ -231,6 +239,7 @@ impl BrokerDirectory {
             let topics = &mut group.topics;
             topics.retain(|_, (_, last_seen)| now.duration_since(*last_seen) < TOPIC_TIMEOUT);
         }
+
         Ok(is_changed)
     }
 
@@ -242,6 +251,7 @@ impl BrokerDirectory {
         now: Instant,
     ) -> Result<(), RegistrationError> {
         self.check_capacity(name, &topics)?;
+
         let group = self.0.get_mut(name);
         let group = group.ok_or_else(|| {
             RegistrationError::Invalid("the broker must register before its topics".to_owned())
@@ -252,6 +262,7 @@ impl BrokerDirectory {
         {
             return Err(RegistrationError::NameInUse(name.to_owned()));
         }
+
         group.merge_topics(topics, now);
         Ok(())
     }
@@ -323,6 +334,7 @@ impl BrokerDirectory {
             });
             !group.members.is_empty()
         });
+
         removed
     }
 

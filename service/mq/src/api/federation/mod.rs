@@ -171,6 +171,7 @@ impl MessageLog {
                 address.clone(),
             )));
         }
+
         tasks.push(tokio::spawn(self.clone().prune_joined_name_servers()));
         if federation.accepts_brokers && self.settings().number == 0 {
             let messages = self.clone();

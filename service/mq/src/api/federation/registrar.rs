@@ -70,6 +70,7 @@ pub(super) async fn run_registrar(messages: MessageLog, address: String) {
         join: JoinProgress::default(),
         automatic_topics: AutomaticTopics::default(),
     };
+
     let (mut previous, mut next_registration, mut last_error) = (None, Instant::now(), None);
     loop {
         // A name server removes a broker whose connection closes.
@@ -92,6 +93,7 @@ pub(super) async fn run_registrar(messages: MessageLog, address: String) {
         if is_closed || current.is_none() {
             registrar.join.set_listed(false);
         }
+
         let is_changed = is_closed
             || current != previous
             || registrar.join.is_read_only_period_over(&registrar.messages);
@@ -99,6 +101,7 @@ pub(super) async fn run_registrar(messages: MessageLog, address: String) {
         {
             let result = registrar.register(fingerprint.id).await;
             registrar.join.set_listed(matches!(result, Ok(MASTER_ID)));
+
             let is_settled = !is_changed && last_error.is_none();
             let is_settled = is_settled && result.as_ref().is_ok_and(|id| *id == fingerprint.id);
             next_registration = Instant::now()
@@ -109,6 +112,7 @@ pub(super) async fn run_registrar(messages: MessageLog, address: String) {
                 };
             registrar.record_result(result.err(), &mut last_error);
         }
+
         previous = current;
         sleep(pause).await;
     }
@@ -123,10 +127,12 @@ impl Registrar {
         if self.messages.state().lock().nodes().get(&settings.node) != Some(&settings.advertised) {
             return None;
         }
+
         if self.messages.leader()? != settings.node {
             let id = self.follower_id();
             return Some(RegistrationFingerprint { id, topics: 0 });
         }
+
         let mut hasher = DefaultHasher::new();
         for (name, topic) in self.messages.frozen_state().topics() {
             (name, self.messages.queues_of(&topic.config)).hash(&mut hasher);
@@ -156,6 +162,7 @@ impl Registrar {
         if was_master && wanted_id != MASTER_ID {
             sleep(HANDOVER_DELAY).await;
         }
+
         // A leader that is cut off from the majority must not displace its successor.
         let is_master = wanted_id == MASTER_ID && self.messages.catch_up().await;
         // An error drops the connection, so that no response to an earlier request is left on it.
@@ -163,6 +170,7 @@ impl Registrar {
             Some(connection) => connection,
             None => self.connect().await?,
         };
+
         let (id, topics) = if is_master {
             (MASTER_ID, self.topics_to_register(&mut connection).await?)
         } else {
@@ -173,6 +181,7 @@ impl Registrar {
             self.add_deleted_topics(&mut connection, &mut listed)
                 .await?;
         }
+
         let current = Some((id, topics));
         let is_new_version = self.last_registration != current || listed.len() > TOPICS_PER_REQUEST;
         let mut listed = listed.into_iter().peekable();
@@ -182,6 +191,7 @@ impl Registrar {
                 self.version.counter += 1;
                 self.version.timestamp = self.messages.now_ms() as i64;
             }
+
             let table = TopicTable {
                 version: self.version,
                 topics: listed.by_ref().take(TOPICS_PER_REQUEST).collect(),
@@ -195,6 +205,7 @@ impl Registrar {
                 break;
             }
         }
+
         (self.connection, self.last_registration) = (Some(connection), current);
         Ok(id)
     }
@@ -230,6 +241,7 @@ impl Registrar {
         let access_key = self.messages.federation().access_key.clone();
         let mut connection = NameServerConnection::open(&self.address, access_key).await?;
         let brokers = connection.query_brokers().await?;
+
         let (name, own_addresses) = (
             &self.messages.settings().broker_name,
             self.member_addresses(),
@@ -316,12 +328,14 @@ impl Registrar {
             *last_error = None;
             return;
         };
+
         lock_ignoring_poison(&shared.registered).remove(&key);
         let counter = match error {
             NameServerError::NameInUse { .. } => &shared.name_conflicts,
             _ => &shared.failures,
         };
         counter.fetch_add(1, Relaxed);
+
         let error = error.to_string();
         if last_error.as_ref() != Some(&error) {
             tracing::warn!(

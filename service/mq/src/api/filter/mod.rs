@@ -67,6 +67,7 @@ impl MessageFilter {
         if tags.iter().any(|tag| tag == "*") {
             return Self::default();
         }
+
         Self {
             tag_checksums: tags.iter().map(|tag| checksum(tag)).collect(),
             tags,
@@ -150,6 +151,7 @@ impl MessageLog {
             Ok(matches) => return matches,
             Err(error) => error,
         };
+
         let (counters, now_ms) = (&self.0.filters, self.now_ms());
         let total = counters.evaluation_errors.fetch_add(1, Relaxed) + 1;
         if now_ms.abs_diff(counters.warned_ms.load(Relaxed)) >= WARNING_INTERVAL_MS {
@@ -164,6 +166,7 @@ impl MessageLog {
                 "skipped a message because the group's SQL92 filter cannot be evaluated for it"
             );
         }
+
         false
     }
 
@@ -187,6 +190,7 @@ pub(crate) fn fuzz_filter(text: &str) {
         let filter = MessageFilter::parse(SQL92, expression).ok()?;
         Some(filter.matches_properties(&properties))
     };
+
     if let Some(plain) = matches(expression)
         && let Some(negated) = matches(&format!("NOT ({expression})"))
     {

@@ -36,6 +36,7 @@ impl MessageLog {
         let deadline = Instant::now() + SCAN_TIME_MAX;
         let mut remaining = SELECTED_BATCHES * pop.count as usize;
         let mut selections = Vec::new();
+
         for (queue, from) in self.undelivered_queues(pop) {
             let selection = self.select_in_queue(pop, filter, (queue, from), remaining, deadline);
             match selection.await {
@@ -50,6 +51,7 @@ impl MessageLog {
                 break;
             }
         }
+
         selections
     }
 
@@ -61,6 +63,7 @@ impl MessageLog {
         let Some((topic, group)) = state.topic(&pop.topic).zip(state.group(&pop.group)) else {
             return Vec::new();
         };
+
         let queues = rotated_queues(&state, pop).filter_map(|number| {
             let queue = topic.queue(number)?;
             group
@@ -92,6 +95,7 @@ impl MessageLog {
                 Err(error) if selection.is_none() => return Err(error),
                 _ => break,
             };
+
             let is_selected = match self
                 .read_for_delivery(&pop.topic, queue, offset, position)
                 .await
@@ -110,10 +114,12 @@ impl MessageLog {
                 first: position,
                 matches: Vec::new(),
             });
+
             selection.offsets.end = offset + 1;
             if is_selected {
                 selection.matches.push(offset);
             }
+
             if selection.matches.len() == matches_max || Instant::now() >= deadline {
                 break;
             }

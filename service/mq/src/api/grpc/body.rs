@@ -46,6 +46,7 @@ impl Responder {
         out.extend([0]);
         out.extend((message.encoded_len() as u32).to_be_bytes());
         out.extend(message.encode_to_vec());
+
         // Every response that has a status uses the same field number for it.
         if let Ok(StatusResponse {
             status: Some(status),
@@ -54,6 +55,7 @@ impl Responder {
         {
             self.error_count.fetch_add(1, Relaxed);
         }
+
         let result = self.chunks.try_send(out.freeze());
         if let Err(TrySendError::Full(_)) = &result {
             self.fail(
@@ -96,6 +98,7 @@ pub(super) fn response_channel(error_count: Arc<AtomicU64>) -> (Responder, Respo
         failure: failure.clone(),
         ended: false,
     };
+
     let responder = Responder {
         chunks: responder,
         error_count,
@@ -115,6 +118,7 @@ impl Body for ResponseBody {
         if self.ended {
             return Poll::Ready(None);
         }
+
         match self.chunks.poll_recv(cx) {
             Poll::Ready(Some(message)) if !message.is_empty() => {
                 return Poll::Ready(Some(Ok(Frame::data(message))));
@@ -122,6 +126,7 @@ impl Body for ResponseBody {
             Poll::Pending if self.failure.get().is_none() => return Poll::Pending,
             _ => {}
         }
+
         self.ended = true;
         let (code, message_text) = self.failure.get().cloned().unwrap_or_default();
         let mut trailers = HeaderMap::new();
@@ -155,6 +160,7 @@ impl RequestReader {
         let Some(message) = next.map_err(|error| (error.grpc_status(), error.to_string()))? else {
             return Ok(None);
         };
+
         if message.is_compressed {
             let reason = "compressed gRPC messages are not supported";
             return Err((UNIMPLEMENTED, reason.to_owned()));
@@ -163,6 +169,7 @@ impl RequestReader {
             CLIENT_MEMORY.count_too_large();
             return Err((RESOURCE_EXHAUSTED, error.to_string()));
         }
+
         Ok(Some(message))
     }
 }

@@ -81,6 +81,7 @@ impl GrpcCaller {
         if users.is_auth_disabled() {
             return Ok(());
         }
+
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let authorization = header("authorization").unwrap_or_default();
         let now = Timestamp::from_millisecond(messages.now_ms().cast_signed()).unwrap_or_default();
@@ -92,6 +93,7 @@ impl GrpcCaller {
         if let Err(AccessError::Expired(_)) = access_key {
             messages.0.expired_signatures.fetch_add(1, Relaxed);
         }
+
         self.access_key =
             Some(access_key.map_err(|error| build_status(Code::Unauthorized, error))?);
         Ok(())
@@ -151,6 +153,7 @@ impl GrpcCaller {
 fn call_timeout(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get("grpc-timeout")?.to_str().ok()?;
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+
     let unit = match unit {
         "H" => Duration::from_secs(3_600),
         "M" => Duration::from_secs(60),

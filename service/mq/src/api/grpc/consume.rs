@@ -37,11 +37,13 @@ pub(super) async fn receive_messages(
         Ok(request) => request,
         Err(error) => return responder.fail(INVALID_ARGUMENT, &error.to_string()),
     };
+
     let send = |content| {
         responder.send(&ReceiveMessageResponse {
             content: Some(content),
         })
     };
+
     match pop_messages(messages, client, request).await {
         Ok(received) => {
             send(Received::Status(ok_status()));
@@ -110,18 +112,22 @@ async fn pop_messages(
     let queue = request.message_queue.unwrap_or_default();
     let topic = namespace::resolve_topic(messages, queue.topic.as_ref()).await;
     let filter = parse_filter(messages, request.filter_expression.as_ref())?;
+
     let hide_ms = match request.invisible_duration {
         _ if request.auto_renew => RENEWED_INVISIBLE_MS,
         Some(duration) => duration.as_ms(),
         None => RENEWED_INVISIBLE_MS,
     };
     check_invisible_duration(hide_ms, *INVISIBLE_MS_RANGE.start())?;
+
     let group = namespace::resolve_group(request.group.as_ref(), &topic);
     if let Err(error) = check_group(&group) {
         return Err(build_status(Code::IllegalConsumerGroup, error));
     }
+
     client.check_permission(Right::Group, &group)?;
     client.check_permission(Right::Consume, &topic)?;
+
     let attempt = request.attempt_id.filter(|attempt| !attempt.is_empty());
     let pop = Pop {
         group,
@@ -140,6 +146,7 @@ async fn pop_messages(
         is_ordered: false,
         id: 0,
     };
+
     let poll_ms = request.long_polling_timeout.map_or_else(
         || implied_poll_ms(messages, client),
         |timeout| timeout.as_ms(),
@@ -149,9 +156,11 @@ async fn pop_messages(
     let received = messages
         .pop_with_long_poll(&pop, &filter, deadline, lapse)
         .await?;
+
     if received.is_empty() {
         return Err(build_status(Code::MessageNotFound, "no new message"));
     }
+
     let namespace = namespace::namespace_of(request.group.as_ref());
     let received = received.iter().map(|(popped, delivered)| {
         let mut message = convert::to_proto(messages, delivered, namespace);
@@ -210,6 +219,7 @@ impl ReceiptScope {
                 "the receipt handle is invalid or belongs to another consumer group or topic",
             )
         })?;
+
         client.check_permission(Right::Group, &receipt.group)?;
         if !is_retry(&receipt) {
             client.check_permission(Right::Consume, &receipt.topic)?;
@@ -232,11 +242,13 @@ pub(super) async fn acknowledge_messages(
             };
         }
     };
+
     let receipts = request
         .entries
         .iter()
         .map(|entry| scope.parse_receipt(client, &entry.receipt_handle));
     let receipts: Vec<Result<Receipt, Status>> = receipts.collect();
+
     let valid_receipts: Vec<Receipt> = receipts.iter().flatten().cloned().collect();
     let mut outcomes = match messages.submit(Command::Ack(valid_receipts)).await {
         Ok(state::CommandResult::Each(outcomes)) => outcomes.into_iter(),
@@ -248,6 +260,7 @@ pub(super) async fn acknowledge_messages(
             };
         }
     };
+
     let mut overall_status = ok_status();
     let mut entries = Vec::new();
     for (entry, receipt) in request.entries.into_iter().zip(receipts) {
@@ -271,6 +284,7 @@ pub(super) async fn acknowledge_messages(
             status: Some(entry_status),
         });
     }
+
     AckMessageResponse {
         status: Some(overall_status),
         entries,
@@ -285,10 +299,12 @@ pub(super) async fn change_invisible_duration(
     let ms = request
         .invisible_duration
         .map_or(0, |duration| duration.as_ms());
+
     let result = async {
         let scope = ReceiptScope::new(client, request.group.as_ref(), request.topic.as_ref())?;
         let receipt = scope.parse_receipt(client, &request.receipt_handle)?;
         check_invisible_duration(ms, 0)?;
+
         let hide = Command::Hide {
             receipt: receipt.clone(),
             ms,
@@ -301,6 +317,7 @@ pub(super) async fn change_invisible_duration(
             )),
         }
     };
+
     match result.await {
         Ok(receipt) => ChangeInvisibleDurationResponse {
             status: Some(ok_status()),
@@ -324,6 +341,7 @@ pub(super) async fn forward_to_dead_letters(
         messages.submit(Command::Bury(receipt)).await?;
         Ok::<_, Status>(ok_status())
     };
+
     StatusResponse {
         status: Some(result.await.unwrap_or_else(|rejection| rejection)),
     }

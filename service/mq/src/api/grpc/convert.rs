@@ -113,10 +113,12 @@ pub(super) fn from_proto(
     if let Err(error) = check_topic(&topic) {
         return reject(Code::IllegalTopic, &error);
     }
+
     let system = message.system_properties.unwrap_or_default();
     if system.message_id.is_empty() {
         return reject(Code::IllegalMessageId, &"the message has no message_id");
     }
+
     if message.body.len() > BODY_BYTES_MAX {
         let reason = format!(
             "the message body is too large: {} bytes, maximum {BODY_BYTES_MAX}",
@@ -124,6 +126,7 @@ pub(super) fn from_proto(
         );
         return reject(Code::MessageBodyTooLarge, &reason);
     }
+
     if let Some(claimed) = &system.body_digest
         && let Some(computed) = compute_digest(claimed.r#type(), &message.body)
         && !computed.eq_ignore_ascii_case(&claimed.checksum)
@@ -134,6 +137,7 @@ pub(super) fn from_proto(
         );
         return reject(Code::MessageCorrupted, &reason);
     }
+
     let mut properties = Properties::default();
     for (name, value) in &message.user_properties {
         let is_invalid_name =
@@ -147,6 +151,7 @@ pub(super) fn from_proto(
         }
         properties.set(name, &**value);
     }
+
     properties.set(key::UNIQUE_ID, &*system.message_id);
     if let Some(tag) = &system.tag {
         if tag.trim().is_empty() || tag.contains('|') || tag.contains(char::is_control) {
@@ -159,6 +164,7 @@ pub(super) fn from_proto(
         }
         properties.set(key::TAGS, &**tag);
     }
+
     if !system.keys.is_empty() {
         if system
             .keys
@@ -172,12 +178,14 @@ pub(super) fn from_proto(
         }
         properties.set(key::KEYS, system.keys.join(" "));
     }
+
     if let Some(trace) = &system.trace_context {
         properties.set(key::TRACE_CONTEXT, &**trace);
     }
     if !system.born_host.is_empty() {
         properties.set(BORN_HOST, &*system.born_host);
     }
+
     if let Some(group) = &system.message_group {
         if group.trim().is_empty()
             || group.len() > GROUP_BYTES_MAX
@@ -193,6 +201,7 @@ pub(super) fn from_proto(
         }
         properties.set(key::SHARDING_KEY, &**group);
     }
+
     let due = match &system.delivery_timestamp {
         Some(timestamp) => {
             properties.set(key::TIMER_DELIVER_MS, timestamp.unix_ms().to_string());
@@ -200,6 +209,7 @@ pub(super) fn from_proto(
         }
         None => DeliveryTime::Now,
     };
+
     let is_half = system.message_type() == MessageType::Transaction;
     if is_half {
         properties.set(key::TRANSACTION, "true");
@@ -211,11 +221,13 @@ pub(super) fn from_proto(
             );
         }
     }
+
     if properties.write().len() > PROPERTIES_BYTES_MAX {
         let reason =
             format!("the message properties exceed the limit of {PROPERTIES_BYTES_MAX} bytes");
         return reject(Code::MessagePropertiesTooLarge, &reason);
     }
+
     let mut flags = 0;
     if system.body_encoding() == Encoding::Gzip {
         flags |= sys_flag::COMPRESSED;
@@ -223,6 +235,7 @@ pub(super) fn from_proto(
     if is_half {
         flags |= sys_flag::PREPARED;
     }
+
     Ok(ProducedMessage {
         topic,
         // Ignore the requested queue, because some clients always name the first one.
@@ -281,6 +294,7 @@ pub(super) fn to_proto(
         }
         .to_string()
     };
+
     let message = &delivered.message;
     let is_transaction = delivered.sys_flag & sys_flag::TRANSACTION != 0;
     let kind = match () {
@@ -289,10 +303,12 @@ pub(super) fn to_proto(
         () if message.due != DeliveryTime::Now => MessageType::Delay,
         () => MessageType::Normal,
     };
+
     let (body, encoding) = client_readable_body(delivered);
     let checksum = compute_digest(DigestType::Crc32, &body).unwrap_or_default();
     let keys = properties.get(key::KEYS).unwrap_or_default();
     let user_properties = properties.iter().filter(|(name, _)| !is_reserved(name));
+
     let topic = if delivered.topic.starts_with("%RETRY%") {
         // gRPC clients do not know about retry topics, so report the topic that the message was sent
         // to.
@@ -302,6 +318,7 @@ pub(super) fn to_proto(
     };
     let origin =
         property(key::DEAD_TOPIC).zip(property(key::UNIQUE_ID).or(property(key::DEAD_MESSAGE_ID)));
+
     Message {
         topic: Some(namespace::to_resource(namespace, topic)),
         user_properties: user_properties

@@ -210,6 +210,7 @@ async fn renew_invisibility(
     if names.plain.is_empty() {
         return Ok(());
     }
+
     client.check_permission_for_any(Right::Group, &names)?;
 
     // A client with a namespace may consume both prefixed and plain topics.
@@ -223,14 +224,17 @@ async fn renew_invisibility(
                 stored_group.has_renewable_messages(client.lease_id(), now_ms)
             })
         };
+
         let renew = Command::Renew {
             group: group.clone(),
             client: client.lease_id(),
             ms,
         };
+
         if has_renewed_messages && let Err(error) = messages.submit(renew).await {
             result = Err(error.into());
         }
     }
+
     result
 }

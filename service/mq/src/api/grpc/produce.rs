@@ -64,8 +64,10 @@ async fn prepare_message(
     let topic = namespace::resolve_topic(messages, message.topic.as_ref()).await;
     let mut message = convert::from_proto(message, topic, client, messages.now_ms())?;
     client.check_permission(Right::Send, &message.topic)?;
+
     let creation = messages.ensure_topic(&message.topic, route::AUTO_QUEUES);
     creation.await?;
+
     let config = {
         let state = messages.state().lock();
         let topic = state.topic(&message.topic);
@@ -73,10 +75,12 @@ async fn prepare_message(
     };
     let no_topic = || ChangeError::from(Rejection::NoTopic(message.topic.clone()));
     let config = config.ok_or_else(no_topic)?;
+
     let queues = config.write_queues.max(1);
     let group_checksum = convert::message_group_checksum(&message.properties);
     // All messages of a message group go to the same queue, which preserves their order.
     message.queue = group_checksum.map(|number| number % queues);
+
     let kind = match () {
         () if message.is_half => "TRANSACTION",
         () if group_checksum.is_some() => "FIFO",
@@ -87,6 +91,7 @@ async fn prepare_message(
     if matches!(accepted_type, "" | "MIXED" | "UNSPECIFIED") || accepted_type == kind {
         return Ok(message);
     }
+
     let reason = format!(
         "message type {kind} does not match topic {}, which accepts {accepted_type} messages",
         message.topic
@@ -151,6 +156,7 @@ pub(super) async fn end_transaction(
             status: Some(rejection),
         };
     }
+
     let commit = match request.resolution() {
         TransactionResolution::Commit => true,
         TransactionResolution::Rollback => false,
@@ -161,6 +167,7 @@ pub(super) async fn end_transaction(
             };
         }
     };
+
     let result = async {
         let position = request.transaction_id.parse().map(Position);
         let position = position.map_err(|_| Rejection::NoHalf)?;
@@ -169,6 +176,7 @@ pub(super) async fn end_transaction(
         }
         messages.decide_transaction(position, commit).await
     };
+
     StatusResponse {
         status: Some(result.await.map_or_else(Status::from, |()| ok_status())),
     }
@@ -186,6 +194,7 @@ pub(super) async fn recall_message(
             message_id: String::new(),
         };
     }
+
     match recall_from_any_log(messages, &topic, &request.recall_handle).await {
         Ok(message_id) => RecallMessageResponse {
             status: Some(ok_status()),

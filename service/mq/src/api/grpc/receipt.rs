@@ -48,8 +48,10 @@ mod tests {
             number: 7,
             until_ms: None,
         };
+
         let handle = encode_handle(&receipt);
         assert_eq!(parse_handle(&handle), Some(receipt));
+
         for cut in 0..handle.len() - 1 {
             assert_eq!(parse_handle(&handle[..cut]), None, "{cut}");
         }

@@ -72,6 +72,7 @@ fn serve_connection(messages: MessageLog, socket: Socket) -> Serving {
     connection.set_may_end_any_time();
     let peer = connection.remote();
     let lease = Lease::default();
+
     let service = service_fn(move |request: Request<Incoming>| {
         let (responder, body) = response_channel(messages.0.error_responses.clone());
         let mut client = GrpcCaller::from_headers(request.headers(), peer, lease.clone());
@@ -83,9 +84,11 @@ fn serve_connection(messages: MessageLog, socket: Socket) -> Serving {
             });
             return std::future::ready(Ok::<_, Infallible>(grpc_response(body)));
         }
+
         tokio::task::spawn_local(handle_call(messages.clone(), client, request, responder));
         std::future::ready(Ok::<_, Infallible>(grpc_response(body)))
     });
+
     Box::pin(async move {
         let serving = http2::Builder::new(LocalExecutor)
             .timer(TokioTimer::new())
@@ -98,6 +101,7 @@ fn serve_connection(messages: MessageLog, socket: Socket) -> Serving {
             _ = serving.as_mut() => return CloseReason::Peer,
             () = connection.closing() => {}
         }
+
         serving.as_mut().graceful_shutdown();
         let _ = timeout(SHUTDOWN_GRACE_PERIOD, serving).await;
         CloseReason::Drained
@@ -122,10 +126,12 @@ async fn handle_call(
     let Some((SERVICE, method)) = method else {
         return responder.fail(UNIMPLEMENTED, "unknown gRPC service");
     };
+
     let mut requests = RequestReader::new(request.into_body());
     if method == "Telemetry" {
         return telemetry::serve_telemetry_stream(&messages, &client, requests, responder).await;
     }
+
     match requests.next().await {
         Ok(Some(message)) => {
             tokio::select! {

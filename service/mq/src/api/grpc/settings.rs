@@ -44,6 +44,7 @@ pub(super) fn complete_settings(
         on: false,
         endpoints: None,
     });
+
     match &mut settings.pub_sub {
         Some(PubSub::Publishing(publishing)) => {
             publishing.max_body_size = BODY_BYTES_MAX as i32;
@@ -55,6 +56,7 @@ pub(super) fn complete_settings(
                 state.group(group).map(|group| group.config.clone())
             };
             let config = config.unwrap_or_else(|| GroupConfig::new(group));
+
             subscription.fifo = Some(config.is_ordered);
             subscription.receive_batch_size = Some(RECEIVE_BATCH_SIZE);
             subscription.long_polling_timeout = Some(Duration::from_ms(POLL_MS));
@@ -62,5 +64,6 @@ pub(super) fn complete_settings(
         }
         None => {}
     }
+
     settings
 }

@@ -33,6 +33,7 @@ pub(super) async fn serve_telemetry_stream(
     if client.id.is_empty() {
         return responder.fail(INVALID_ARGUMENT, "the x-mq-client-id header is missing");
     }
+
     loop {
         let command = match requests.next().await {
             Ok(Some(message)) => TelemetryCommand::decode(message.bytes),
@@ -42,6 +43,7 @@ pub(super) async fn serve_telemetry_stream(
                 break;
             }
         };
+
         match command {
             Ok(TelemetryCommand {
                 command: Some(Telemetry::Settings(settings)),
@@ -55,6 +57,7 @@ pub(super) async fn serve_telemetry_stream(
             }
         }
     }
+
     messages
         .grpc_clients()
         .remove_if_stream_matches(&client.id, stream);
@@ -76,11 +79,13 @@ fn resolve_subscriptions(
             expression: filter.expression,
             version: None,
         };
+
         let group = groups.entry(namespace::resolve_group(settings.group.as_ref(), &topic));
         group
             .or_default()
             .insert(topic.to_string(), Arc::new(subscription));
     }
+
     if groups.is_empty() {
         let exists = |name: &Name| messages.state().lock().group(name).is_some();
         let group = CandidateNames::from_resource(settings.group.as_ref()).resolve(exists);
@@ -125,6 +130,7 @@ async fn apply_client_settings(
         groups: BTreeMap::new(),
         telemetry: responder.clone(),
     };
+
     match &settings.pub_sub {
         Some(PubSub::Subscription(subscription)) => {
             session.groups = resolve_subscriptions(messages, subscription);
@@ -138,6 +144,7 @@ async fn apply_client_settings(
         }
         None => {}
     }
+
     // These settings create the groups and make the client a member.
     if let Err(rejection) = client.check_session_permissions(&session) {
         responder.send(&TelemetryCommand {
@@ -146,11 +153,13 @@ async fn apply_client_settings(
         });
         return;
     }
+
     let join_error = validate_and_create_groups(messages, &session.groups)
         .await
         .err();
     let group = session.groups.keys().next().map_or("", |name| name);
     let settings = settings::complete_settings(messages, settings, group);
+
     messages
         .grpc_clients()
         .lock()
@@ -185,10 +194,12 @@ pub(in crate::api) fn send_transaction_check(
     let publishes = |session: &&GrpcSession| session.topics.contains(&half.topic);
     let mut producers: Vec<&GrpcSession> = clients.values().filter(publishes).collect();
     producers.sort_by_key(|session| session.stream);
+
     let producer_index = checks as usize % producers.len().max(1);
     let Some(producer) = producers.get(producer_index) else {
         return false;
     };
+
     let mut half = half.clone();
     half.sys_flag = half.sys_flag & !sys_flag::TRANSACTION | sys_flag::PREPARED;
     producer.telemetry.send(&TelemetryCommand {

@@ -30,6 +30,7 @@ pub(super) async fn execute_admin_request(
         );
         Err(Reply::new(response::REQUEST_CODE_NOT_SUPPORTED, reason))
     };
+
     match request.command.code {
         code::UPDATE_AND_CREATE_TOPIC => definitions::set_topic(messages, request).await,
         code::UPDATE_AND_CREATE_TOPIC_LIST => definitions::set_topics(messages, request).await,

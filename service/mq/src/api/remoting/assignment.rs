@@ -113,6 +113,7 @@ pub(super) async fn set_request_mode(messages: &MessageLog, request: &Request) -
              and the topic must not be a retry topic"
         )));
     }
+
     let existing = {
         let state = messages.state().lock();
         state.group(name).map(|group| group.config.clone())
@@ -121,6 +122,7 @@ pub(super) async fn set_request_mode(messages: &MessageLog, request: &Request) -
     config
         .attributes
         .insert(mode_attribute_name(topic), mode.to_owned());
+
     messages.submit(Command::Group(config)).await?;
     messages.catch_up().await;
     Ok(Reply::ok())

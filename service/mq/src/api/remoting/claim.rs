@@ -38,12 +38,14 @@ pub(super) async fn claim_queue(
     {
         return Some(0);
     }
+
     let claim = Command::Claim {
         group: group.clone(),
         topic: topic.clone(),
         queue,
         ms: CLAIM_MS,
     };
+
     loop {
         match messages.submit(claim.clone()).await {
             Ok(CommandResult::Claimed(from)) => return Some(from),
@@ -64,14 +66,18 @@ fn needs_claim(messages: &MessageLog, group: &Name, topic: &Name, queue: u32) ->
         let Some(stored_group) = state.group(group) else {
             return false;
         };
+
         let progress = stored_group.progress(topic, queue);
         let claimed_until_ms = progress.map_or(0, |progress| progress.claimed_until_ms);
+
+        // A claim that was renewed less than `RENEW_MS` ago needs no new log entry.
         if claimed_until_ms + RENEW_MS > now_ms + CLAIM_MS {
             return false;
         }
         progress.is_some_and(ConsumerProgress::has_pop_state)
             || stored_group.popped_ms + POP_ACTIVITY_WINDOW_MS > now_ms
     };
+
     has_recent_pops || messages.grpc_clients().has_group(group)
 }
 

@@ -41,6 +41,7 @@ pub(super) async fn forward_to_consumer(messages: &MessageLog, request: &Request
         Reply::new(response::CONSUMER_NOT_ONLINE, reason)
     };
     let member = member.ok_or_else(offline_error)?;
+
     let mut body = Vec::new();
     if request.command.code == code::CONSUME_MESSAGE_DIRECTLY {
         let id: OffsetId = request.parse_field("msgId")?;
@@ -50,10 +51,12 @@ pub(super) async fn forward_to_consumer(messages: &MessageLog, request: &Request
             message.ok_or_else(|| invalid_parameter(format!("message {id} does not exist")))?;
         message.write_remoting(messages.store_host(), &mut body);
     }
+
     let mut command = Frame::request(request.command.code, 0);
     command.fields = request.command.fields.clone();
     let result = request_from_consumer(&member, command, body.into()).await;
     let (consumer_response, body) = result.ok_or_else(offline_error)?;
+
     Ok(Reply {
         code: consumer_response.code,
         remark: consumer_response.remark,
@@ -74,6 +77,7 @@ pub(super) async fn query_consumer_offsets(
         let reason = format!("No Any Consumer online in the consumer group: [{group}]");
         return Err(Reply::new(response::SYSTEM_ERROR, reason));
     }
+
     members.retain(|client, _| client_filter.is_empty() || client_filter == client);
     let mut table = Vec::new();
     for (client, member) in members {
@@ -83,6 +87,7 @@ pub(super) async fn query_consumer_offsets(
         let Some((_, body)) = request_from_consumer(&member, command, Bytes::new()).await else {
             continue;
         };
+
         // The table's keys are JSON objects that describe queues, both in the consumer's response
         // and in the broker's.
         let body = json::parse(&body).unwrap_or_default();
@@ -91,6 +96,7 @@ pub(super) async fn query_consumer_offsets(
         let offsets = offsets.collect::<Vec<_>>().join(",");
         table.push(format!("{}:{{{offsets}}}", Value::from(client)));
     }
+
     let body = format!("{{\"consumerTable\":{{{}}}}}", table.join(","));
     Ok(Reply::ok().with_body(body))
 }
@@ -109,6 +115,7 @@ pub(super) fn notify_offset_reset(
         if let Some((topic, ..)) = offsets.first() {
             command.fields.add("topic", topic);
         }
+
         let offsets = offsets.iter().map(|(topic, queue, offset)| {
             json!({"topic": topic, "brokerName": broker, "queueId": queue, "offset": offset})
         });

@@ -30,6 +30,7 @@ pub(super) async fn handle_heartbeat(peer: &ClientConnection, request: &Request)
     if client.is_empty() {
         return Err(invalid_parameter("the heartbeat has no clientID"));
     }
+
     let access_key = request.optional_field("AccessKey").map(Name::from);
     let mut filter_error = None;
     let sets = [("producerDataSet", false), ("consumerDataSet", true)];
@@ -40,6 +41,7 @@ pub(super) async fn handle_heartbeat(peer: &ClientConnection, request: &Request)
                 "the heartbeat lists more than {GROUPS_MAX} groups"
             )));
         }
+
         for group in groups {
             let name = json_text(group, "groupName");
             check_group(name).map_err(invalid_parameter)?;
@@ -52,6 +54,7 @@ pub(super) async fn handle_heartbeat(peer: &ClientConnection, request: &Request)
                 access_key: access_key.clone(),
                 consumer: is_consumer.then(|| parse_consumer(&peer.messages, group)),
             };
+
             let subscriptions = member
                 .consumer
                 .iter()
@@ -59,6 +62,7 @@ pub(super) async fn handle_heartbeat(peer: &ClientConnection, request: &Request)
             filter_error = subscriptions.fold(filter_error, |first, it| {
                 first.or_else(|| it.filter.as_ref().err().cloned())
             });
+
             if is_consumer && peer.messages.state().lock().group(&name).is_none() {
                 peer.messages
                     .submit(Command::NewGroup(name.clone()))
@@ -69,6 +73,7 @@ pub(super) async fn handle_heartbeat(peer: &ClientConnection, request: &Request)
             }
         }
     }
+
     // The client is registered regardless, so that its other groups and subscriptions work.
     filter_error.map_or(Ok(Reply::ok()), |error| Err(error.into()))
 }
@@ -172,6 +177,7 @@ pub(super) async fn lock_queues(
         let number = u32::try_from(queue["queueId"].as_u64()?).ok()?;
         Some((Name::from(json_text(queue, "topic")), number))
     });
+
     let group = json_text(&body, "consumerGroup");
     check_group(group).map_err(invalid_parameter)?;
     let command = Command::Lock {
@@ -180,12 +186,14 @@ pub(super) async fn lock_queues(
         queues: queues.collect(),
         ms,
     };
+
     let CommandResult::Locked(locked) = messages.submit(command).await? else {
         return Err(Reply::new(
             response::SYSTEM_ERROR,
             "the broker returned no result for the queue lock request",
         ));
     };
+
     let broker = &messages.settings().broker_name;
     let locked = locked
         .iter()

@@ -101,9 +101,11 @@ async fn dispatch_infrequent_request(peer: &ClientConnection, request: &Request)
             .ensure_system_topic(request.text_field("topic")?)
             .await;
     }
+
     if let Some(outcome) = name_server::execute_name_server_request(peer, request).await {
         return outcome;
     }
+
     match request.command.code {
         code::SEND_BATCH_MESSAGE => send::send_batch(peer, request).await,
         code::SEND_REPLY_MESSAGE | code::SEND_REPLY_MESSAGE_V2 => {

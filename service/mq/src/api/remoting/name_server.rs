@@ -57,6 +57,7 @@ pub(super) async fn execute_name_server_request(
         }
         _ => return None,
     };
+
     if let Some(description) = describe_change(request) {
         let key = request.command.fields.get("AccessKey");
         messages.record_audit(peer.link.peer, key, &description, outcome.is_ok());
@@ -174,6 +175,7 @@ fn set_write_permission(messages: &MessageLog, request: &Request) -> HandlerResu
     let name = request.text_field("brokerName")?;
     let count = topics_of_brokers(messages, |broker| broker.name == name).len();
     let current_brokers = all_brokers(messages);
+
     let mut read_only = messages.federation().read_only_brokers();
     let field = if request.command.code == code::WIPE_WRITE_PERM_OF_BROKER {
         read_only.insert(name.to_owned());
@@ -182,6 +184,7 @@ fn set_write_permission(messages: &MessageLog, request: &Request) -> HandlerResu
         read_only.remove(name);
         "addTopicCount"
     };
+
     // Keeping only the names of current brokers bounds the set.
     read_only.retain(|name| current_brokers.iter().any(|broker| broker.name == *name));
     Ok(Reply::ok().with_field(field, count))
@@ -193,6 +196,7 @@ async fn get_summary(messages: &MessageLog) -> HandlerResult {
         let reason = "the message queue's log has no leader";
         return Err(Reply::new(response::SERVICE_NOT_AVAILABLE, reason));
     }
+
     let logs = messages.all_logs();
     let state = messages.state().lock();
     let names = logs.iter().map(|log| log.settings().broker_name.clone());

@@ -13,18 +13,21 @@ pub(super) fn query_consumer_offset(messages: &MessageLog, request: &Request) ->
     let group = request.text_field("consumerGroup")?;
     let topic = request.name_field("topic")?;
     let number: u32 = request.parse_field("queueId")?;
+
     let is_subscribed = messages.all_logs().iter().any(|log| {
         let state = log.state().lock();
         state
             .group(group)
             .is_some_and(|group| group.has_offset_in(&topic))
     });
+
     let now_ms = messages.now_ms();
     let state = messages.state().lock();
     let progress = state
         .group(group)
         .and_then(|group| group.progress(&topic, number));
     let queue = state.topic(&topic).and_then(|topic| topic.queue(number));
+
     let committed = progress.and_then(|progress| progress.offset);
     let wants_default = request.optional_field("setZeroIfNotFound") != Some("false");
     let queue = queue.filter(|_| wants_default);
@@ -33,6 +36,7 @@ pub(super) fn query_consumer_offset(messages: &MessageLog, request: &Request) ->
         let reason = "the consumer group has no committed offset for this queue";
         Reply::new(response::QUERY_NOT_FOUND, reason)
     })?;
+
     Ok(Reply::ok().with_field("offset", offset))
 }
 
@@ -75,6 +79,7 @@ fn inspect_queue<T>(
 ) -> Result<T, Reply> {
     let topic = request.text_field("topic")?;
     let number: u32 = request.parse_field("queueId")?;
+
     let state = messages.state().lock();
     let queue = state.topic(topic).and_then(|topic| topic.queue(number));
     queue.map(inspect).ok_or_else(|| {
@@ -143,6 +148,7 @@ pub(super) async fn reset_consumer_offsets(
         u32::try_from(only_queue).ok(),
         u64::try_from(explicit_offset).ok(),
     );
+
     let offsets = by_time::reset_offsets(
         messages,
         &group,
@@ -153,6 +159,7 @@ pub(super) async fn reset_consumer_offsets(
     )
     .await?;
     consumer_requests::notify_offset_reset(messages, &group, &offsets);
+
     let broker = &messages.settings().broker_name;
     let table = offsets
         .iter()

@@ -33,6 +33,7 @@ pub(super) async fn pop_messages(peer: &ClientConnection, request: &Request) -> 
     let expression = request.command.fields.get("exp").unwrap_or_default();
     let kind = request.command.fields.get("expType").unwrap_or_default();
     let filter = messages.parse_filter(kind, expression)?;
+
     let hide_ms: u64 = request.parse_field("invisibleTime")?;
     if hide_ms == 0 || hide_ms > INVISIBLE_MS_MAX {
         let reason = format!(
@@ -40,9 +41,11 @@ pub(super) async fn pop_messages(peer: &ClientConnection, request: &Request) -> 
         );
         return Err(invalid_parameter(reason));
     }
+
     let queue: i64 = request.parse_field("queueId")?;
     let count: u32 = request.parse_field("maxMsgNums")?;
     let attempt = request.command.fields.get("attemptId").unwrap_or_default();
+
     let pop = Pop {
         group: request.group_field("consumerGroup")?,
         topic: request.name_field("topic")?,
@@ -162,6 +165,7 @@ fn parse_receipt(request: &Request) -> Result<Receipt, Reply> {
         let part = parts.get(index).ok_or_else(invalid_extra_info)?;
         part.parse().map_err(|_| invalid_extra_info())
     };
+
     let is_retry = *parts.get(4).ok_or_else(invalid_extra_info)? != "0";
     Ok(Receipt {
         topic: if is_retry {
@@ -198,6 +202,7 @@ pub(super) async fn change_invisible_time(
             format!("invalid invisibleTime {ms}: it must be at most {INVISIBLE_MS_MAX} ms");
         return Err(invalid_parameter(reason));
     }
+
     let receipt = parse_receipt(request)?;
     let CommandResult::Receipt(until_ms) = messages.submit(Command::Hide { receipt, ms }).await?
     else {
@@ -206,6 +211,7 @@ pub(super) async fn change_invisible_time(
             "the broker returned no receipt for the new invisible time",
         ));
     };
+
     let popped_ms = until_ms.saturating_sub(ms);
     let revive_queue = request.text_field("extraInfo")?.split(' ').nth(3);
     let is_ordered = revive_queue.and_then(|id| id.parse().ok()) == Some(ORDERED_REVIVE_QUEUE);

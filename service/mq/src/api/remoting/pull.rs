@@ -65,6 +65,7 @@ pub(super) async fn pull_messages(peer: &ClientConnection, request: &Request) ->
     if let Some(acknowledgement) = messages.state().lock().group(&group) {
         acknowledgement.check_enabled().map_err(ChangeError::from)?;
     }
+
     let topic = request.name_field("topic")?;
     let queue: i64 = request.parse_field("queueId")?;
     let sys_flag: i32 = request.parse_field_or("sysFlag", 0)?;
@@ -77,6 +78,7 @@ pub(super) async fn pull_messages(peer: &ClientConnection, request: &Request) ->
         group,
         topic,
     };
+
     // A client sends a negative offset to start at the beginning of the queue.
     let offset: i64 = request.parse_field("queueOffset")?;
     let mut offset = u64::try_from(offset).unwrap_or(0);
@@ -85,6 +87,7 @@ pub(super) async fn pull_messages(peer: &ClientConnection, request: &Request) ->
         0 => Duration::ZERO,
         _ => Duration::from_millis(wait).min(WAIT_MAX),
     };
+
     let started = Instant::now();
     let wait_deadline = started + wait;
     match claim::claim_queue(peer, &pull.group, &pull.topic, pull.queue, wait_deadline).await {
@@ -97,20 +100,24 @@ pub(super) async fn pull_messages(peer: &ClientConnection, request: &Request) ->
             return Err(add_offset_fields(messages, &pull, offset, reply));
         }
     }
+
     if sys_flag & FLAG_COMMIT_OFFSET != 0 {
         let offset: i64 = request.parse_field_or("commitOffset", -1)?;
         commit_in_background(messages, &pull, offset);
     }
+
     let (mut has_caught_up, mut sql_time_left) = (false, SQL_TIME_MAX);
     loop {
         let arrivals = messages
             .waiters()
             .notifier_for(&pull.topic, Some(pull.queue));
         let arrived = arrivals.notified();
+
         let mut found = scan_queue(messages, &pull, offset);
         if matches!(found, ScanResult::Sealed) {
             found = scan_sealed_records(messages, &pull, offset).await?;
         }
+
         match found {
             // The messages expired during the lookup, so check the offset again.
             ScanResult::Sealed => tokio::task::yield_now().await,
@@ -122,6 +129,7 @@ pub(super) async fn pull_messages(peer: &ClientConnection, request: &Request) ->
                     let reply = Reply::new(response::SUCCESS, "FOUND").with_body(body);
                     return Ok(add_offset_fields(messages, &pull, next, reply));
                 }
+
                 sql_time_left = deadline.saturating_duration_since(Instant::now());
                 if sql_time_left.is_zero() {
                     let reason = "no message has matched the filter yet";
@@ -192,19 +200,23 @@ async fn check_readable_queue(
             .topic(topic)
             .map(|topic| (topic.config.perm, topic.queues().count()))
     };
+
     let mut topic_info = read_topic();
     if topic_info.is_none() {
         messages.catch_up().await;
         topic_info = read_topic();
     }
+
     let Some((perm, queues)) = topic_info else {
         let reason = format!("topic[{topic}] not exist, apply first please!");
         return Err(Reply::new(response::TOPIC_NOT_EXIST, reason));
     };
+
     if perm & READABLE == 0 {
         let reason = format!("topic {topic} is not readable");
         return Err(Reply::new(response::NO_PERMISSION, reason));
     }
+
     let number = u32::try_from(queue)
         .ok()
         .filter(|queue| (*queue as usize) < queues);
@@ -220,6 +232,7 @@ fn commit_in_background(messages: &MessageLog, pull: &PullRequest, offset: i64) 
     let Ok(offset) = u64::try_from(offset) else {
         return;
     };
+
     let is_redundant = {
         let state = messages.state().lock();
         let group = state.group(&pull.group);
@@ -227,6 +240,7 @@ fn commit_in_background(messages: &MessageLog, pull: &PullRequest, offset: i64) 
         // This pull is about to acknowledge the reset, and the commit could be applied after that.
         progress.is_some_and(|progress| progress.offset == Some(offset) || progress.reset.is_some())
     };
+
     if !is_redundant {
         let command = Command::Consumed {
             group: pull.group.clone(),
@@ -244,12 +258,14 @@ fn scan_queue(messages: &MessageLog, pull: &PullRequest, offset: u64) -> ScanRes
     if let Some(reset) = progress.and_then(|progress| progress.reset) {
         return ScanResult::Reset(reset);
     }
+
     let Some(queue) = state
         .topic(&pull.topic)
         .and_then(|topic| topic.queue(pull.queue))
     else {
         return ScanResult::Outside(0);
     };
+
     if offset < queue.first_offset() {
         return ScanResult::Outside(queue.first_offset());
     }
@@ -259,6 +275,7 @@ fn scan_queue(messages: &MessageLog, pull: &PullRequest, offset: u64) -> ScanRes
     if offset < queue.first_unsealed() {
         return ScanResult::Sealed;
     }
+
     match select_candidates(pull, offset, queue.unsealed_from(offset).take(SCAN_MAX)) {
         ScanResult::Skipped(next) if next == queue.next_offset() => ScanResult::Nothing(next),
         result => result,
@@ -290,6 +307,7 @@ fn select_candidates(
     } else {
         pull.count
     };
+
     let (mut selected, mut next) = (Vec::new(), offset);
     for (offset, record) in records {
         if selected.len() == count {
@@ -300,6 +318,7 @@ fn select_candidates(
         }
         next = offset + 1;
     }
+
     if selected.is_empty() {
         ScanResult::Skipped(next)
     } else {
@@ -318,12 +337,14 @@ async fn read_matching_messages(
 ) -> Result<(Vec<u8>, u64), Reply> {
     let (host, started) = (messages.store_host(), Instant::now());
     let (mut body, mut count, mut body_bytes) = (Vec::new(), 0, 0);
+
     for (index, (offset, position)) in candidates.into_iter().enumerate() {
         let is_late = pull.filter.is_sql() && index > 0 && Instant::now() >= sql_deadline;
         if body.len() >= RESPONSE_BYTES_MAX || count == pull.count || is_late {
             next = offset;
             break;
         }
+
         let message = messages.read_for_delivery(&pull.topic, pull.queue, offset, position);
         let message = message.await;
         if message.is_err() && count > 0 {
@@ -349,6 +370,7 @@ async fn read_matching_messages(
             }
         }
     }
+
     messages.count_delivered(&pull.group, &pull.topic, count, body_bytes, started);
     Ok((body, next))
 }
@@ -371,6 +393,7 @@ fn add_offset_fields(messages: &MessageLog, pull: &PullRequest, next: u64, reply
             .and_then(|topic| topic.queue(pull.queue));
         queue.map_or((0, 0), |queue| (queue.first_offset(), queue.next_offset()))
     };
+
     reply
         .with_field("suggestWhichBrokerId", 0)
         .with_field("nextBeginOffset", next)

@@ -27,6 +27,7 @@ pub(super) async fn view_by_offset_id(messages: &MessageLog, request: &Request) 
     let position =
         u64::try_from(offset).map_err(|_| invalid_parameter("the offset must not be negative"))?;
     let position = Position(position);
+
     let queued = messages.read_at_position(position, false).await?;
     let is_queued = queued.is_some();
     let found = if is_queued {
@@ -34,6 +35,7 @@ pub(super) async fn view_by_offset_id(messages: &MessageLog, request: &Request) 
     } else {
         pending_message(messages, position).await?
     };
+
     let Some(mut message) = found else {
         let reason = format!("can not find message by the offset, {offset}");
         return Err(Reply::new(response::SYSTEM_ERROR, reason));
@@ -43,6 +45,7 @@ pub(super) async fn view_by_offset_id(messages: &MessageLog, request: &Request) 
     if !is_queued {
         move_to_system_topic(messages, &mut message);
     }
+
     let mut body = Vec::new();
     message.write_remoting(messages.store_host(), &mut body);
     Ok(Reply::ok().with_body(body))
@@ -110,6 +113,7 @@ pub(super) async fn query_by_key(messages: &MessageLog, request: &Request) -> Ha
         query.period_ms = 0..=u64::MAX;
         matches = query.find_matches(messages).await?;
     }
+
     if matches.is_empty() {
         return Err(Reply::new(
             response::QUERY_NOT_FOUND,
@@ -265,6 +269,7 @@ fn unindexed_messages(
             "{name} has more than {UNINDEXED_MESSAGES_MAX} messages; query it by unique ID instead"
         )));
     }
+
     found.sort_unstable_by_key(|queued| Reverse(queued.position));
     Ok(found)
 }

@@ -171,6 +171,7 @@ pub(super) fn describe_change(request: &Request) -> Option<String> {
         let body = request.json_body().unwrap_or_default();
         json_text(&body, name).to_owned()
     };
+
     Some(match request.command.code {
         code::UPDATE_AND_CREATE_TOPIC => format!("set topic {}", field("topic")),
         code::DELETE_TOPIC_IN_BROKER => format!("delete topic {}", field("topic")),

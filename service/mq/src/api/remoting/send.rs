@@ -31,6 +31,7 @@ impl SendHeader {
             code::SEND_MESSAGE_V2 | code::SEND_BATCH_MESSAGE | code::SEND_REPLY_MESSAGE_V2
         );
         let name = |long, letter| if is_short_form { letter } else { long };
+
         let topic = request.name_field(name("topic", "b"))?;
         check_topic(&topic).map_err(invalid_parameter)?;
         Ok(Self {
@@ -69,9 +70,11 @@ fn build_message(
         );
         return Err(Reply::new(response::MESSAGE_ILLEGAL, reason));
     }
+
     let properties = Properties::read(properties);
     let is_half = properties.get(key::TRANSACTION) == Some("true")
         || header.sys_flag & sys_flag::TRANSACTION == sys_flag::PREPARED;
+
     Ok(ProducedMessage {
         topic: header.topic.clone(),
         queue: u32::try_from(header.queue).ok(),
@@ -169,6 +172,7 @@ pub(super) async fn send_message(peer: &ClientConnection, request: &Request) -> 
     if request.command.fields.get("m") == Some("true") {
         return Box::pin(send_batch(peer, request)).await;
     }
+
     let body = request.body.clone();
     let mut message = build_message(
         peer,
@@ -184,14 +188,17 @@ pub(super) async fn send_message(peer: &ClientConnection, request: &Request) -> 
         // it.
         message.reconsume_times = 0;
     }
+
     let due = message.due;
     let (sent, ids) = store_batch(peer, message.into()).await?;
     let reply = send_response(peer, &sent, &ids)?;
+
     let due_ms = match due {
         DeliveryTime::Now => return Ok(reply),
         DeliveryTime::At(ms) => ms,
         DeliveryTime::After(ms) => peer.messages.now_ms().saturating_add(ms),
     };
+
     let broker = &peer.messages.settings().broker_name;
     let handle = delay::recall_handle(&header.topic, broker, due_ms, &ids);
     Ok(reply.with_field("recallHandle", handle))
@@ -204,6 +211,7 @@ pub(super) async fn send_batch(peer: &ClientConnection, request: &Request) -> Ha
     if header.queue < 0 {
         header.queue = 0;
     }
+
     let mut messages = Vec::with_capacity(parts.len());
     for (flag, body, properties) in parts {
         let message = build_message(
@@ -213,6 +221,7 @@ pub(super) async fn send_batch(peer: &ClientConnection, request: &Request) -> Ha
             properties,
             request.body.slice_ref(body),
         )?;
+
         if message.is_half || message.due != DeliveryTime::Now {
             return Err(Reply::new(
                 response::MESSAGE_ILLEGAL,
@@ -239,12 +248,14 @@ pub(super) fn forward_reply(peer: &ClientConnection, request: &Request) -> Handl
         let reason = format!("the properties exceed the limit of {PROPERTIES_BYTES_MAX} bytes");
         return Err(Reply::new(response::MESSAGE_ILLEGAL, reason));
     }
+
     let mut properties = Properties::read(text);
     let Some(client) = properties.get(key::REPLY_TO_CLIENT).map(str::to_owned) else {
         return Err(invalid_parameter(
             "the reply message has no REPLY_TO_CLIENT property",
         ));
     };
+
     let now = peer.messages.now_ms();
     properties.set("PUSH_REPLY_TIME", now.to_string());
     let mut command = diwan_rocketmq::Command::request(code::PUSH_REPLY_MESSAGE_TO_CLIENT, 0);
@@ -267,6 +278,7 @@ pub(super) fn forward_reply(peer: &ClientConnection, request: &Request) -> Handl
     ] {
         command.fields.add(name, value);
     }
+
     let link = peer.messages.clients().find_link(&client);
     let is_queued = link.is_some_and(|link| link.push(command, request.body.clone()));
     if !is_queued {
@@ -274,6 +286,7 @@ pub(super) fn forward_reply(peer: &ClientConnection, request: &Request) -> Handl
             format!("cannot deliver the reply: producer {client} is not connected to this node");
         return Err(Reply::new(response::SYSTEM_ERROR, reason));
     }
+
     Ok(Reply::ok()
         .with_field("msgId", "")
         .with_field("queueId", header.queue.max(0))

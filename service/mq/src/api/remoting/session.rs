@@ -53,9 +53,11 @@ impl RemotingSession {
     ) -> Self {
         // Clients retry requests that got no response, so the connection may be closed at any time.
         connection.set_may_end_any_time();
+
         // RocketMQ 4 clients retry a pending send immediately after a reset. After an orderly
         // close, they wait until it times out.
         connection.set_reset_on_crash();
+
         let (pushes, queued_requests) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let link = ClientLink {
             id: NEXT_LINK.fetch_add(1, Relaxed),
@@ -70,6 +72,7 @@ impl RemotingSession {
             pending: RefCell::default(),
             next_opaque: Cell::new(1),
         });
+
         let pushes = tokio::task::spawn_local(write_server_requests(peer.clone(), queued_requests));
         Self { peer, pushes }
     }
@@ -77,6 +80,7 @@ impl RemotingSession {
     fn handle_frame(&self, command: Command, body: &[u8], frame_bytes: usize) {
         let peer = self.peer.clone();
         let body = Bytes::copy_from_slice(body);
+
         if command.is_response() {
             let waiter = peer.pending.borrow_mut().remove(&command.opaque);
             // Most responses belong to server requests that no task is waiting for.
@@ -86,6 +90,7 @@ impl RemotingSession {
             }
             return;
         }
+
         if !peer.connection.has_room() {
             Stats::add(&peer.connection.stats().requests_busy, 1);
             return peer.send_reply(
@@ -96,6 +101,7 @@ impl RemotingSession {
                 ),
             );
         }
+
         let reservation = match peer.connection.reserve(frame_bytes, frame_bytes) {
             Ok(reservation) => reservation,
             Err(error) => {
@@ -104,10 +110,12 @@ impl RemotingSession {
                 return peer.send_reply(&command, busy);
             }
         };
+
         peer.connection.request_begins();
         tokio::task::spawn_local(async move {
             let request = Request { command, body };
             let outcome = handle_request(&peer, &request).await;
+
             let reply = outcome.unwrap_or_else(|rejection| {
                 let (code, why) = (request.command.code, &rejection.remark);
                 tracing::trace!(peer = %peer.link.peer, request = code, answer = rejection.code, why, "refused");
@@ -121,6 +129,7 @@ impl RemotingSession {
                 }
                 rejection
             });
+
             peer.send_reply(&request.command, reply);
             drop(reservation);
             peer.connection.request_ends();
@@ -155,11 +164,13 @@ async fn write_server_requests(
         command.opaque = peer.next_opaque.get();
         command.version = VERSION;
         peer.next_opaque.set(command.opaque.wrapping_add(1));
+
         if let Some(reply) = reply {
             let mut pending = peer.pending.borrow_mut();
             pending.retain(|_, waiter| !waiter.is_closed());
             pending.insert(command.opaque, reply);
         }
+
         peer.connection
             .write(|outbox| command.write(&body, outbox.buffer()));
     }
@@ -192,6 +203,7 @@ impl Session for RemotingSession {
                 }
             }
         };
+
         Stats::add(&self.peer.connection.stats().frames_in, frames);
         outcome
     }

@@ -37,12 +37,15 @@ pub(super) async fn resolve_pull_filter(
         let kind = kind.or(registered.as_ref().map(|it| &*it.kind));
         return Ok(messages.parse_filter(kind.unwrap_or(TAG), expression)?);
     }
+
     if let Some(unknown_kind) = kind.filter(|kind| ![TAG, SQL92].contains(kind)) {
         return Ok(messages.parse_filter(unknown_kind, "")?);
     }
+
     let version = request.optional_field("subVersion");
     let version: i64 = version.and_then(|it| it.parse().ok()).unwrap_or(0);
     let deadline = Instant::now() + HEARTBEAT_TIMEOUT;
+
     loop {
         let registered = registered();
         let registered_kind = registered.as_ref().map(|it| &*it.kind);
@@ -57,10 +60,12 @@ pub(super) async fn resolve_pull_filter(
                 return Ok(filter.inspect_err(|_| messages.count_invalid_filter())?);
             }
         };
+
         if !is_sql {
             // Clients compare tags themselves, so it is safe to deliver all messages.
             return Ok(MessageFilter::default());
         }
+
         if Instant::now() >= deadline {
             let reason = format!(
                 "the current SQL92 filter of group {group} for topic {topic} has not arrived in a \
@@ -68,6 +73,7 @@ pub(super) async fn resolve_pull_filter(
             );
             return Err(Reply::new(code, reason));
         }
+
         sleep(POLL_INTERVAL).await;
     }
 }

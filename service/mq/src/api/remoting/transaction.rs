@@ -34,6 +34,7 @@ pub(super) async fn end_transaction(messages: &MessageLog, request: &Request) ->
             )));
         }
     };
+
     let position = position_field(request, "commitLogOffset")?;
     let half = messages.find_half_message(position).await?;
     if !is_sent_by_its_producer(messages, request, position, &half).await? {
@@ -118,11 +119,14 @@ pub(super) async fn send_message_back(messages: &MessageLog, request: &Request) 
     let group = request.group_field("group")?;
     let position = position_field(request, "offset")?;
     let level: i32 = request.parse_field("delayLevel")?;
+
     let Some(message) = messages.read_at_position(position, false).await? else {
         let reason = format!("no message exists at offset {}", position.offset());
         return Err(Reply::new(response::SYSTEM_ERROR, reason));
     };
+
     rights::check_topic_permission(messages, request, Right::Consume, &message.topic)?;
+
     let config = {
         let state = messages.state().lock();
         state.group(&group).map(|group| group.config.clone())
@@ -131,6 +135,7 @@ pub(super) async fn send_message_back(messages: &MessageLog, request: &Request) 
         let reason = format!("consumer group {group} does not exist");
         Reply::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, reason)
     })?;
+
     let requested_retries_max: i64 = request.parse_field_or("maxReconsumeTimes", -1)?;
     let levels = &messages.settings().delay_levels;
     let after_ms = match u32::try_from(level) {
@@ -139,6 +144,7 @@ pub(super) async fn send_message_back(messages: &MessageLog, request: &Request) 
         Ok(level) => Some(levels.delay_ms(level)),
     };
     let times_max = u32::try_from(requested_retries_max).unwrap_or(config.retries_max);
+
     let back = SendBack {
         group: group.clone(),
         place: position,
@@ -149,6 +155,7 @@ pub(super) async fn send_message_back(messages: &MessageLog, request: &Request) 
         bytes: message.message.bytes,
         from: Some((message.topic, message.queue, message.offset)),
     };
+
     messages.submit(Command::Back(back)).await?;
     messages.count_sent_back(group, message.message.topic);
     Ok(Reply::ok())

@@ -132,11 +132,13 @@ impl CounterSet {
                 .filter(|(_, queue)| queue.since_ms < before_ms);
             queues.map(|(_, queue)| queue.next_offset()).sum()
         };
+
         let (messages, Some(sampled_wall_ms)) =
             (messages_in_queues_before(u64::MAX), self.sampled_wall_ms)
         else {
             return;
         };
+
         // Only the messages of queues that were empty at the last sample count as new.
         let initial = || messages_in_queues_before(sampled_wall_ms);
         if messages > 0
@@ -152,6 +154,7 @@ impl CounterSet {
     /// Samples all series. `stored` is the number of messages that the log has ever stored.
     fn sample(&mut self, now_ms: u64, wall_ms: u64, stored: u64) {
         let totals = [stored, self.broker_series(BrokerCounter::MessagesOut).sum()];
+
         match self.sampled_wall_ms {
             None => {
                 *self.broker_series(BrokerCounter::MessagesIn) = CounterSeries::new(now_ms, stored);
@@ -162,9 +165,11 @@ impl CounterSet {
             }
             Some(_) => {}
         }
+
         if self.sampled_ms / LATENCY_PERIOD_MS < now_ms / LATENCY_PERIOD_MS {
             self.summary.latencies = std::mem::take(&mut self.latencies);
         }
+
         self.broker_series(BrokerCounter::MessagesIn).set(stored);
         for series in self.totals.iter_mut().chain(self.named.values_mut()) {
             series.take_sample(now_ms);
@@ -217,6 +222,7 @@ impl MessageLog {
         if count == 0 {
             return;
         }
+
         let ms = started.elapsed().as_millis() as u64;
         let mut counters = self.counters();
         counters
@@ -226,6 +232,7 @@ impl MessageLog {
             .broker_series(BrokerCounter::BytesOut)
             .add(bytes as u64, 1);
         counters.broker_series(BrokerCounter::ReadsFound).add(1, 1);
+
         let (group, topic) = (|| group.clone(), || topic.clone());
         counters.add(CounterKey::GroupMessages(group(), topic()), count, 1);
         counters.add(CounterKey::GroupBytes(group(), topic()), bytes, 1);
@@ -277,6 +284,7 @@ impl MessageLog {
             };
             (state.totals().messages, topic)
         };
+
         let mut counters = self.counters();
         if let Some(topic) = topic {
             counters.observe_topic(&topic);
@@ -286,6 +294,7 @@ impl MessageLog {
                 .broker_series(BrokerCounter::MessagesIn)
                 .set(stored);
         }
+
         let series = match counter {
             CounterKey::Broker(total) => Some(&counters.totals[*total as usize]),
             _ => counters.named.get(counter),
@@ -307,6 +316,7 @@ impl MessageLog {
                 let state = self.state().lock();
                 (state.frozen_view(), state.totals().messages)
             };
+
             for (index, (_, topic)) in state.topics().enumerate() {
                 self.counters().observe_topic(topic);
                 if index % 1_024 == 1_023 {
@@ -314,6 +324,7 @@ impl MessageLog {
                 }
             }
             drop(state);
+
             let (now_ms, wall_ms) = (self.uptime().as_millis() as u64, self.now_ms());
             self.counters().sample(now_ms, wall_ms, stored);
             sleep(SAMPLE_INTERVAL).await;

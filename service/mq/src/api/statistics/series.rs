@@ -87,6 +87,7 @@ impl CounterSeries {
         let samples = self.samples.iter().flatten();
         let start = samples.min_by_key(|sample| sample.time_ms.abs_diff(from_ms));
         let start = start.unwrap_or(&self.current);
+
         let sum = self.current.sum.saturating_sub(start.sum);
         let additions = self.current.additions.saturating_sub(start.additions);
         let elapsed_ms = now_ms.saturating_sub(start.time_ms).max(1_000);
@@ -114,15 +115,18 @@ mod tests {
             }
             [60, 3_600, 86_400].map(|seconds| series.growth(now_ms, Duration::from_secs(seconds)))
         };
+
         let periods = advance(&mut series, 2 * 86_400, 3);
         assert_eq!(periods.map(|growth| growth.sum), [180, 10_800, 259_200]);
         assert_eq!(
             periods.map(|growth| (growth.per_second, growth.average)),
             [(3.0, 15.0); 3]
         );
+
         let periods = advance(&mut series, 3_600, 0);
         assert_eq!(periods.map(|growth| growth.sum), [0, 0, 248_400]);
         assert!(!series.is_idle());
+
         advance(&mut series, 86_400, 0);
         assert!(series.is_idle());
     }

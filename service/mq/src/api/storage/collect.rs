@@ -77,12 +77,14 @@ impl MessageLog {
         if !is_due(&mut collector.last_pass, inputs, RETRY_INTERVAL) {
             return Ok(PASS_INTERVAL);
         }
+
         // A backup that starts after this check has a newer state, so it needs nothing that this
         // pass deletes.
         if self.0.log.is_being_copied().await {
             collector.last_pass = None;
             return Ok(PASS_INTERVAL);
         }
+
         let (started, store, scanned) = (Instant::now(), self.0.store.clone(), state.clone());
         let (retained, files) = run_blocking(move || {
             Ok((
@@ -104,6 +106,7 @@ impl MessageLog {
                 .map(|it| it.bytes)
                 .sum();
         }
+
         let pass = CollectionPass {
             messages: self.clone(),
             state,
@@ -111,6 +114,7 @@ impl MessageLog {
             files,
             deadline: Instant::now() + PASS_TIME_MAX,
         };
+
         let is_tier_due = collector
             .tier_failed
             .is_none_or(|time| time.elapsed() >= RETRY_INTERVAL);
@@ -122,6 +126,7 @@ impl MessageLog {
                 tracing::warn!(%error, "cannot use mq.tier; sealed segments stay on the local disk");
             }
         }
+
         if !self.0.store.has_tier() || collector.tier_failed.is_some() {
             let local = pass
                 .unneeded_segments()
@@ -130,6 +135,7 @@ impl MessageLog {
                 .await;
             pass.rewrite_sparse_files(&mut collector.examined).await?;
         }
+
         let has_more = Instant::now() >= pass.deadline && collector.tier_failed.is_none();
         Ok(if has_more { Duration::ZERO } else { pause })
     }
@@ -185,6 +191,7 @@ impl CollectionPass {
     ) -> io::Result<()> {
         let (is_low_on_disk, mut result) = (self.messages.low_disk_status().0, Ok(()));
         examined.retain(|segment, _| self.files.contains_key(segment));
+
         let deadline = Instant::now() + PASS_TIME_MAX;
         for (segment, estimate) in self.local_only_segments() {
             if Instant::now() >= deadline {
@@ -192,6 +199,7 @@ impl CollectionPass {
             } else if examined.get(&segment.last) == Some(&(estimate, is_low_on_disk)) {
                 continue;
             }
+
             let free = disk_retention::free_and_total_bytes(&self.messages.settings().data);
             let (state, free) = (self.state.clone(), free.map_or(u64::MAX, |(free, _)| free));
             let rewrite = self.run_on_store(segment, move |store, segment| {
@@ -203,6 +211,7 @@ impl CollectionPass {
                     && store.rewrite_segment(segment, &state.retained_in(segment.last), limit)?;
                 Ok(is_rewritten || !is_limited_by_space)
             });
+
             // One corrupt file must not keep the others from being rewritten.
             match rewrite.await {
                 Ok(true) => drop(examined.insert(segment.last, (estimate, is_low_on_disk))),
@@ -210,6 +219,7 @@ impl CollectionPass {
                 Err(error) => result = Err(error),
             }
         }
+
         result
     }
 
@@ -227,6 +237,7 @@ impl CollectionPass {
         if messages.low_disk_status().0 {
             budget = 0;
         }
+
         let tiered = self
             .state
             .segments()
@@ -242,6 +253,7 @@ impl CollectionPass {
                 .0
                 .log
                 .is_damaged(&messages.0.store.copy_path(segment));
+
             let release = self.run_on_store(segment, move |store, segment| {
                 if !is_kept || is_corrupt {
                     store.delete_copy(segment)
@@ -256,6 +268,7 @@ impl CollectionPass {
                 released => released?,
             }
         }
+
         result
     }
 
@@ -288,6 +301,7 @@ impl CollectionPass {
                 }
             }
         }
+
         result
     }
 

@@ -33,6 +33,7 @@ impl LogExtent<'_> {
         let first = start.max(self.sealed + 1);
         let bytes = |from, through| (self.bytes)(from..through + 1);
         let unsealed = bytes(first, self.newest);
+
         // When the disk is short of space, a small seal also releases the previous segment's entries.
         let frees_space = self.is_low_on_disk
             && !self.needs_snapshot()
@@ -41,6 +42,7 @@ impl LogExtent<'_> {
         {
             return None;
         }
+
         // A long log, such as one from an older release, is sealed in several steps.
         let (mut low, mut high) = (first, self.newest);
         while low < high {
@@ -51,6 +53,7 @@ impl LogExtent<'_> {
                 high = middle;
             }
         }
+
         Some(low)
     }
 }
@@ -101,12 +104,14 @@ mod tests {
             let mut points = vec![0];
             points.extend((1..newest).filter(|_| random.chance(1, 300)));
             let is_low_on_disk = random.chance(1, 2);
+
             for steps in 0.. {
                 assert!(steps < 100, "seed {seed}");
                 let log = LogExtent {
                     is_low_on_disk,
                     ..leader_log(&points, sealed, newest)
                 };
+
                 if log.needs_snapshot() {
                     points.push(newest);
                     points.drain(..points.partition_point(|index| *index <= sealed) - 1);
@@ -116,6 +121,7 @@ mod tests {
                     break;
                 }
             }
+
             assert!(newest - sealed < 64, "seed {seed}");
             assert!(!is_low_on_disk || newest - points[0] < 16, "seed {seed}");
         }

@@ -40,6 +40,7 @@ impl MessageLog {
     /// Requests the next snapshot or seal if one is due. Returns the pause before the next step.
     async fn seal_or_snapshot_if_due(&self, progress: &mut SealingProgress) -> Duration {
         self.lock_usage().is_sealing_failing = false;
+
         let (is_enabled, sealed, newest) = {
             let state = self.state().lock();
             (
@@ -51,11 +52,13 @@ impl MessageLog {
         if !is_due(&mut progress.measured, newest, REPEAT_INTERVAL) {
             return POLL_INTERVAL;
         }
+
         let repair_target = self.0.log.truncation_target().await;
         let (points, started) = (self.0.log.truncation_points().await, Instant::now());
         // A repeated seal changes nothing, but its entry lets an idle log take another snapshot.
         let repair_seal =
             repair_target.filter(|target| *target > sealed || points.last() >= Some(&newest));
+
         let (needs_snapshot, through) = {
             let log = LogExtent {
                 points: &points,
@@ -76,10 +79,12 @@ impl MessageLog {
         };
         let pause =
             (started.elapsed() * PAUSE_PER_MEASUREMENT).clamp(POLL_INTERVAL, REPEAT_INTERVAL);
+
         // The request is repeated, because a backup prevents the truncation.
         if needs_snapshot && is_due(&mut progress.snapshot, sealed, REPEAT_INTERVAL) {
             self.0.log.shorten();
         }
+
         if let Some(through) = through {
             match self.submit(Command::Seal { through }).await {
                 Ok(_) if self.catch_up().await => return Duration::ZERO,
@@ -87,6 +92,7 @@ impl MessageLog {
                 Err(error) => tracing::debug!(%error, "cannot seal the queue's log"),
             }
         }
+
         pause
     }
 
@@ -94,6 +100,7 @@ impl MessageLog {
         if !self.catch_up().await || self.0.log.durable_index().await < segment.last {
             return POLL_INTERVAL;
         }
+
         let mut result = self.write_segment(segment).await;
         // This node's entries may be corrupt or deleted, while another member has the file.
         let is_repairable = result
@@ -102,6 +109,7 @@ impl MessageLog {
         if is_repairable && self.0.log.download_attachment(segment.file_name()).await {
             result = self.write_segment(segment).await;
         }
+
         self.lock_usage().is_sealing_failing = result.is_err();
         if let Err(error) = result {
             let segment = segment.last;
@@ -123,6 +131,7 @@ impl MessageLog {
         let Some(runs) = state.unwritten_runs(segment.last).cloned() else {
             return Ok(());
         };
+
         run_blocking(move || {
             let first = segment
                 .first
@@ -132,6 +141,7 @@ impl MessageLog {
                     "the file is missing, and the log starts after its first message",
                 ));
             }
+
             // Entries that are not commands, such as changes of membership, are skipped.
             let entries = (first..=segment.last).filter_map(|index| {
                 let entry = log.read(index).transpose()?;
@@ -141,6 +151,7 @@ impl MessageLog {
                     data,
                 }))
             });
+
             // The log is truncated meanwhile if the segment is tiered or a snapshot is installed.
             // The file could then lack messages.
             let is_truncated = || first <= segment.last && log.disk_bytes(first..first + 1) == 0;
@@ -151,6 +162,7 @@ impl MessageLog {
             store.write_segment(&segment, (&runs, &state.retained_in(segment.last)), entries)
         })
         .await?;
+
         self.state().lock().mark_written(segment.last);
         Ok(())
     }

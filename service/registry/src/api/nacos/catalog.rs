@@ -54,12 +54,14 @@ impl RegistryContext {
     fn summarize(&self, name: &Readable<NacosName>) -> CatalogService {
         let (service, hosts) = (name.to_service(), self.hosts(name));
         let registry = self.registry.borrow();
+
         // Data that is not an address has no health, so it counts as healthy.
         let opaque = if hosts.is_empty() {
             registry.edited_instances(&service).len()
         } else {
             0
         };
+
         CatalogService {
             service: service.to_string(),
             namespace: name.namespace_id().to_owned(),
@@ -137,6 +139,7 @@ pub(in crate::api) async fn list_catalog_services(
         .list_query()?
         .with_limit_bounds(DEFAULT_LIMIT, usize::MAX);
     let order = SortOrder::parse(&filter.sort, &SORT_FIELDS)?;
+
     let names = http
         .run_on_registry(|shared| Ok(shared.catalog_names()))
         .await?;
@@ -146,8 +149,10 @@ pub(in crate::api) async fn list_catalog_services(
         .collect();
     names.sort_unstable();
     names.dedup();
+
     let namespaces = BTreeSet::from_iter(names.iter().map(|name| name.namespace_id()));
     let namespaces = namespaces.into_iter().map(str::to_owned).collect();
+
     names.retain(|name| {
         filter
             .namespace
@@ -159,6 +164,7 @@ pub(in crate::api) async fn list_catalog_services(
                 .is_none_or(|value| *value == name.group)
             && query.matches(&name.service)
     });
+
     // Counting instances is the expensive part, so do it only for the page if possible.
     let (services, more, total) = if order.field == "name" && !filter.unavailable {
         let page = order.page(&query, names, |left, right| {
@@ -173,6 +179,7 @@ pub(in crate::api) async fn list_catalog_services(
         });
         (page.items, page.more, page.total)
     };
+
     Ok(Json(Catalog {
         services,
         more,
@@ -199,6 +206,7 @@ pub(in crate::api) async fn list_endpoints(
     hosts.retain(|item| {
         query.matches(&format!("{}:{}", item.ip, item.port)) || query.matches(&item.cluster_name)
     });
+
     let page = query.page(hosts);
     let list = http.run_on_registry(move |shared| {
         let (service, edits) = (name.to_service(), shared.nacos.edits.borrow());
@@ -236,6 +244,7 @@ pub(in crate::api) async fn list_endpoints(
 pub(in crate::api) async fn edit_endpoint(http: RegistryHttp, call: ApiRequest) -> Reply<Empty> {
     let (EndpointQuery { ip, port, cluster }, change) =
         (call.query()?, call.json::<EditEndpoint>()?);
+
     if change
         .weight
         .is_some_and(|weight| !(0.0..=WEIGHT_MAX).contains(&weight))
@@ -255,8 +264,10 @@ pub(in crate::api) async fn edit_endpoint(http: RegistryHttp, call: ApiRequest) 
             "a key must not be empty",
         ));
     }
+
     let (name, mut hosts) = http.requested_service_instances(&call).await?;
     let name = NacosName::clone(&name).authorize_write(call.extension()?)?;
+
     hosts.retain(|host| {
         host.ip == ip
             && host.port == port
@@ -264,6 +275,7 @@ pub(in crate::api) async fn edit_endpoint(http: RegistryHttp, call: ApiRequest) 
                 .as_ref()
                 .is_none_or(|cluster| *cluster == host.cluster_name)
     });
+
     let endpoint = match &hosts[..] {
         [host] => Endpoint::from_instance(&name, host),
         [] => {
@@ -279,6 +291,7 @@ pub(in crate::api) async fn edit_endpoint(http: RegistryHttp, call: ApiRequest) 
             ));
         }
     };
+
     let apply = |edit: &mut InstanceEdit| {
         if change.reset {
             *edit = InstanceEdit::default();
@@ -292,6 +305,7 @@ pub(in crate::api) async fn edit_endpoint(http: RegistryHttp, call: ApiRequest) 
                 .collect();
         }
     };
+
     http.edit_instance(&name, &endpoint, apply).await?;
     Ok(Json(Empty {}))
 }

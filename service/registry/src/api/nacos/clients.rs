@@ -137,12 +137,14 @@ impl RegistryHttp {
                 }
             }
         }
+
         for client in merged.values_mut() {
             client.published.sort();
             client.published.dedup();
             client.subscribed.sort();
             client.subscribed.dedup();
         }
+
         merged.into_values().collect()
     }
 }

@@ -119,6 +119,7 @@ impl NacosName {
     pub(super) fn encode_instance(&self, instance: &Instance) -> String {
         let endpoint = Endpoint::from_instance(self, instance);
         let EditTarget { address, cluster } = self.edit_target(&endpoint);
+
         let metadata = instance.metadata.iter();
         let mut parameters: Edit = metadata
             .map(|(key, value)| metadata_parameter(key, value.as_deref()))
@@ -128,6 +129,7 @@ impl NacosName {
             flag_parameter(DISABLED, !instance.enabled),
             flag_parameter(UNHEALTHY, !instance.healthy),
         ]);
+
         let id = instance.instance_id.as_deref().unwrap_or_default();
         let is_default_id = id == self.default_id(&endpoint);
         let id = percent_encode_parameter(if is_default_id { "" } else { id });
@@ -136,6 +138,7 @@ impl NacosName {
                 parameters.insert(name.to_owned(), Parameter::Value(value));
             }
         }
+
         edit::with_edit(&address, &parameters)
     }
 
@@ -144,6 +147,7 @@ impl NacosName {
     pub(super) fn decode_instance(&self, data: &str) -> Option<Instance> {
         let (address, parameters) = edit::split_instance_data(data);
         let (ip, port) = address.rsplit_once(':')?;
+
         let mut instance = Instance {
             ip: ip.trim_matches(['[', ']']).to_owned(),
             port: port.parse().ok()?,
@@ -151,6 +155,7 @@ impl NacosName {
             service_name: self.grouped_name(),
             ..Instance::default()
         };
+
         let sofa = self.sofa_interface();
         let parse_number = |text: &str| text.parse().ok().filter(|weight: &f64| weight.is_finite());
         for (name, value) in parameters {
@@ -172,6 +177,7 @@ impl NacosName {
                 )),
             }
         }
+
         if let Some((interface, id)) = sofa {
             // In SOFARegistry these values are part of the service name, so provider URLs omit
             // them. SOFARPC expects them in the Nacos metadata
@@ -186,9 +192,11 @@ impl NacosName {
                 entry.get_or_insert_with(|| value.to_owned());
             }
         }
+
         if instance.instance_id.is_none() {
             instance.instance_id = Some(self.default_id(&Endpoint::from_instance(self, &instance)));
         }
+
         Some(instance)
     }
 }

@@ -99,9 +99,11 @@ impl RegistryContext {
         let Some(endpoint) = parse_endpoint(name) else {
             return;
         };
+
         let service = ServiceName::parse(&name.data_id);
         let mut edits = self.nacos.edits.borrow_mut();
         let service_edits = edits.services.entry(service.clone()).or_default();
+
         if let Some((edit, setting)) =
             store::parse_setting(name, store::setting_value(setting)).zip(setting)
         {
@@ -117,9 +119,11 @@ impl RegistryContext {
         } else {
             service_edits.remove(&endpoint);
         }
+
         if service_edits.is_empty() {
             edits.services.remove(&service);
         }
+
         drop(edits);
         self.apply_edit(&service, &endpoint);
     }
@@ -128,6 +132,7 @@ impl RegistryContext {
     pub(super) fn apply_edit(&self, service: &ServiceName, endpoint: &Endpoint) {
         let name = NacosName::from_service(service);
         let mut parameters = edit::Edit::new();
+
         if let Some(edit) = self.nacos.edits.borrow().get(service, endpoint) {
             let metadata = edit.metadata.iter();
             parameters.extend(
@@ -142,12 +147,14 @@ impl RegistryContext {
                     .map(|enabled| data::flag_parameter(DISABLED, !enabled)),
             );
         }
+
         let persistent = self.nacos.persistent.borrow();
         let at_endpoint = persistent
             .for_service(service)
             .filter(|(_, value)| value.endpoint == *endpoint);
         let health = at_endpoint.filter_map(|(_, value)| value.health.health_override());
         parameters.extend(health.map(|is_healthy| data::flag_parameter(UNHEALTHY, !is_healthy)));
+
         self.update_registry(|registry, now| {
             registry.set_edit(service, name.edit_target(endpoint), parameters, now)
         });
@@ -159,9 +166,11 @@ impl RegistryContext {
         let (now, retention) = (self.now().monotonic, self.nacos.edit_retention);
         let (registry, edits) = (self.registry.borrow(), &mut *self.nacos.edits.borrow_mut());
         let mut expired = Vec::new();
+
         if now < edits.next_sweep {
             return expired;
         }
+
         edits.next_sweep = now + retention / SWEEPS_PER_RETENTION;
         for (service, service_edits) in &mut edits.services {
             let name = NacosName::from_service(service);
@@ -172,6 +181,7 @@ impl RegistryContext {
             let present: BTreeSet<Endpoint> = hosts
                 .map(|host| Endpoint::from_instance(&name, &host))
                 .collect();
+
             for (endpoint, stored) in service_edits {
                 // The instances of an offline host are only hidden.
                 let is_offline = endpoint.ip.parse().is_ok_and(|ip| registry.is_offline(ip));
@@ -185,6 +195,7 @@ impl RegistryContext {
                 }
             }
         }
+
         expired
     }
 }

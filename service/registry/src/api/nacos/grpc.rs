@@ -76,9 +76,11 @@ impl GrpcClients {
                     ))
                 })
             });
+
             let subscribed = client.subscribed.values().flatten();
             let subscribed = subscribed
                 .map(|(name, selection)| (NacosName::clone(name), selection.clusters.clone()));
+
             let peer = &client.peer;
             ClientView {
                 id: format!("{}_{}", peer.connection, peer.address),
@@ -159,6 +161,7 @@ impl RegistryHttp {
             let Some(id) = clients.connections.remove(&connection) else {
                 return;
             };
+
             clients.clients.remove(&id);
             let shared = shared.clone();
             tokio::task::spawn_local(async move {
@@ -181,6 +184,7 @@ impl RegistryContext {
                 self.update_registry(|registry, _| registry.connected_from(id, peer.address));
                 id
             });
+
         let client = clients.clients.entry(id).or_insert_with(|| GrpcClient {
             peer,
             next_push: 1,
@@ -189,6 +193,7 @@ impl RegistryContext {
             subscribed: BTreeMap::new(),
             responded_revisions: BTreeMap::new(),
         });
+
         client.updated_ms = self.now().unix_ms;
         id
     }
@@ -217,6 +222,7 @@ impl RegistryContext {
             Request::BatchInstance(batch) => {
                 let name = NacosName::new(&batch.namespace, &batch.group_name, &batch.service_name);
                 let name = name.authorize_write(caller)?;
+
                 if !["batchRegisterInstance", "batchDeregisterInstance"].contains(&&*batch.r#type) {
                     return Err(unsupported_request_error(&batch.r#type));
                 }
@@ -225,6 +231,7 @@ impl RegistryContext {
                         "Batch registration does not allow persistent instance registration";
                     return Err(ApiError::new(INVALID_INSTANCE, message));
                 }
+
                 self.replace_instances(connection, &name, &batch.instances)?;
                 Ok(instance_response("BatchInstanceResponse", &batch.r#type))
             }
@@ -283,6 +290,7 @@ impl RegistryContext {
             identity::validate_instance(instance)?;
             self.check_may_be_ephemeral(name)?;
         }
+
         let service = name.to_service();
         let encode = |instance| {
             (
@@ -291,19 +299,23 @@ impl RegistryContext {
             )
         };
         let new_instances: BTreeMap<RegistId, String> = instances.iter().map(encode).collect();
+
         let mut clients = self.nacos.grpc.borrow_mut();
         let services = &mut clients.get_mut(connection)?.published;
         let published = services.entry(service.clone()).or_default();
+
         for (id, data) in &new_instances {
             self.publish_data(connection, &service, id, data.clone())?;
             published.insert(id.clone(), data.clone());
         }
+
         for (id, _) in published.extract_if(.., |id, _| !new_instances.contains_key(id)) {
             self.withdraw_instance(connection, &service, &id);
         }
         if new_instances.is_empty() {
             services.remove(&service);
         }
+
         Ok(())
     }
 
@@ -316,6 +328,7 @@ impl RegistryContext {
         instance: &Instance,
     ) -> Result<(), ApiError> {
         self.replace_instances(connection, name, &[])?;
+
         // The client may have registered the instance before it reconnected.
         let (service, id) = (
             name.to_service(),
@@ -328,6 +341,7 @@ impl RegistryContext {
         {
             self.withdraw_instance(connection, &service, &id);
         }
+
         Ok(())
     }
 
@@ -341,6 +355,7 @@ impl RegistryContext {
         let mut clients = self.nacos.grpc.borrow_mut();
         let client = clients.get_mut(connection)?;
         let subscribed = &mut client.subscribed;
+
         if is_subscribed {
             let is_full = |existing: &BTreeSet<_>| {
                 existing.len() >= SELECTIONS_MAX && !existing.contains(&subscription)
@@ -350,6 +365,7 @@ impl RegistryContext {
                     "this connection has {SELECTIONS_MAX} subscriptions to the service already"
                 )));
             }
+
             self.subscribe(connection, service.clone())?;
             let revision = self.registry.borrow().revision(&service);
             client.responded_revisions.insert(service.clone(), revision);
@@ -364,6 +380,7 @@ impl RegistryContext {
                 });
             }
         }
+
         Ok(())
     }
 
@@ -374,12 +391,14 @@ impl RegistryContext {
         let Some(client) = clients.clients.get(&connection) else {
             return;
         };
+
         // These registrations were within all limits before, so they do not fail.
         for (service, instances) in &client.published {
             for (id, data) in instances {
                 let _ = self.publish_data(connection, service, id, data.clone());
             }
         }
+
         for service in client.subscribed.keys() {
             let _ = self.subscribe(connection, service.clone());
         }
@@ -391,13 +410,17 @@ impl RegistryContext {
         let Some(client) = clients.clients.get_mut(&outgoing.connection) else {
             return false;
         };
+
         let (connection, service) = (outgoing.connection, &*outgoing.service);
         let revision = self.registry.borrow().revision(service);
         let mut subscriptions = client.subscribed.get(service);
+
+        // The response to the subscription already had this revision, so the first push is delayed.
         if client.responded_revisions.remove(service) == Some(revision) {
             subscriptions = None;
             tokio::task::spawn_local(self.clone().push_later(connection, service.clone()));
         }
+
         let mut is_queued = true;
         for (name, selection) in subscriptions.into_iter().flatten() {
             let content = json!({
@@ -410,6 +433,7 @@ impl RegistryContext {
             let payload = push_payload("NotifySubscriberRequest", client.next_push, content);
             is_queued &= (client.peer.push)(payload);
         }
+
         // If the client could not accept the push, the newest data is sent after the
         // acknowledgement times out.
         self.update_registry(|registry, now| {

@@ -76,8 +76,10 @@ impl HttpChecker {
         let Ok(request) = self.build_request() else {
             return CheckOutcome::Down;
         };
+
         let (client, origin) = (Client::default(), Origin::plain(address));
         let response = timeout(HTTP_TIMEOUT, client.stream(&origin, request, Bytes::new())).await;
+
         match response.map(|response| response.map(|response| response.status())) {
             Ok(Ok(status)) if status == self.expected_response_code => CheckOutcome::Up,
             Ok(Ok(StatusCode::SERVICE_UNAVAILABLE | StatusCode::FOUND)) => CheckOutcome::Doubtful,
@@ -198,9 +200,11 @@ impl RegistryContext {
     pub(super) fn start_health_checks(self: &Rc<Self>) {
         let now = self.now().monotonic;
         let is_enabled = self.nacos.switches.borrow().health_check_enabled;
+
         let (mut due, mut unchecked, mut running) = (Vec::new(), Vec::new(), 0);
         let mut persistent = self.nacos.persistent.borrow_mut();
         let services = self.nacos.services.borrow();
+
         for (service, instances) in &mut persistent.0 {
             for (id, instance) in instances {
                 let health = &mut instance.health;
@@ -211,6 +215,7 @@ impl RegistryContext {
                 if due_at > now {
                     continue;
                 }
+
                 // An instance that an earlier release has stored has no check by default.
                 let cluster = services
                     .cluster(service, &instance.endpoint.cluster)
@@ -220,6 +225,7 @@ impl RegistryContext {
                         .owns_id(id)
                         .then(Default::default)
                 });
+
                 match cluster.filter(|settings| is_enabled && settings.checker != Checker::None) {
                     Some(cluster) => due.push((due_at, service, id, cluster, instance)),
                     None => {
@@ -234,8 +240,10 @@ impl RegistryContext {
                 }
             }
         }
+
         due.sort_by_key(|(due_at, ..)| *due_at);
         due.truncate(CHECKS_MAX.saturating_sub(running));
+
         for (_, service, id, cluster, instance) in due {
             instance.health.due = None;
             let port = cluster.check_port(instance.endpoint.port);
@@ -247,6 +255,7 @@ impl RegistryContext {
                 checker: cluster.checker,
             }));
         }
+
         drop(persistent);
         for (service, endpoint) in unchecked {
             self.apply_edit(&service, &endpoint);
@@ -258,6 +267,7 @@ impl RegistryContext {
             service, address, ..
         } = &check;
         let outcome = check.checker.check(address).await;
+
         let mut persistent = self.nacos.persistent.borrow_mut();
         let instance = persistent
             .0
@@ -266,6 +276,7 @@ impl RegistryContext {
         let Some(instance) = instance.filter(|instance| instance.version == check.version) else {
             return;
         };
+
         instance.health.due = Some(self.now().monotonic + self.nacos.health_interval);
         let check_times = self.nacos.switches.borrow().check_times;
         if instance.health.record_outcome(outcome, check_times) {

@@ -104,11 +104,13 @@ pub(super) fn validate_instance(instance: &Instance) -> Result<(), ApiError> {
         let message = format!("Param 'ip' is illegal: {ip:.200?} is not an address or a host name");
         return Err(ApiError::invalid(message));
     }
+
     let timeouts = Timeouts::of(&instance.metadata, Timeouts::INTERVAL_MS);
     if timeouts.unhealthy_ms.min(timeouts.expiry_ms) < timeouts.interval_ms {
         let message = "Instance 'heart beat interval' must less than 'heart beat timeout' and 'ip \
                    delete timeout'.";
         return Err(ApiError::new(INVALID_INSTANCE, message));
     }
+
     validate_cluster(&instance.cluster_name)
 }

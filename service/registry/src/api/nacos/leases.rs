@@ -86,6 +86,7 @@ impl RegistryContext {
         let Some(registered) = name.decode_instance(&registration.data) else {
             return Ok(None);
         };
+
         let is_current = registration.holder == Holder::Connection && registered.healthy;
         let data = (!is_current).then(|| with_health(&registration.data, true));
         let registered = Instance {
@@ -93,6 +94,7 @@ impl RegistryContext {
             ip: instance.ip.clone(),
             ..registered
         };
+
         self.hold_lease(name, &registered, data).map(Some)
     }
 
@@ -123,6 +125,7 @@ impl RegistryContext {
             .get(&key)
             .map(|lease| lease.connection);
         let connection = existing_connection.unwrap_or_else(|| self.allocate_connection_id());
+
         if let Some(data) = data {
             self.update_registry(|registry, _| registry.add_connection(connection));
             let published = self.publish_data(connection, &key.0, &key.1, data);
@@ -131,13 +134,16 @@ impl RegistryContext {
             }
             published?;
         }
+
         let endpoint = Endpoint::from_instance(name, instance);
         let mut metadata = instance.metadata.clone();
         if let Some(edit) = self.nacos.edits.borrow().get(&key.0, &endpoint) {
             metadata.extend(edit.metadata.clone());
         }
+
         let interval_ms = self.nacos.switches.borrow().client_beat_interval;
         let (now, timeouts) = (self.now(), Timeouts::of(&metadata, interval_ms));
+
         let lease = Lease {
             connection,
             endpoint,
@@ -146,6 +152,7 @@ impl RegistryContext {
             timeouts,
             is_overdue: false,
         };
+
         self.nacos.leases.borrow_mut().0.insert(key, lease);
         Ok(timeouts)
     }
@@ -161,6 +168,7 @@ impl RegistryContext {
     pub(super) fn expire_leases(&self) {
         let now = self.now().monotonic;
         let mut expired = Vec::new();
+
         for (key, lease) in &mut self.nacos.leases.borrow_mut().0 {
             let since_renewal = now.saturating_sub(lease.renewed_at);
             if since_renewal > Duration::from_millis(lease.timeouts.expiry_ms) {
@@ -177,6 +185,7 @@ impl RegistryContext {
                 }
             }
         }
+
         for key in expired {
             self.release_lease(&key);
         }

@@ -25,6 +25,7 @@ impl RegistryContext {
         let service = name.to_service();
         let (registry, persistent) = (self.registry.borrow(), self.nacos.persistent.borrow());
         let interval_ms = self.nacos.switches.borrow().client_beat_interval;
+
         // An endpoint can be registered twice, for example by its application and by a mirror of
         // another registry. The registration that is most likely to work is listed.
         let mut best: BTreeMap<Endpoint, (_, Instance)> = BTreeMap::new();
@@ -48,6 +49,7 @@ impl RegistryContext {
                 best.insert(endpoint, (rank, host));
             }
         }
+
         best.into_values().map(|(_, host)| host).collect()
     }
 
@@ -67,6 +69,7 @@ impl RegistryContext {
                         .split(',')
                         .any(|cluster| cluster == host.cluster_name))
         });
+
         let service = name.to_service();
         // As in Nacos, only a service that was created or changed explicitly has a threshold.
         let settings = self.nacos.services.borrow().get(&service).cloned();
@@ -74,6 +77,7 @@ impl RegistryContext {
         for host in &mut hosts {
             host.healthy |= is_protected;
         }
+
         ServiceInfo {
             name: name.service.clone(),
             group_name: name.group.clone(),

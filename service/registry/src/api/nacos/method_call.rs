@@ -36,8 +36,10 @@ pub(in crate::api) async fn call_service_method(
     let CallQuery { method, ip, port } = call.query()?;
     let (name, hosts) = http.requested_service_instances(&call).await?;
     let name = NacosName::clone(&name).authorize_write(call.extension()?)?;
+
     let not_sofa = || ApiError::invalid_field("service", "only SOFARPC services can be called");
     let (interface, unique_id) = name.sofa_interface().ok_or_else(not_sofa)?;
+
     let host = hosts.iter().find(|host| match &ip {
         Some(ip) => host.ip == *ip && port.is_none_or(|port| port == host.port),
         None => host.enabled && host.healthy,
@@ -46,6 +48,7 @@ pub(in crate::api) async fn call_service_method(
         let message = format!("service {} has no such available instance", name.service);
         ApiError::not_found(message).with_reason(Reason::NoInstance, &[("name", &name.service)])
     })?;
+
     let request = MethodRequest {
         address: data::format_address(&host.ip, host.port),
         interface: interface.to_owned(),
@@ -53,6 +56,7 @@ pub(in crate::api) async fn call_service_method(
         method,
         body: call.body.clone(),
     };
+
     let MethodCaller(send) = *call.extension()?;
     send(request).await
 }

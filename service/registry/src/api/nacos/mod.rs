@@ -94,6 +94,7 @@ impl RegistryHttp {
                 shared.start_health_checks();
                 shared.expired_edits()
             };
+
             while let Some(expired) = http.registry.run_on_registry_thread(tick).await {
                 if !expired.is_empty() {
                     tokio::spawn(http.clone().remove_edits(expired));
@@ -131,6 +132,7 @@ impl RegistryHttp {
                     Err(task)
                 })
             });
+
             match attempt.await? {
                 Ok(result) => return result,
                 Err(_) if Instant::now() >= deadline => {
@@ -139,6 +141,7 @@ impl RegistryHttp {
                 }
                 Err(unused) => task = unused,
             }
+
             tokio::time::sleep(START_INTERVAL).await;
         }
     }

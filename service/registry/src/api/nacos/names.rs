@@ -98,12 +98,14 @@ impl NacosName {
             let message = "Param 'serviceName' is illegal, serviceName is blank";
             return Err(ApiError::invalid(message));
         }
+
         // The log stores the name as one string. It must not be read back as another namespace's.
         let service = name.to_service();
         if ServiceName::parse(&service.to_string()) != service {
             let message = "a namespace or service name must not contain #@#";
             return Err(ApiError::invalid(message));
         }
+
         Ok(name)
     }
 

@@ -52,6 +52,7 @@ impl Handle {
             revision: None,
             has_conflict: false,
         };
+
         let add = move |shared: &std::rc::Rc<RegistryContext>| {
             shared.nacos.own_listings.borrow_mut().push(listing)
         };
@@ -79,9 +80,11 @@ impl Handle {
             }
             listings.len()
         });
+
         if withdrawn.await.unwrap_or(0) == 0 {
             return;
         }
+
         for _ in 0..WITHDRAWAL_CHECKS_MAX {
             let nodes = self
                 .run_on_registry_thread(|shared| shared.registry.borrow().nodes())
@@ -114,6 +117,7 @@ impl OwnListing {
                 .map(|host| data::format_address(&host.ip, host.port))
                 .collect()
         };
+
         let mut own_addresses = addresses(true);
         own_addresses.insert(data::format_address(&self.instance.ip, self.instance.port));
         addresses(false)
@@ -161,12 +165,14 @@ impl RegistryContext {
             if !registry.is_serving() || listing.revision == Some(registry.revision(service)) {
                 continue;
             }
+
             let id = listing.id();
             let foreign = listing.foreign_addresses(&registry.edited_instances(service));
             let holder = registry
                 .registration(service, &id)
                 .map(|registration| registration.holder);
             drop(registry);
+
             let is_wanted =
                 foreign.is_empty() && *listing.availability.borrow() == Availability::Serving;
             if is_wanted && holder != Some(crate::state::Holder::Connection) {
@@ -177,6 +183,7 @@ impl RegistryContext {
             } else if !is_wanted && holder.is_some() {
                 self.withdraw_instance(self.local_connection(), service, &id);
             }
+
             let name = listing.name.grouped_name();
             match (listing.has_conflict, foreign.is_empty()) {
                 (false, false) => {
@@ -185,6 +192,7 @@ impl RegistryContext {
                 (true, true) => tracing::info!(service = name, "this node is listed again"),
                 _ => {}
             }
+
             listing.has_conflict = !foreign.is_empty();
             listing.revision = Some(self.registry.borrow().revision(service));
         }

@@ -89,17 +89,21 @@ impl RegistryHttp {
         instance: Instance,
     ) -> Result<(), ApiError> {
         identity::validate_instance(&instance)?;
+
         let name_to_check = name.clone();
         self.run_on_registry(move |shared| shared.check_may_be_persistent(&name_to_check))
             .await?;
+
         let previous = self.stored_settings_at(name, &instance).await?;
         let setting = setting_name(name, &instance);
         let data = name.encode_instance(&instance);
         self.update_setting(&setting, |_| Ok(Some(data.clone())))
             .await?;
+
         for replaced in previous.iter().filter(|previous| **previous != setting) {
             self.update_setting(replaced, |_| Ok(None)).await?;
         }
+
         Ok(())
     }
 
@@ -135,10 +139,12 @@ impl RegistryHttp {
         instance: &Instance,
     ) -> Result<Vec<ServiceName>, ApiError> {
         self.catch_up().await?;
+
         let (service, endpoint) = (name.to_service(), Endpoint::from_instance(name, instance));
         // The registry's thread may not have loaded a registration that another node has just
         // acknowledged.
         let newest = setting_name(name, instance);
+
         self.run_on_registry(move |shared| {
             shared.load_nacos_setting(&newest);
             Ok(shared
@@ -183,6 +189,7 @@ impl RegistryContext {
             RegistrationKind::Heartbeat.owns_id(id)
                 || RegistrationKind::Connection.owns_id(id) && !persistent.contains(&service, id)
         };
+
         if self
             .registry
             .borrow()
@@ -192,6 +199,7 @@ impl RegistryContext {
         {
             return Err(mixed_lifetime_error(name, "ephemeral", "persistent"));
         }
+
         Ok(())
     }
 
@@ -209,6 +217,7 @@ impl RegistryContext {
     /// Publishes or removes an instance after its setting has changed.
     pub(super) fn load_persistent(&self, setting_name: &ServiceName, setting: Option<&Setting>) {
         let Some(setting) = setting else { return };
+
         let stored_as = ServiceName::parse(&setting_name.data_id);
         let name = NacosName::from_stored_service(&stored_as);
         let (service, id) = (name.to_service(), RegistId::new(&setting_name.instance_id));
@@ -217,6 +226,7 @@ impl RegistryContext {
         let mut persistent = self.nacos.persistent.borrow_mut();
         let instances = persistent.0.entry(service.clone()).or_default();
         let replaced = instances.remove(&id);
+
         let data = setting.value.as_deref().map(|data| {
             if service == stored_as {
                 data.to_owned()
@@ -224,6 +234,7 @@ impl RegistryContext {
                 data::without_sofa_weight(data)
             }
         });
+
         if let Some(instance) = data.as_deref().and_then(|data| name.decode_instance(data)) {
             // Loading the same registration again keeps the results of its checks.
             let same_version = replaced
@@ -238,6 +249,7 @@ impl RegistryContext {
             };
             instances.insert(id.clone(), loaded);
         }
+
         if instances.is_empty() {
             persistent.0.remove(&service);
         }
@@ -254,9 +266,11 @@ impl RegistryContext {
                 Ok(())
             }
         });
+
         if let Err(error) = published {
             tracing::warn!(%error, %service, "cannot publish a persistent Nacos instance");
         }
+
         if let Some(replaced) = replaced {
             self.apply_edit(&service, &replaced.endpoint);
         }

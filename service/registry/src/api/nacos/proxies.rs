@@ -27,6 +27,7 @@ pub(in crate::api) async fn list_proxies(
             .filter(|service| service.group == STATUS_GROUP);
         Ok(Vec::from_iter(services.map(NacosName::from_service)))
     });
+
     let mut groups: Vec<_> = groups
         .await?
         .into_iter()
@@ -62,6 +63,7 @@ pub(in crate::api) async fn list_proxies(
             proxy.hosts.clear();
         }),
     }
+
     proxies.retain(|proxy| {
         [&proxy.name, &proxy.group, &proxy.ip]
             .iter()

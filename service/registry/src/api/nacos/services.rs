@@ -108,12 +108,14 @@ impl RegistryHttp {
                 clusters.collect::<Vec<_>>(),
             ))
         });
+
         let (setting, clusters) = names.await?;
         if settings.is_none() {
             for cluster in &clusters {
                 self.update_setting(cluster, |_| Ok(None)).await?;
             }
         }
+
         let value = settings.map(|settings| json!(settings).to_string());
         self.update_setting(&setting, |_| Ok(value.clone())).await
     }

@@ -49,6 +49,7 @@ impl RegistryHttp {
                 .as_ref()
                 .and_then(|current| current.value.as_deref());
             let new = change(old)?;
+
             if new.as_deref() != old {
                 let write = SettingChange::new(name.clone(), new).map_err(ApiError::invalid)?;
                 let write = write.if_version(current.map(|current| current.version));
@@ -63,12 +64,14 @@ impl RegistryHttp {
                 // The change is committed even if this node is slow to apply it.
                 self.settings.read_barrier(LOG_TIMEOUT).await;
             }
+
             let name = name.clone();
             return self
                 .run_on_registry(move |shared| Ok(shared.load_nacos_setting(&name)))
                 .await
                 .map(drop);
         }
+
         Err(ApiError::server_error(
             "other requests keep changing the same object; try again",
         ))

@@ -84,6 +84,7 @@ impl Switches {
                 )));
             }
         }
+
         Ok(())
     }
 }

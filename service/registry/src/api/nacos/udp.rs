@@ -146,15 +146,18 @@ impl RegistryContext {
             (subscriber.polled_at, subscriber.polled_ms) = (now.monotonic, now.unix_ms);
             return;
         }
+
         if udp.subscribers.len() >= SUBSCRIBERS_MAX {
             return;
         }
+
         let connection = self.allocate_connection_id();
         self.update_registry(|registry, _| {
             registry.connected_from(connection, subscription.address)
         });
         // The first subscription of a connection is within all limits.
         let _ = self.subscribe(connection, subscription.name.to_service());
+
         udp.connections.insert(subscription.clone(), connection);
         let subscriber = UdpSubscriber {
             subscription,
@@ -187,9 +190,11 @@ impl RegistryContext {
         let Some(subscriber) = udp.subscribers.get_mut(&connection) else {
             return false;
         };
+
         subscriber.sequence = subscriber.sequence.wrapping_add(1);
         let id = connection.0 << SEQUENCE_BITS | u64::from(subscriber.sequence);
         subscriber.pending = Some(id);
+
         let subscription = &subscriber.subscription;
         let list = json!(self.polled_service_info(&subscription.name, &subscription.selection))
             .to_string();
@@ -199,6 +204,7 @@ impl RegistryContext {
                 tracing::debug!(%address, %error, "cannot push an instance list over UDP");
             }
         });
+
         // The client's next poll makes up for a lost push, so the registry need not repeat it.
         self.update_registry(|registry, now| {
             registry.acknowledge_push(connection, outgoing.push, true, now)
@@ -218,6 +224,7 @@ impl RegistryContext {
         let packet = encode_push_packet(id, &list)?;
         drop(list);
         let socket = self.udp_socket(address.ip())?;
+
         for _ in 0..PUSH_ATTEMPTS_MAX {
             if !self.nacos.udp.borrow().is_pending(connection, id) {
                 break;
@@ -237,14 +244,17 @@ impl RegistryContext {
             (false, true) => Ipv6Addr::LOCALHOST.into(),
             (false, false) => Ipv6Addr::UNSPECIFIED.into(),
         };
+
         let sockets = &mut self.nacos.udp.borrow_mut().sockets;
         if let Some(socket) = sockets.get(&local) {
             return Ok(socket.clone());
         }
+
         let socket = std::net::UdpSocket::bind((local, 0))?;
         socket.set_nonblocking(true)?;
         let socket = Rc::new(UdpSocket::from_std(socket)?);
         sockets.insert(local, socket.clone());
+
         let (shared, reader) = (self.clone(), socket.clone());
         tokio::task::spawn_local(async move {
             let mut buffer = [0; ACK_BYTES_MAX];
@@ -252,6 +262,7 @@ impl RegistryContext {
                 shared.nacos.udp.borrow_mut().acknowledge(&buffer[..length]);
             }
         });
+
         Ok(socket)
     }
 }

@@ -38,12 +38,14 @@ pub(super) async fn pause_or_resume_all(jobs: Jobs, call: ApiRequest) -> Reply<A
             ));
         }
     };
+
     if let Some(from_ms) = from {
         check_resume_time(&jobs, from_ms).await?;
     }
     if !jobs.host.read_barrier(SUBMIT_TIMEOUT).await {
         return Err(ApiError::unavailable("the scheduler has no leader"));
     }
+
     let (all_jobs, now_ms) = (
         jobs.with_state(Scheduler::jobs),
         jobs.host.state().wall_ms(),
@@ -62,6 +64,7 @@ pub(super) async fn pause_or_resume_all(jobs: Jobs, call: ApiRequest) -> Reply<A
             _ => {}
         }
     }
+
     for batch in commands.chunks(Scheduler::BATCH_MAX) {
         let results = jobs
             .host
@@ -69,5 +72,6 @@ pub(super) async fn pause_or_resume_all(jobs: Jobs, call: ApiRequest) -> Reply<A
             .await;
         result.changed += results.map_err(ChangeError::from)?.iter().flatten().count();
     }
+
     Ok(Json(result))
 }

@@ -40,6 +40,7 @@ pub(in crate::api) fn check_job(name: &str, spec: &Spec) -> Result<(), ApiError>
         Err(ApiError::invalid(format!("{field}: {hint}"))
             .with_reason(Reason::MissingField, &[("field", &field)]))
     };
+
     check_name("name", name)?;
     if !spec.steps.is_empty() {
         check_workflow(spec)?;
@@ -51,6 +52,7 @@ pub(in crate::api) fn check_job(name: &str, spec: &Spec) -> Result<(), ApiError>
     } else if spec.handler.is_empty() && spec.script.is_none() {
         return missing("handler", "required unless the job has a script");
     }
+
     if spec.children.len() > CHILDREN_MAX {
         return Err(ApiError::invalid_field(
             "children",
@@ -66,6 +68,7 @@ pub(in crate::api) fn check_job(name: &str, spec: &Spec) -> Result<(), ApiError>
             "a job can have at most 50 addresses",
         ));
     }
+
     if serde_json::to_vec(spec).map_or(0, |spec| spec.len()) > SPEC_BYTES_MAX {
         return Err(ApiError::invalid("the job definition exceeds 1 MiB"));
     }
@@ -98,12 +101,14 @@ fn check_workflow(spec: &Spec) -> Result<(), ApiError> {
         ("retry_ms", spec.retry_ms > 0),
         ("on_unknown", spec.on_unknown != default.on_unknown),
     ];
+
     if let Some((field, _)) = executor_fields.into_iter().find(|(_, is_set)| *is_set) {
         return Err(ApiError::invalid_field(
             field,
             "does not apply to a workflow; set it on the jobs of the steps",
         ));
     }
+
     check_graph(&spec.steps).map_err(ApiError::invalid)
 }
 
@@ -118,6 +123,7 @@ pub(super) fn check_addresses(field: &str, addresses: &[String]) -> Result<(), A
             "at most 1,000 URLs of up to 255 bytes are allowed",
         ));
     }
+
     for (index, address) in addresses.iter().enumerate() {
         Endpoint::new(address).map_err(|error| ApiError::invalid_field(field, error))?;
         if addresses[..index].contains(address) {
@@ -150,6 +156,7 @@ pub(in crate::api) fn upcoming_due_times(
     let timing = schedule.timing().map_err(ChangeError::from)?;
     let times = std::iter::successors(timing.next(now_ms), |due_ms| timing.next(*due_ms));
     let times = Vec::from_iter(times.take(count));
+
     if times.is_empty() && !matches!(timing, Timing::OnDemand | Timing::Delay(_)) {
         return Err(ApiError::invalid("schedule: has no due time in the future")
             .with_reason(Reason::NeverDue, &[]));

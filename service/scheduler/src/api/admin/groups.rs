@@ -27,6 +27,7 @@ pub(in crate::api) async fn all_groups(jobs: &Jobs) -> Result<Vec<ExecutorGroup>
         };
         apps.into_iter().map(group).collect()
     };
+
     tokio::task::spawn_blocking(collect)
         .await
         .map_err(ApiError::internal)
@@ -49,6 +50,7 @@ pub(super) async fn put_group(jobs: Jobs, call: ApiRequest) -> Reply<ExecutorGro
         app: call.path_parameter("app").to_owned(),
         ..call.json_or_default()?
     };
+
     if group.title.is_empty() {
         let stored = jobs.with_state(|scheduler| {
             scheduler
@@ -58,6 +60,7 @@ pub(super) async fn put_group(jobs: Jobs, call: ApiRequest) -> Reply<ExecutorGro
         });
         group.title = stored.unwrap_or_else(|| group.app.clone());
     }
+
     check_group(&group)?;
     require_upgrade(&jobs).await?;
     let id = jobs
@@ -66,6 +69,7 @@ pub(super) async fn put_group(jobs: Jobs, call: ApiRequest) -> Reply<ExecutorGro
             renames: None,
         })
         .await?;
+
     Ok(Json(ExecutorGroup {
         id: id as i32,
         ..group
@@ -86,6 +90,7 @@ pub(super) async fn remove_group(jobs: Jobs, call: ApiRequest) -> Reply<Empty> {
 pub(super) async fn list_executors(jobs: Jobs, call: ApiRequest) -> Reply<ExecutorList> {
     let query = call.list_query()?;
     let (source, groups) = jobs.with_state(|source| (source.executors(), source.groups().clone()));
+
     let matches =
         source.filter(|executor| query.matches(&executor.app) || query.matches(&executor.address));
     let matches = matches.map(|executor| Executor {
@@ -93,6 +98,7 @@ pub(super) async fn list_executors(jobs: Jobs, call: ApiRequest) -> Reply<Execut
         app: executor.app,
         address: executor.address,
     });
+
     let page = query.page(matches.collect());
     Ok(Json(ExecutorList {
         executors: page.items,

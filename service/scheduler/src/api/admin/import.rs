@@ -40,6 +40,7 @@ pub(super) async fn read_dump(jobs: Jobs, call: ApiRequest) -> Reply<DumpedJobs>
             import,
         }))
     };
+
     tokio::task::spawn_blocking(read)
         .await
         .map_err(ApiError::internal)?
@@ -63,6 +64,7 @@ fn assign_names(state: &Scheduler, dumped: &mut [api::ImportedJob]) {
             ..ImportedJob::default()
         });
     }
+
     state.assign_names(&mut import);
 
     for (job, renamed) in dumped.iter_mut().zip(import.jobs) {
@@ -118,6 +120,7 @@ fn note_changed_addresses(state: &Scheduler, import: &Import, notes: &mut Vec<St
             describe(state.groups().addresses(app)),
             describe(&group.addresses)
         );
+
         names.retain(|name| !imported.contains(name));
         if !names.is_empty() {
             note = format!(
@@ -142,10 +145,12 @@ pub(super) async fn import_jobs(jobs: Jobs, call: ApiRequest) -> Reply<JobImport
     let query: JobImportQuery = call.query()?;
     require_upgrade(&jobs).await?;
     jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
+
     let (dry_run, planning) = (query.dry_run, jobs.clone());
     let planned =
         tokio::task::spawn_blocking(move || plan_import(&planning, call.json()?, &query)).await;
     let (import, mut result) = planned.map_err(ApiError::internal)??;
+
     if !dry_run {
         jobs.submit_change(Command::Import(Box::new(import)))
             .await?;
@@ -156,6 +161,7 @@ pub(super) async fn import_jobs(jobs: Jobs, call: ApiRequest) -> Reply<JobImport
                 jobs.with_state(|scheduler| scheduler.job(&job.name).map_or(job.id, |job| job.id));
         }
     }
+
     Ok(Json(result))
 }
 
@@ -170,6 +176,7 @@ fn plan_import(
         jobs: requested,
         mut notes,
     } = request;
+
     let prefix_error =
         |context: String| move |error: ApiError| ApiError::invalid(format!("{context}: {error}"));
     let (mut ids, mut names) = (BTreeSet::new(), BTreeSet::new());
@@ -183,6 +190,7 @@ fn plan_import(
             )
         })
     };
+
     for group in &groups {
         let checked =
             check_identity("group", group.id, &group.app).and_then(|()| check_group(group));
@@ -191,6 +199,7 @@ fn plan_import(
             group.id, group.app
         )))?;
     }
+
     let (mut import, now_ms) = (
         Import {
             groups,
@@ -199,6 +208,7 @@ fn plan_import(
         },
         jobs.host.state().wall_ms(),
     );
+
     for job in requested {
         let context = format!("job {} ({:.100})", job.id, job.name);
         let job = check_identity("job", job.id, &job.name)
@@ -209,11 +219,13 @@ fn plan_import(
             ..job
         });
     }
+
     if serde_json::to_vec(&import).map_or(0, |json| json.len()) > ADMIN_BODY_BYTES_MAX {
         return Err(ApiError::invalid(
             "the import exceeds 7 MiB; import the groups in several parts",
         ));
     }
+
     if !jobs.mailer.has_server()
         && import
             .jobs
@@ -225,6 +237,7 @@ fn plan_import(
                 .to_owned(),
         );
     }
+
     let current = jobs.with_state(Scheduler::clone);
     current.assign_names(&mut import);
     note_absent_jobs(&current, &import, &mut notes);
@@ -236,6 +249,7 @@ fn plan_import(
             .iter()
             .map(|job| current.job(&job.name).is_some()),
     );
+
     let predicted = current.preview(&import).map_err(ChangeError::from)?;
     for group in import
         .groups
@@ -248,6 +262,7 @@ fn plan_import(
             predicted.groups().id(&group.app)
         ));
     }
+
     let mut result = JobImportResult {
         jobs: Vec::new(),
         groups: import.groups.len(),
@@ -269,6 +284,7 @@ fn plan_import(
             stopped: job.is_stopped,
         });
     }
+
     Ok((import, result))
 }
 
@@ -279,6 +295,7 @@ fn convert_job(
 ) -> Result<ImportedJob, ApiError> {
     let (id, mut is_stopped) = (job.id, job.paused);
     let mut spec = parse_spec(serde_json::json!(job.spec))?;
+
     for address in spec
         .alarm_emails
         .extract_if(.., |address| !mail::is_address(address))
@@ -287,12 +304,14 @@ fn convert_job(
             "Job {id}: its invalid alarm address {address:?} is left out."
         ));
     }
+
     if is_stopped && let Err(error) = spec.schedule.timing() {
         notes.push(format!(
             "Job {id}: its invalid schedule is left out ({error})."
         ));
         spec.schedule = Schedule::default();
     }
+
     check_job(&job.name, &spec)?;
     if !is_stopped && upcoming_due_times(&spec.schedule, now_ms, 1).is_err() {
         notes.push(format!(
@@ -300,6 +319,7 @@ fn convert_job(
         ));
         is_stopped = true;
     }
+
     Ok(ImportedJob {
         id,
         name: job.name,
@@ -329,6 +349,7 @@ mod tests {
             is_paused: true,
             ..ImportedJob::default()
         };
+
         let mut import = Import {
             jobs: vec![job(1, "interest"), job(2, "old fee")],
             ..Import::default()

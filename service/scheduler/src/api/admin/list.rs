@@ -43,6 +43,7 @@ fn last_results(jobs: &Jobs) -> HashMap<i32, (RunState, u64)> {
 pub(super) async fn list_jobs(jobs: Jobs, call: ApiRequest) -> Result<Response, ApiError> {
     let (query, filter) = (call.list_query()?, call.query::<JobQuery>()?);
     let order = SortOrder::parse(&filter.sort, &SORT_FIELDS)?;
+
     let respond = move || {
         let source = jobs.with_state(Scheduler::jobs);
         let results = if filter.failing || order.field == "last_run" {
@@ -50,6 +51,7 @@ pub(super) async fn list_jobs(jobs: Jobs, call: ApiRequest) -> Result<Response, 
         } else {
             HashMap::new()
         };
+
         // This copy is taken after the scan, so that it has the runs that were archived meanwhile.
         let past = jobs.with_state(|source| source.archived_summaries().clone());
         let result = |job: &Job| {
@@ -60,6 +62,7 @@ pub(super) async fn list_jobs(jobs: Jobs, call: ApiRequest) -> Result<Response, 
             };
             results.get(&job.id).copied().or_else(archived)
         };
+
         let served: HashSet<String> = jobs
             .with_state(Scheduler::executors)
             .map(|item| item.app)
@@ -74,6 +77,7 @@ pub(super) async fn list_jobs(jobs: Jobs, call: ApiRequest) -> Result<Response, 
         };
         let has_failed =
             |job: &Job| matches!(result(job), Some((RunState::Failed | RunState::Unknown, _)));
+
         let matches = source.iter().filter(|job| {
             (!filter.failing || has_failed(job))
                 && (!filter.unserved || is_unserved(job))
@@ -84,6 +88,7 @@ pub(super) async fn list_jobs(jobs: Jobs, call: ApiRequest) -> Result<Response, 
                     .is_none_or(|workflows| workflows == job.is_workflow())
                 && query.matches(job.name())
         });
+
         let keyed = matches.map(|job| {
             let key = match order.field {
                 "app" => (job.app(), 0),
@@ -95,6 +100,7 @@ pub(super) async fn list_jobs(jobs: Jobs, call: ApiRequest) -> Result<Response, 
             };
             ((key, job.name()), job)
         });
+
         let page = order.page(&query, keyed.collect(), |item, second| {
             item.0.cmp(&second.0)
         });
@@ -105,6 +111,7 @@ pub(super) async fn list_jobs(jobs: Jobs, call: ApiRequest) -> Result<Response, 
         };
         Json(list).into_response()
     };
+
     tokio::task::spawn_blocking(respond)
         .await
         .map_err(ApiError::internal)

@@ -59,6 +59,7 @@ impl Jobs {
             .get(get_job)
             .merge(api.put(put_job))
             .merge(api.delete(remove_job));
+
         Router::new()
             .route("/job/v1/jobs", api.get(list::list_jobs))
             .route("/job/v1/jobs/{name}", job)
@@ -111,6 +112,7 @@ impl From<ChangeError> for ApiError {
             ChangeError::Invalid(_) | ChangeError::Schedule(_) => ErrorCode::InvalidRequest,
             ChangeError::Log(_) => ErrorCode::Unavailable,
         };
+
         let response = Self::new(code, &error);
         match error {
             ChangeError::Refused(Rejection::NoJob(name)) => {
@@ -208,6 +210,7 @@ fn describe_job(jobs: &Jobs, job: &Job, reads_archive: bool) -> api::Job {
     {
         next.push(due);
     }
+
     let scripts = job.scripts();
     let (recent, last_run, past) = jobs.with_state(|scheduler| {
         let (newest, past) = (
@@ -225,6 +228,7 @@ fn describe_job(jobs: &Jobs, job: &Job, reads_archive: bool) -> api::Job {
             past,
         )
     });
+
     let last_run = last_run.or_else(|| {
         let id = past
             .last_result()
@@ -234,6 +238,7 @@ fn describe_job(jobs: &Jobs, job: &Job, reads_archive: bool) -> api::Job {
         let record = jobs.archive()?.get(&id).ok()??;
         serde_json::from_slice(&record.value).ok().map(Arc::new)
     });
+
     api::Job {
         recent,
         last_run: last_run.as_deref().map(describe_run),
@@ -279,6 +284,7 @@ async fn list_scripts(jobs: Jobs, call: ApiRequest) -> Reply<ScriptList> {
         .iter()
         .rev()
         .filter(|version| query.matches(&version.script.source));
+
     let page = query.page(
         matches
             .map(|version| describe_script(version, true))
@@ -299,6 +305,7 @@ async fn get_due_times(jobs: Jobs, call: ApiRequest) -> Reply<DueTimes> {
         delay_ms,
         at,
     } = call.query()?;
+
     // Every value of a query is a string.
     let at = at.map(|at| match at {
         JobTime::Millis(ms) => Value::from(ms),
@@ -306,6 +313,7 @@ async fn get_due_times(jobs: Jobs, call: ApiRequest) -> Reply<DueTimes> {
     });
     let once = serde_json::from_value(serde_json::json!({ "at": at }));
     let once = once.map_err(|error| ApiError::invalid_field("at", error))?;
+
     let schedule = Schedule {
         cron,
         zone,
@@ -313,6 +321,7 @@ async fn get_due_times(jobs: Jobs, call: ApiRequest) -> Reply<DueTimes> {
         delay_ms,
         ..once
     };
+
     Ok(Json(DueTimes {
         next: upcoming_due_times(&schedule, jobs.host.state().wall_ms(), UPCOMING_DUE_TIMES)?,
     }))
@@ -331,6 +340,7 @@ fn take_flag(job: &mut Value, key: &str) -> Result<Option<bool>, ApiError> {
 async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
     let name = call.path_parameter("name");
     let mut job: Value = call.json_or_default()?;
+
     if let Value::Object(job) = &mut job {
         if job.get("name").is_some_and(|body_name| body_name != name) {
             return Err(ApiError::invalid(format!(
@@ -339,6 +349,7 @@ async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
         }
         job.retain(|key, _| !READ_ONLY_KEYS.contains(&key.as_str()));
     }
+
     let paused = take_flag(&mut job, "paused")?;
     let xxl_rules = take_flag(&mut job, "xxl_rules")?;
     let spec = parse_spec(job)?;
@@ -391,12 +402,14 @@ async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
             paused,
         }
     };
+
     match jobs.submit_change(command).await {
         Err(ChangeError::Refused(Rejection::Changed(_))) if expected_version == Some(0) => {
             return Err(ApiError::already_exists("job", name));
         }
         result => result?,
     };
+
     jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
     get_job(jobs, call).await
 }
@@ -411,6 +424,7 @@ async fn act_on_job(jobs: Jobs, call: ApiRequest) -> Result<Response, ApiError> 
     let request: Trigger = call.json_or_default()?;
     let name = call.path_parameter("name").to_owned();
     let changed = |done| Json(JobChanged { done }).into_response();
+
     Ok(match (call.path_parameter("action"), request.from) {
         ("resume", Some(from_ms)) => {
             all_jobs::check_resume_time(&jobs, from_ms).await?;
@@ -447,6 +461,7 @@ pub(super) async fn trigger_run(
         addresses,
         ..
     } = request;
+
     if addresses.is_empty() {
         return Ok(jobs
             .submit_change(Command::Trigger {
@@ -456,6 +471,7 @@ pub(super) async fn trigger_run(
             })
             .await?);
     }
+
     check_addresses("addresses", &addresses)?;
     if find_job(jobs, &name).is_ok_and(|job| job.is_workflow()) {
         return Err(ApiError::invalid_field(
@@ -463,6 +479,7 @@ pub(super) async fn trigger_run(
             "a workflow has no executors of its own",
         ));
     }
+
     require_upgrade(jobs).await?;
     Ok(jobs
         .submit_change(Command::TriggerAt {

@@ -50,6 +50,7 @@ pub(super) async fn wait_for_result(jobs: &Jobs, id: u64, wait_ms: u64) -> Trigg
     if wait_ms == 0 {
         return Triggered::Id { id };
     }
+
     let deadline = Instant::now() + Duration::from_millis(wait_ms.min(WAIT_MS_MAX));
     loop {
         let is_late = Instant::now() > deadline;
@@ -109,6 +110,7 @@ pub(in crate::api) async fn kill_run(
     jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
     let run = find_run(jobs, id).await?;
     let steps = jobs.with_state(|scheduler| kill_targets(scheduler, &run));
+
     let killed = match jobs.submit_change(command(id)).await {
         Err(ChangeError::Refused(Rejection::NoRun(_))) => {
             let error = ApiError::new(
@@ -119,6 +121,7 @@ pub(in crate::api) async fn kill_run(
         }
         result => result?,
     };
+
     // An executor may have accepted the run since it was read.
     jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
     let run = find_run(jobs, id).await?;
@@ -127,6 +130,7 @@ pub(in crate::api) async fn kill_run(
     } else {
         jobs.with_state(|scheduler| kill_targets(scheduler, &run))
     };
+
     Ok(stop_on_executors(jobs, killed, running.into_iter().collect()).await)
 }
 
@@ -183,6 +187,7 @@ fn in_chunks<T>(
         };
         Some(chunk)
     };
+
     std::iter::from_fn(next_chunk)
         .flatten()
         .map(|(_, item)| item)
@@ -191,12 +196,14 @@ fn in_chunks<T>(
 pub(super) async fn list_runs(jobs: Jobs, call: ApiRequest) -> Reply<RunList> {
     let (filter, period) = (call.query::<RunQuery>()?, call.query::<Period>()?);
     let query = call.list_query()?.with_limit_bounds(RUNS_DEFAULT, RUNS_MAX);
+
     let mut matches = scan_runs(&jobs, filter.after, filter.newest).filter(|run| {
         filter.job.as_ref().is_none_or(|job| *job == run.name)
             && filter.state.is_none_or(|state| state == run.state)
             && period.includes(run.due_ms)
             && query.matches(&run.name)
     });
+
     let page = query.scan(&mut matches);
     Ok(Json(RunList {
         runs: page.items.iter().map(|run| describe_run(run)).collect(),
@@ -248,6 +255,7 @@ pub(in crate::api) async fn read_log(
             run.id
         ))
     };
+
     let executor = run.executor.as_ref().ok_or_else(missing)?;
     let app = jobs.with_state(|scheduler| scheduler.app_of(run).to_owned());
     let log = jobs
@@ -256,6 +264,7 @@ pub(in crate::api) async fn read_log(
         .fetch_log(run.id, run.due_ms, from)
         .await;
     let log = log.map_err(|error| ApiError::new(ErrorCode::UpstreamFailed, error))?;
+
     Ok(RunLog {
         from,
         to: log.content["toLineNum"].as_i64(),

@@ -25,11 +25,13 @@ pub(super) async fn list_workflow_versions(
         .graphs()
         .rev()
         .filter(|graph| graph.steps.iter().any(|step| query.matches(&step.name)));
+
     let versions = graphs.map(|graph| WorkflowVersion {
         version: graph.version,
         changed: graph.changed_ms,
         steps: graph.steps.to_vec(),
     });
+
     let page = query.page(versions.collect());
     Ok(Json(WorkflowVersionList {
         versions: page.items,
@@ -43,6 +45,7 @@ pub(super) async fn get_workflow_run(jobs: Jobs, call: ApiRequest) -> Reply<Work
     if !run.has_steps() {
         return Err(ApiError::not_found(format!("run {} has no steps", run.id)));
     }
+
     let steps = run
         .progress
         .iter()
@@ -57,6 +60,7 @@ pub(super) async fn get_workflow_run(jobs: Jobs, call: ApiRequest) -> Reply<Work
         started: status.started_ms,
         ended: status.ended_ms,
     });
+
     Ok(Json(WorkflowRun {
         version: run.progress.as_ref().map_or(0, |progress| progress.version),
         resumable: jobs.with_state(|scheduler| scheduler.is_resumable(run.job, run.id)),
@@ -78,11 +82,13 @@ pub(super) async fn act_on_step(jobs: Jobs, call: ApiRequest) -> Reply<WorkflowR
             )));
         }
     };
+
     if comment.len().max(result.len()) > Outcome::MESSAGE_BYTES_MAX {
         return Err(ApiError::invalid(
             "comment and result can each have at most 2,000 bytes",
         ));
     }
+
     let user = call.extension::<Principal>().ok().and_then(Principal::name);
     let separator = if comment.is_empty() { "" } else { ": " };
     let change = StepChange {
@@ -95,6 +101,7 @@ pub(super) async fn act_on_step(jobs: Jobs, call: ApiRequest) -> Reply<WorkflowR
         ),
         result,
     };
+
     apply_and_describe(jobs, call, Command::ChangeStep(Box::new(change))).await
 }
 

@@ -39,6 +39,7 @@ impl Form {
     ) -> Result<Self, ApiError> {
         let mut form = Self::default();
         form.add_encoded(query.as_bytes())?;
+
         if let Ok(boundary) = multer::parse_boundary(content_type) {
             let invalid = |error| ApiError::invalid(format!("invalid multipart form: {error}"));
             let mut parts =
@@ -54,6 +55,7 @@ impl Form {
         } else if body != "{}" {
             form.add_encoded(&body)?;
         }
+
         Ok(form)
     }
 
@@ -65,6 +67,7 @@ impl Form {
             );
             Vec::from_iter(percent_decode(&spaces))
         };
+
         for pair in text
             .split(|byte| *byte == b'&')
             .filter(|pair| !pair.is_empty())
@@ -75,6 +78,7 @@ impl Form {
                 parts.next().unwrap_or_default(),
             )?;
         }
+
         Ok(())
     }
 

@@ -56,6 +56,7 @@ pub(super) async fn get_group(call: &WebCall) -> Result<Value, ApiError> {
 fn read_group(call: &WebCall, id: i32) -> Result<Box<ExecutorGroup>, ApiError> {
     let form = &call.form;
     call.require_write("*")?;
+
     let is_static = form
         .number::<i32>("addressType")?
         .is_some_and(|kind| kind != 0);
@@ -69,6 +70,7 @@ fn read_group(call: &WebCall, id: i32) -> Result<Box<ExecutorGroup>, ApiError> {
             ""
         }),
     };
+
     for (field, is_missing) in [
         ("appname", group.app.is_empty()),
         ("title", group.title.trim().is_empty()),
@@ -78,11 +80,13 @@ fn read_group(call: &WebCall, id: i32) -> Result<Box<ExecutorGroup>, ApiError> {
             return Err(ApiError::invalid(format!("{field}: required")));
         }
     }
+
     check_group(&group).map(|()| Box::new(group))
 }
 
 pub(super) async fn add_group(call: &WebCall) -> Result<Value, ApiError> {
     let group = read_group(call, 0)?;
+
     if call
         .jobs()
         .with_state(|scheduler| scheduler.groups().get(&group.app).is_some())
@@ -91,6 +95,7 @@ pub(super) async fn add_group(call: &WebCall) -> Result<Value, ApiError> {
         call.submit_change(Command::AddGroup(group)).await?;
         return Ok(success_envelope(()));
     }
+
     call.submit_change(Command::PutGroup {
         group,
         renames: None,
@@ -115,6 +120,7 @@ pub(super) async fn update_group(call: &WebCall) -> Result<Value, ApiError> {
 pub(super) async fn remove_group(call: &WebCall) -> Result<Value, ApiError> {
     call.require_write("*")?;
     let app = call.group(call.form.id()?).await?.app;
+
     if call
         .jobs()
         .with_state(|scheduler| scheduler.jobs())
@@ -125,6 +131,7 @@ pub(super) async fn remove_group(call: &WebCall) -> Result<Value, ApiError> {
             "the group {app:?} still has jobs"
         )));
     }
+
     call.submit_change(Command::RemoveGroup(app)).await?;
     Ok(success_envelope(()))
 }

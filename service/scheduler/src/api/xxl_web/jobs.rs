@@ -47,12 +47,14 @@ fn describe_job(call: &WebCall, job: &Job) -> Value {
             .filter_map(|name| Some(scheduler.job(name)?.id.to_string()));
         (scheduler.groups().id(&spec.app), Vec::from_iter(children))
     });
+
     let (kind, value) = describe_schedule(&spec.schedule);
     let next_ms = job
         .planned
         .first()
         .or_else(|| spec.schedule.timing().ok()?.next(job.decided_until_ms));
     let is_running = is_running(job);
+
     call.releases.trim_job(json!({
         "id": job.id,
         "jobGroup": group,
@@ -89,6 +91,7 @@ pub(super) async fn list_jobs(call: WebCall) -> Result<Value, ApiError> {
         let status = form
             .number::<i32>("triggerStatus")?
             .filter(|status| *status >= 0);
+
         let (source, groups) = call
             .jobs()
             .with_state(|source| (source.jobs(), source.groups().clone()));
@@ -100,6 +103,7 @@ pub(super) async fn list_jobs(call: WebCall) -> Result<Value, ApiError> {
                 && WebCall::matches(form.text("executorHandler"), job.handler())
                 && WebCall::matches(form.text("author"), job.author())
         }));
+
         let rows = matches.iter().rev().skip(offset).take(length);
         Ok(call.page_response(
             rows.map(|job| describe_job(call, job)).collect(),
@@ -137,10 +141,12 @@ fn read_schedule(call: &WebCall, current: &Schedule) -> Result<Schedule, ApiErro
             call.form.text("scheduleConf").trim(),
         ),
     };
+
     let period_ms = || {
         parse_number::<u32>("scheduleConf", value).map(|seconds| Some(u64::from(seconds) * 1_000))
     };
     let (current_kind, current_value) = describe_schedule(current);
+
     Ok(match kind {
         _ if kind == current_kind && (kind == "NONE" || value == current_value) => current.clone(),
         "NONE" => Schedule::default(),
@@ -174,10 +180,12 @@ async fn read_spec(call: &WebCall, current: Spec) -> Result<Spec, ApiError> {
     let form = &call.form;
     let app = call.group(form.required("jobGroup")?).await?.app;
     call.require_write(&app)?;
+
     let description = form.text_or_renamed("jobDesc", "name");
     if description.trim().is_empty() {
         return Err(ApiError::invalid("jobDesc: required"));
     }
+
     let mut children = Vec::new();
     for id in split_list(form.text("childJobId")) {
         let child = call.writable_job(parse_number("childJobId", &id)?);
@@ -188,11 +196,13 @@ async fn read_spec(call: &WebCall, current: Spec) -> Result<Spec, ApiError> {
                 .to_owned(),
         );
     }
+
     let not_negative = |name| {
         form.number::<i32>(name)
             .map(|number| number.unwrap_or(0).max(0).unsigned_abs())
     };
     let timeout = u64::from(not_negative("executorTimeout")?);
+
     Ok(Spec {
         app,
         handler: form.text("executorHandler").trim().to_owned(),
@@ -256,6 +266,7 @@ pub(super) async fn add_job(call: &WebCall) -> Result<Value, ApiError> {
             )));
         }
     };
+
     let spec = Box::new(
         read_spec(
             call,
@@ -267,6 +278,7 @@ pub(super) async fn add_job(call: &WebCall) -> Result<Value, ApiError> {
         )
         .await?,
     );
+
     let name = job_name(&spec.description).unwrap_or_else(|| "job".to_owned());
     check_job(&name, &spec)?;
     let starts = call.form.number::<i32>("triggerStatus")? == Some(1)
@@ -274,6 +286,7 @@ pub(super) async fn add_job(call: &WebCall) -> Result<Value, ApiError> {
     if starts {
         check_startable(call, &spec.schedule)?;
     }
+
     let id = call.submit_change(Command::Create { name, spec }).await?;
     if starts {
         call.jobs().host.read_barrier(super::SUBMIT_TIMEOUT).await;
@@ -289,6 +302,7 @@ async fn replace_spec(call: &WebCall, job: &Job, mut spec: Spec) -> Result<Value
     if spec.description == name {
         spec.description.clear();
     }
+
     check_job(&name, &spec)?;
     if is_running(job) && spec.schedule != job.schedule() {
         admin::upcoming_due_times(&spec.schedule, call.now_ms(), 1)?;
@@ -361,6 +375,7 @@ pub(super) async fn stop_job(call: &WebCall) -> Result<Value, ApiError> {
 
 pub(super) async fn trigger_job(call: &WebCall) -> Result<Value, ApiError> {
     let job = call.writable_job(call.form.id()?)?;
+
     let addresses = split_list(call.form.text("addressList"));
     // The request to an executor carries the access token of all applications.
     let candidates = call
@@ -380,6 +395,7 @@ pub(super) async fn trigger_job(call: &WebCall) -> Result<Value, ApiError> {
         };
         call.require_write("*").map_err(denied)?;
     }
+
     // As in XXL-JOB, a missing field replaces the job's parameters with an empty string.
     let params = Some(call.form.text("executorParam").to_owned());
     admin::trigger_run(

@@ -133,6 +133,7 @@ pub(crate) fn web_api_router(
     let router = paths.fold(Router::new(), |router, path| {
         router.route(&path, handler.clone())
     });
+
     router
         .layer(DefaultBodyLimit::max(ADMIN_BODY_BYTES_MAX))
         .with_state(Arc::new(XxlWebApi {
@@ -162,6 +163,7 @@ async fn handle_web_request(
     {
         return json_rejection(StatusCode::FORBIDDEN, &error.to_string());
     }
+
     let (route, jobs) = (without_context(head.uri.path()), web.jobs.clone());
     let failure = |releases: ReleaseRange, error: ApiError| {
         jobs.rejected_forms.fetch_add(1, Relaxed);
@@ -175,6 +177,7 @@ async fn handle_web_request(
         )
             .into_response()
     };
+
     let kind = head
         .headers
         .get(header::CONTENT_TYPE)
@@ -184,6 +187,7 @@ async fn handle_web_request(
         kind.unwrap_or_default(),
         body,
     );
+
     if let "/login" | "/logout" | "/auth/doLogin" | "/auth/logout" = route {
         let name = if route.starts_with("/auth/") {
             NEW_COOKIE
@@ -198,6 +202,7 @@ async fn handle_web_request(
             Ok(form) => web.access.log_in(&jobs, name, &form).await,
             Err(error) => Err(error),
         };
+
         let releases = web.releases(route, &head.headers, &Form::default());
         return cookie.map_or_else(
             |error| failure(releases, error),
@@ -210,6 +215,7 @@ async fn handle_web_request(
             },
         );
     }
+
     let caller = match web.access.authenticate_caller(&head.headers).await {
         Ok(caller) => caller,
         Err(error @ AuthError::Unavailable) => {
@@ -238,6 +244,7 @@ async fn handle_web_request(
         &head.headers,
         form.as_ref().unwrap_or(&Form::default()),
     );
+
     let result = async {
         let form = form?;
         let has_any_field = |names: [&str; 2]| names.iter().any(|name| form.get(name).is_some());
@@ -245,6 +252,7 @@ async fn handle_web_request(
         let expects_new_lists = has_any_field(["offset", "pagesize"])
             || !has_any_field(["start", "length"])
                 && releases.has_new_lists().unwrap_or(has_new_cookie);
+
         WebCall {
             web,
             caller: caller.clone(),
@@ -255,6 +263,7 @@ async fn handle_web_request(
         .execute(route)
         .await
     };
+
     let response = match result.await {
         Ok(body) => Json(releases.trim_envelope(body)).into_response(),
         Err(error) => failure(releases, error),
@@ -352,6 +361,7 @@ impl WebCall {
                 .find(|group| group.id == id),
             stored => stored,
         };
+
         group
             .filter(|group| self.may_read(&group.app))
             .ok_or_else(|| ApiError::missing("jobGroup", id))

@@ -52,6 +52,7 @@ impl XxlRelease {
             ),
             _ => return None,
         };
+
         (OLDEST..=NEWEST)
             .contains(&release)
             .then_some(Self::Exactly(release))

@@ -30,6 +30,7 @@ fn describe_run_row(call: &WebCall, run: &Run, job: &Job, group: i32) -> Value {
         .invocation()
         .unwrap_or_else(|| Invocation::new(&job.spec()));
     let message = run.outcome.as_ref().map(|outcome| &outcome.message);
+
     json!({
         "id": run.id,
         "jobGroup": group,
@@ -58,6 +59,7 @@ fn for_each_run(call: &WebCall, callback: impl FnMut(&Run, &Job, i32)) -> Result
             .map(|id| id.filter(|id| *id > 0))
     };
     let (wanted_job, wanted_group) = (optional_id("jobId")?, optional_id("jobGroup")?);
+
     let (source, groups, hidden) = call.jobs().with_state(|source| {
         (
             source.jobs(),
@@ -65,6 +67,7 @@ fn for_each_run(call: &WebCall, callback: impl FnMut(&Run, &Job, i32)) -> Result
             source.hidden_runs().clone(),
         )
     });
+
     let callback = RefCell::new(callback);
     let visit = |run: &Run| {
         // XXL-JOB deletes the runs of a deleted job.
@@ -76,6 +79,7 @@ fn for_each_run(call: &WebCall, callback: impl FnMut(&Run, &Job, i32)) -> Result
             wanted_job.map_or(wanted_group.is_none_or(|id| id == group), |id| id == job.id);
         is_wanted.then(|| callback.borrow_mut()(run, job, group))
     };
+
     // A run can move to the archive during the scan.
     let seen: HashSet<u64> = scan_runs(call.jobs(), 0, true)
         .filter_map(|run| visit(&run).map(|()| run.id))
@@ -90,6 +94,7 @@ fn for_each_run(call: &WebCall, callback: impl FnMut(&Run, &Job, i32)) -> Result
         });
         scanned.map_err(ApiError::internal)?;
     }
+
     Ok(())
 }
 
@@ -99,6 +104,7 @@ fn parse_time_filter(call: &WebCall) -> Result<RangeInclusive<u64>, ApiError> {
     if text.is_empty() {
         return Ok(0..=u64::MAX);
     }
+
     let millis = |text: &str| {
         let time = call
             .web
@@ -106,6 +112,7 @@ fn parse_time_filter(call: &WebCall) -> Result<RangeInclusive<u64>, ApiError> {
             .to_timestamp(DateTime::strptime(TIME_FORMAT, text).ok()?);
         Some(time.ok()?.as_millisecond().max(0).unsigned_abs())
     };
+
     let period = text
         .split_once(" - ")
         .and_then(|(from, to)| Some(millis(from)?..=millis(to)? + 999));
@@ -120,6 +127,7 @@ pub(super) async fn list_runs(call: WebCall) -> Result<Value, ApiError> {
     call.run_blocking(|call| {
         let ((offset, length), period) = (call.page_window()?, parse_time_filter(call)?);
         let (status, mut rows, mut total) = (call.form.number::<i32>("logStatus")?, Vec::new(), 0);
+
         for_each_run(call, |run, job, group| {
             let has_status = match status {
                 Some(1) => run.state == RunState::Succeeded,
@@ -134,6 +142,7 @@ pub(super) async fn list_runs(call: WebCall) -> Result<Value, ApiError> {
                 total += 1;
             }
         })?;
+
         Ok(call.page_response(rows, total))
     })
     .await
@@ -143,10 +152,12 @@ pub(super) async fn get_run_log(call: &WebCall) -> Result<Value, ApiError> {
     // Up to 2.3, the caller also names the executor. Only the run's own executor is called.
     let run = find_run(call.jobs(), call.form.required("logId")?).await?;
     call.job(run.job)?;
+
     let from = call.form.number("fromLineNum")?.unwrap_or(1);
     let log = read_log(call.jobs(), &run, from).await?;
     let to = log.to.unwrap_or_default();
     let is_end = !run.state.is_open() && to < from.cast_signed();
+
     // XXL-JOB's page inserts the log as HTML, in which executors separate lines with `<br>`.
     let escaped = log
         .text
@@ -155,6 +166,7 @@ pub(super) async fn get_run_log(call: &WebCall) -> Result<Value, ApiError> {
         .replace('>', "&gt;")
         .replace('"', "&quot;");
     let text = escaped.replace("&lt;br&gt;", "<br>");
+
     Ok(success_envelope(
         json!({ "fromLineNum": from, "toLineNum": to, "logContent": text, "end": is_end }),
     ))
@@ -190,6 +202,7 @@ pub(super) async fn clear_runs(call: WebCall) -> Result<Value, ApiError> {
         (None, Some(id)) => call.require_write(app.insert(call.group(id).await?.app))?,
         (None, None) => call.require_write("*")?,
     }
+
     let (days, kept) = match call.form.required("type")? {
         1 => (31, 0),
         2 => (92, 0),
@@ -202,6 +215,7 @@ pub(super) async fn clear_runs(call: WebCall) -> Result<Value, ApiError> {
         9 => (0, 0),
         _ => return Err(ApiError::invalid("type: must be from 1 to 9")),
     };
+
     let find_limit = move |call: &WebCall| {
         let mut starts = Vec::new();
         if kept > 0 {
@@ -213,6 +227,7 @@ pub(super) async fn clear_runs(call: WebCall) -> Result<Value, ApiError> {
             _ => starts.get(kept - 1).copied().unwrap_or(0),
         })
     };
+
     let jobs = call.jobs().clone();
     let before_ms = call.run_blocking(find_limit).await?;
     super::require_upgrade(&jobs).await?;

@@ -85,6 +85,7 @@ impl JobAccess {
                 "this port has no login; set job.login = true",
             ));
         }
+
         let token = self
             .login
             .log_in(form.text("userName"), form.text("password"))

@@ -43,6 +43,7 @@ impl TestClient {
             let results = Vec::from_iter(Scheduler::decode(&entry).into_iter().map(apply));
             std::future::ready(Ok(Scheduler::encode_answers(&results)))
         });
+
         let options = Options {
             state,
             signals,
@@ -130,6 +131,7 @@ async fn replay_table(client: &TestClient, table: &str) {
 #[tokio::test]
 async fn only_a_request_that_reveals_its_release_gets_fewer_keys() {
     const ALL: &str = "{code,content,data,msg,success}";
+
     for (release, cookie, route, expected) in [
         ("auto", OLD_COOKIE, "/jobinfo/remove", "{code,content,msg}"),
         ("auto", OLD_COOKIE, "/jobinfo/start", "{code,content,msg}"),
@@ -168,6 +170,7 @@ async fn a_scheduler_that_had_jobs_before_its_upgrade_keeps_all_keys() {
         name: "settle".into(),
         spec: Box::default(),
     };
+
     for (release, before_upgrade, expected) in [
         ("auto", create.clone(), "{code,content,data,msg,success}"),
         ("auto", Command::Tick, "{code,content,msg}"),
@@ -230,6 +233,7 @@ async fn a_job_is_stopped_after_its_last_due_time() {
             JOB,
         )
         .await;
+
     assert_eq!(
         client.first_row("/jobinfo/pageList").await["triggerStatus"],
         1

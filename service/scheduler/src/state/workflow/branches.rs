@@ -62,6 +62,7 @@ impl Progress {
                 joined_failures.insert(predecessor);
             }
         }
+
         branch
             .excluded_by
             .retain(|failed| !joined_failures.contains(failed));

@@ -69,6 +69,7 @@ impl Job {
         if steps.is_empty() || *steps == self.template.steps {
             return;
         }
+
         let (version, steps) = (self.version, steps.clone());
         self.update_rare_state(|rare| {
             rare.graphs.push_back(GraphVersion {
@@ -110,6 +111,7 @@ pub fn check_graph(steps: &[WorkflowStep]) -> Result<(), GraphError> {
     if edges > EDGES_MAX || serde_json::to_vec(steps).map_or(0, |json| json.len()) > BYTES_MAX {
         return Err(GraphError::TooLarge);
     }
+
     let positions = step_positions(steps);
     let error = |index: usize, reason| GraphError::Step {
         index,
@@ -119,6 +121,7 @@ pub fn check_graph(steps: &[WorkflowStep]) -> Result<(), GraphError> {
     for (index, step) in steps.iter().enumerate() {
         check_step(step, index, &positions).map_err(|reason| error(index, reason))?;
     }
+
     let earlier = earlier_steps(steps, &positions)?;
     for (index, step) in steps.iter().enumerate() {
         for part in template::split_parts(step.params.as_deref().unwrap_or_default()) {
@@ -145,6 +148,7 @@ fn check_step(
 ) -> Result<(), String> {
     let name = &*step.name;
     let is_reserved = ["", ".", "..", INPUT, DUE].contains(&name);
+
     let reason = if is_reserved
         || name.len() > NAME_BYTES_MAX
         || name.contains(|character: char| character.is_control() || character == '}')
@@ -184,6 +188,7 @@ fn earlier_steps(
     let after =
         |step: &WorkflowStep| Vec::from_iter(step.after.iter().map(|name| positions[&**name]));
     let direct = Vec::from_iter(steps.iter().map(after));
+
     let mut earlier: Vec<Option<BTreeSet<usize>>> = vec![None; steps.len()];
     for start in 0..steps.len() {
         let mut path = vec![start];
@@ -199,6 +204,7 @@ fn earlier_steps(
                 path.pop();
                 continue;
             };
+
             if let Some(first) = path.iter().position(|other| *other == next) {
                 let cycle = [&next].into_iter().chain(path[first..].iter().rev());
                 return Err(GraphError::Cycle(
@@ -208,5 +214,6 @@ fn earlier_steps(
             path.push(next);
         }
     }
+
     Ok(earlier.into_iter().flatten().collect())
 }

@@ -45,6 +45,7 @@ impl Scheduler {
         let Some(progress) = self.run(id).and_then(|run| run.progress.as_ref()) else {
             return Vec::new();
         };
+
         let running = progress
             .states
             .iter()
@@ -69,6 +70,7 @@ impl Scheduler {
         let (run, spec) = run
             .and_then(|run| Some((run, run.spec.clone()?)))
             .ok_or(Rejection::NoRun(id))?;
+
         if self.waits_for_resume(run) {
             return Ok(id);
         }
@@ -90,6 +92,7 @@ impl Scheduler {
                 output,
             );
         }
+
         let graphs = self
             .jobs
             .get(run.job)
@@ -104,6 +107,7 @@ impl Scheduler {
             input: run.params.as_ref().unwrap_or(&spec.params).clone(),
             due_ms: run.due_ms,
         };
+
         if let Some(run) = self.run_mut(id) {
             (run.state, run.progress) = (RunState::Running, Some(Box::new(progress)));
         }
@@ -118,6 +122,7 @@ impl Scheduler {
             let Some(progress) = run.and_then(|run| run.progress.as_ref()) else {
                 return;
             };
+
             let ready = progress.ready_steps();
             if ready.is_empty() {
                 if !progress.is_active() {
@@ -126,6 +131,7 @@ impl Scheduler {
                 }
                 return;
             }
+
             for (index, is_selected) in ready {
                 let is_excluded = self.has_version_4() && self.assign_branch(id, index);
                 let is_undecided = self.has_version_4()
@@ -178,12 +184,14 @@ impl Scheduler {
             progress.step_params(index),
             run.due_ms,
         );
+
         let mut status = progress.states[index].clone();
         status.starts += 1;
         status.lost_shards.clear();
         status.first_error = None;
         status.needs_operator = false;
         (status.started_ms, status.ended_ms, status.result) = (Some(now_ms), None, String::new());
+
         let job = step
             .job
             .as_ref()
@@ -265,6 +273,7 @@ impl Scheduler {
             status.open = status.shards;
             return;
         }
+
         for shard in (0..status.shards).filter(|shard| !status.shard_results.contains_key(shard)) {
             new_run.shard = Some((shard, status.shards));
             status.run = self.create_runs(job, &new_run, output);
@@ -294,6 +303,7 @@ impl Scheduler {
             status.run = retry;
             return;
         }
+
         status.needs_operator |= has_version_4 && is_killed_with_workflow;
         status.record_shard_result(run, now_ms, has_version_4);
         self.advance_workflow(step.run, output);

@@ -94,6 +94,7 @@ impl Scheduler {
             note,
             result,
         } = change;
+
         let (progress, now_ms) = (self.changeable_progress(run)?, self.head.now_ms);
         let conflict =
             |reason: &str| Rejection::Conflict(format!("step {step:?} of run {run} {reason}"));
@@ -103,6 +104,7 @@ impl Scheduler {
             .position(|candidate| candidate.name == step);
         let index = index.ok_or_else(|| conflict("does not exist"))?;
         let state = progress.states[index].state;
+
         match action {
             StepAction::Approve | StepAction::Reject if state != StepState::AwaitingApproval => {
                 return Err(conflict("is not waiting for an approval"));
@@ -119,6 +121,7 @@ impl Scheduler {
             }
             _ => {}
         }
+
         if let Some(status) = self.step_mut(run, index) {
             match action {
                 StepAction::Approve => {
@@ -134,6 +137,7 @@ impl Scheduler {
             }
             status.note = note;
         }
+
         self.reopen_workflow(run, output)
     }
 
@@ -148,6 +152,7 @@ impl Scheduler {
         if failed.is_empty() && self.run(id).is_some_and(|run| run.state.is_open()) {
             return Err(Rejection::Conflict(format!("run {id} has no failed step")));
         }
+
         for index in failed {
             if let Some(status) = self.step_mut(id, index) {
                 status.state = StepState::Waiting;

@@ -91,6 +91,7 @@ impl StepProgress {
             .as_ref()
             .map(|outcome| outcome.message.clone())
             .unwrap_or_default();
+
         if has_version_4 {
             match run.state {
                 RunState::Succeeded => {}
@@ -107,14 +108,17 @@ impl StepProgress {
             }
             _ => {}
         }
+
         self.open -= 1;
         if self.open > 0 {
             return;
         }
+
         if let Some(state) = self.failure.take() {
             (self.state, self.ended_ms) = (state, Some(now_ms));
             return;
         }
+
         let mut results = Vec::from_iter(std::mem::take(&mut self.shard_results).into_values());
         let is_sharded_result = has_version_4 && results.len() > 1;
         let result = match results.len() {
@@ -236,6 +240,7 @@ impl Progress {
                 || status.state == StepState::NotSelected
                 || status.state == StepState::Failed && !self.is_blocking(index)
         }));
+
         let select = |(index, step): (usize, &WorkflowStep)| {
             let predecessors = || step.after.iter().map(|name| (name, positions[&**name]));
             if self.states[index].state != StepState::Waiting
@@ -243,6 +248,7 @@ impl Progress {
             {
                 return None;
             }
+
             let permits = |(name, other): (&String, usize)| match &step.when {
                 Some(when) if when.step == *name => {
                     self.states[index].ignores_condition || self.states[other].satisfies(when)
@@ -257,6 +263,7 @@ impl Progress {
                     && (step.after.is_empty() || predecessors().any(has_run)),
             ))
         };
+
         self.steps.iter().enumerate().filter_map(select).collect()
     }
 
@@ -282,6 +289,7 @@ impl Progress {
                 .iter()
                 .any(|other| other.after.contains(&step.name))
         };
+
         let steps_with_status = self.steps.iter().zip(&self.states);
         let last = steps_with_status.filter(|(step, status)| status.has_passed() && is_last(step));
         match &last.map(|(step, _)| &*step.name).collect::<Vec<_>>()[..] {
@@ -297,6 +305,7 @@ impl Progress {
     pub(super) fn step_params(&self, index: usize) -> Result<Option<String>, &'static str> {
         let step = &self.steps[index];
         let mut params = String::new();
+
         match &step.params {
             None if step.after.is_empty() => params.clone_from(&self.input),
             None => {
@@ -316,6 +325,7 @@ impl Progress {
                 }
             }
         }
+
         if params.len() > PARAMS_BYTES_MAX {
             return Err("the step's parameters exceed 64 KiB");
         }

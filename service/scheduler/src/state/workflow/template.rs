@@ -31,6 +31,7 @@ pub(super) fn split_parts(mut rest: &str) -> impl Iterator<Item = TemplatePart<'
             );
             (TemplatePart::Text(text), after)
         };
+
         rest = after;
         Some(part)
     })

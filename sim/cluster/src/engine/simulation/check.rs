@@ -7,6 +7,7 @@ impl Simulation {
         for operation_id in self.pending_operations.keys().copied().collect::<Vec<_>>() {
             self.finish_unknown(operation_id);
         }
+
         for (index, value) in std::mem::take(&mut self.acknowledged) {
             let applied = self.applied.get(&index).and_then(|put| put.last_chunk());
             if applied.map(|last| u64::from_be_bytes(*last)) != Some(value) {
@@ -15,6 +16,7 @@ impl Simulation {
                 ));
             }
         }
+
         if let Some((key, operations)) = self.history.first_violation() {
             let description = format!(
                 "history is not linearizable: no order explains the operations on key {key}: {operations:?}"
@@ -26,6 +28,7 @@ impl Simulation {
         if self.violation.is_some() {
             return;
         }
+
         if self.acknowledged_in_calm < 500 {
             let states: Vec<_> = self
                 .nodes
@@ -38,6 +41,7 @@ impl Simulation {
                 "only {puts} puts were acknowledged in the fault-free phase: {states:?}"
             ));
         }
+
         let last = self.applied.keys().next_back().copied().unwrap_or(0);
         for node in 0..NODES {
             let alive = self.nodes[node].process.as_ref();
@@ -49,6 +53,7 @@ impl Simulation {
                 ));
             }
         }
+
         let (blocks, chunks) = self.model.stored_counts();
         if blocks > 800 || chunks > 200 {
             self.record_violation(format!(

@@ -11,6 +11,7 @@ impl Simulation {
         let put = self.random.permille(600).then_some(operation_id);
         let key = operation_id / OPERATIONS_PER_KEY;
         let called = self.now;
+
         self.pending_operations.insert(
             operation_id,
             PendingOperation {
@@ -20,6 +21,7 @@ impl Simulation {
                 called_at: called,
             },
         );
+
         let node = if self.random.permille(if put.is_some() { 900 } else { 500 }) {
             self.last_leader
         } else {
@@ -38,6 +40,7 @@ impl Simulation {
         if self.nodes[node].process.is_none() {
             return self.finish_rejected(operation_id);
         }
+
         let mut is_rejected = false;
         let padding = self.random.below(40) as usize;
         self.drive_node(node, incarnation, |process| {
@@ -50,6 +53,7 @@ impl Simulation {
             }
             process.log.advance(now);
         });
+
         if is_rejected {
             self.finish_rejected(operation_id);
         }

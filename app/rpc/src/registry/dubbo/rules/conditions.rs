@@ -72,6 +72,7 @@ impl Expression {
                 (patterns, false) => patterns.accepted.push(word.to_owned()),
             }
         }
+
         Ok(expression)
     }
 

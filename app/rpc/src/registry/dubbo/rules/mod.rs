@@ -78,6 +78,7 @@ impl Rule {
             }
             return Ok(Some(Self::Overrides(rule)));
         }
+
         Ok(match key {
             _ if !flag_at(&root, "enabled").unwrap_or(true) => None,
             _ if key.ends_with(TAGS) => Some(Self::Tags(TagRule::parse(&root)?)),

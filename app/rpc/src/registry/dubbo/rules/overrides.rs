@@ -53,6 +53,7 @@ impl OverrideItem {
                 .find_map(|kind| text_at(address?, kind));
             texts_at(node, list).into_iter().chain(pattern).collect()
         };
+
         let names = |list: &str, key: &str| {
             let exact = texts_at(node, list).into_iter();
             let exact = exact.map(|name| {

@@ -72,6 +72,7 @@ pub(super) fn route_by_tag(
             .or(consumer.get(key).map(String::as_str))
             .unwrap_or_default()
     };
+
     let groups = rule.map_or(&[][..], |rule| &rule.groups);
     let is_untagged = |provider: &Provider| {
         static_tag(provider).is_empty() && !groups.iter().any(|group| group.contains(provider))

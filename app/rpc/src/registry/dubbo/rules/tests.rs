@@ -43,6 +43,7 @@ fn routed_ports(rules: &Rules, attachments: &str) -> String {
     let entries: Vec<_> = entries
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .collect();
+
     let call = RoutedCall {
         method: "find",
         entries: Entries(&entries),
@@ -220,6 +221,7 @@ fn an_invalid_rule_names_its_line() {
         ),
     ] {
         let error = Rule::parse(key, rule).err().unwrap().to_string();
+
         assert!(error.starts_with(message), "{error}");
     }
 }

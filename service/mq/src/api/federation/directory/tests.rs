@@ -49,6 +49,7 @@ impl Fixture {
             timeout: TIMEOUT,
             link: self.link(&words[3]),
         };
+
         let mut table = TopicTable::default();
         table.version.state_version = words[4].parse().unwrap();
         table.topics = topics
@@ -90,6 +91,7 @@ fn only_members_of_a_group_may_use_its_name() {
         for member in group {
             fixture.register(member, &["t"]).unwrap();
         }
+
         let before = fixture.addresses("t");
         let result = fixture.register(claim, &["t"]);
         assert_eq!(result.is_ok(), is_accepted, "{claim}: {result:?}");
@@ -103,12 +105,14 @@ fn a_group_keeps_its_queues_until_its_last_member_is_removed() {
     fixture.register("c b 0 one 0", &["t"]).unwrap();
     fixture.register("c b 1 two 0", &["stale"]).unwrap();
     assert!(fixture.addresses("stale").is_empty());
+
     fixture.connections.get_mut("one").unwrap().1.close();
     assert_eq!(
         fixture.directory.remove_expired(fixture.now)[0].1,
         "b one as ID 0"
     );
     assert_eq!(fixture.addresses("t"), ["1=two"]);
+
     assert_eq!(fixture.register("c b 0 two 0", &[]), Ok(true));
     assert_eq!(fixture.register("c b 0 two 0", &[]), Ok(false));
     assert_eq!(fixture.addresses("t"), ["0=two"]);
@@ -158,10 +162,12 @@ fn brokers_and_topics_are_limited() {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let full = RegistrationError::Full(TOPICS_MAX, "topics");
     assert_eq!(fixture.register("c b 0 one 0", &names), Err(full));
+
     for number in 0..MEMBERS_MAX {
         let line = format!("c b{number} 0 at{number} 0");
         fixture.register(&line, &[]).unwrap();
     }
+
     let full = RegistrationError::Full(MEMBERS_MAX, "brokers");
     assert_eq!(fixture.register("c b 0 one 0", &[]), Err(full));
     fixture.register("c b0 0 at0 0", &["t"]).unwrap();

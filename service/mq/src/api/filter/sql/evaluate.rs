@@ -109,6 +109,7 @@ impl ExpressionNode {
                         (Comparison::LessOrEqual, high),
                     ]
                 };
+
                 let results = bounds
                     .into_iter()
                     .map(|(comparison, bound)| comparison.apply(value, bound, property));
@@ -204,6 +205,7 @@ fn parse_java_double(text: &str) -> Result<Number, EvaluationError> {
         }
         _ => None,
     };
+
     value.map(Number::Double).ok_or(EvaluationError::NotNumber)
 }
 

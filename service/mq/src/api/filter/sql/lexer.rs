@@ -68,6 +68,7 @@ pub(super) fn next_token(
     let Some(character) = rest.chars().next() else {
         return Ok((Token::End, offset, offset));
     };
+
     let (token, length) = match rest.as_bytes() {
         [b'\'', ..] => lex_string(rest).ok_or(SyntaxError::Unterminated(offset))?,
         [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => {
@@ -80,6 +81,7 @@ pub(super) fn next_token(
             (*token, text.len())
         }
     };
+
     Ok((token, offset, offset + length))
 }
 
@@ -129,6 +131,7 @@ fn lex_number(text: &str) -> Option<(Token<'_>, usize)> {
         let digits = bytes[from..].iter().take_while(|it| it.is_ascii_digit());
         from + digits.count()
     };
+
     let integer_end = after_digits(0);
     let mut end = integer_end;
     if bytes.get(end) == Some(&b'.') {
@@ -139,13 +142,16 @@ fn lex_number(text: &str) -> Option<(Token<'_>, usize)> {
         [b'e' | b'E', b'+' | b'-', b'0'..=b'9', ..] => after_digits(end + 2),
         _ => end,
     };
+
     if end > integer_end {
         let value = text[..end].parse().ok().filter(|it: &f64| it.is_finite())?;
         return Some((Token::Number(Number::Double(value)), end));
     }
+
     if bytes[0] == b'0' && integer_end > 1 {
         return None;
     }
+
     // The value alone determines the type. The suffix `L` has no effect.
     let value: i64 = text[..integer_end].parse().ok()?;
     let number = i32::try_from(value).map_or(Number::Long(value), Number::Int);

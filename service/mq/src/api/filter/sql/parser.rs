@@ -86,6 +86,7 @@ impl FilterParser<'_> {
         if self.token != operator {
             return Ok(first);
         }
+
         let mut operands = vec![check_condition(first, start)?];
         while self.accept(operator)? {
             let offset = self.offset;
@@ -112,6 +113,7 @@ impl FilterParser<'_> {
                 }
                 _ => return Ok(left),
             };
+
             left = build_node(kind, offset)?;
             if is_negated {
                 left = build_node(NodeKind::Not(Box::new(left)), offset)?;
@@ -124,6 +126,7 @@ impl FilterParser<'_> {
         loop {
             let offset = self.offset;
             let is_negated = self.accept(Token::Not)?;
+
             let kind = match self.token {
                 Token::Compare(comparison) if !is_negated => {
                     self.advance()?;
@@ -150,6 +153,7 @@ impl FilterParser<'_> {
                 }
                 _ => return Ok(left),
             };
+
             left = build_node(kind, offset)?;
         }
     }
@@ -164,6 +168,7 @@ impl FilterParser<'_> {
         let low = self.parse_unary()?;
         self.expect(Token::And, "AND")?;
         let high = self.parse_unary()?;
+
         if let (NodeKind::Number(low), NodeKind::Number(high)) = (&low.kind, &high.kind)
             && low.compare(*high).is_gt()
             && !is_negated
@@ -171,6 +176,7 @@ impl FilterParser<'_> {
             let rule = "the lower bound must not exceed the upper bound";
             return Err(SyntaxError::Operand { offset, rule });
         }
+
         Ok(NodeKind::Between {
             operands: check_numeric_operands([value, low, high], offset)?,
             is_negated,
@@ -186,6 +192,7 @@ impl FilterParser<'_> {
             let (offset, rule) = (self.offset, "IN must follow a property name");
             return Err(SyntaxError::Operand { offset, rule });
         };
+
         self.advance()?;
         self.expect(Token::Open, "'('")?;
         let mut values = BTreeSet::from([self.parse_string()?]);
@@ -193,6 +200,7 @@ impl FilterParser<'_> {
             values.insert(self.parse_string()?);
         }
         self.expect(Token::Close, "',' or ')'")?;
+
         Ok(NodeKind::In {
             property,
             values,
@@ -271,6 +279,7 @@ fn build_node(kind: NodeKind, offset: usize) -> ParseResult {
         NodeKind::Equal(operands) | NodeKind::Compare(_, operands) => &**operands,
         NodeKind::Between { operands, .. } => &**operands,
     };
+
     let height = 1 + operands
         .iter()
         .map(|operand| operand.height)

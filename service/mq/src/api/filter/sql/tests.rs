@@ -30,6 +30,7 @@ fn syntax_error_of(text: &str) -> SyntaxError {
 #[test]
 fn expressions_have_the_results_that_rocketmq_gives() {
     let (yes, no, unknown) = (Ok(Some(true)), Ok(Some(false)), Ok(None));
+
     for (text, expected) in [
         ("TRUE", yes),
         ("null", unknown),
@@ -136,6 +137,7 @@ fn arbitrary_condition() -> impl Strategy<Value = (String, u8)> {
         }),
         (0..10).prop_map(|bound| (format!("absent <> {bound}"), 1)),
     ];
+
     leaf.prop_recursive(6, 64, 2, |inner| {
         prop_oneof![
             inner

@@ -73,10 +73,12 @@ pub(super) fn get_or_list_users(messages: &MessageLog, request: &Request) -> Han
         },
         user_status: "enable",
     });
+
     if request.command.code == code::AUTH_GET_USER {
         let name = request.text_field("username")?;
         return reply_with_optional(users.find(|user| user.username == name));
     }
+
     let filter = request.optional_field("filter").unwrap_or_default();
     Reply::json(&Vec::from_iter(
         users.filter(|it| it.username.contains(filter)),
@@ -97,10 +99,12 @@ pub(super) fn get_or_list_acls(messages: &MessageLog, request: &Request) -> Hand
             }],
         }
     });
+
     if request.command.code == code::AUTH_GET_ACL {
         let subject = request.text_field("subject")?;
         return reply_with_optional(acls.find(|acl| acl.subject == subject));
     }
+
     let is_wanted = |acl: &Acl| {
         acl.subject.contains(filter("subjectFilter")) && !acl.policies[0].entries.is_empty()
     };

@@ -68,6 +68,7 @@ fn consumers_of_group(messages: &MessageLog, group: &str) -> Vec<(Connection, Co
     let remoting = remoting
         .iter()
         .filter_map(|entry| Some((Connection::from_member(entry), entry.1.consumer.clone()?)));
+
     let grpc = messages.grpc_clients().consumers(group).into_iter();
     let grpc = grpc.map(|client| {
         let connection = Connection {
@@ -84,6 +85,7 @@ fn consumers_of_group(messages: &MessageLog, group: &str) -> Vec<(Connection, Co
         };
         (connection, consumer)
     });
+
     remoting.chain(grpc).collect()
 }
 
@@ -108,12 +110,14 @@ pub(super) fn list_consumer_connections(messages: &MessageLog, request: &Request
         message_model: &'a str,
         consume_from_where: &'a str,
     }
+
     let group = request.text_field("consumerGroup")?;
     let members = consumers_of_group(messages, group);
     let Some((_, first)) = members.first() else {
         let reason = format!("the consumer group[{group}] not online");
         return Err(Reply::new(response::CONSUMER_NOT_ONLINE, reason));
     };
+
     let subscriptions = members.iter().flat_map(|(_, it)| &it.subscriptions);
     Reply::json(&Response {
         connection_set: members.iter().map(|(connection, _)| connection).collect(),
@@ -134,6 +138,7 @@ pub(super) fn query_subscription(messages: &MessageLog, request: &Request) -> Ha
         topic: &'a str,
         subscription_data: Option<SubscriptionData<'a>>,
     }
+
     let (group, topic) = (request.text_field("group")?, request.text_field("topic")?);
     let subscription = newest_subscription(messages, group, topic);
     Reply::json(&Response {
@@ -167,6 +172,7 @@ pub(super) fn list_all_producers(messages: &MessageLog) -> HandlerResult {
         version: i32,
         last_update_timestamp: u64,
     }
+
     let groups = messages.clients().all_producers().into_iter();
     let groups = groups.map(|(group, members)| {
         let producers = members.into_iter().map(|(client_id, member)| Producer {
@@ -199,6 +205,7 @@ pub(super) async fn query_consume_queue(messages: &MessageLog, request: &Request
         subscription_data: Option<SubscriptionData<'a>>,
         queue_data: Vec<Record>,
     }
+
     let (topic, number) = (
         request.name_field("topic")?,
         request.parse_field("queueId")?,
@@ -207,9 +214,11 @@ pub(super) async fn query_consume_queue(messages: &MessageLog, request: &Request
     let state = messages.frozen_state();
     let queue = state.topic(&topic).and_then(|topic| topic.queue(number));
     let queue = queue.ok_or_else(|| topic_not_found(&topic))?;
+
     let group = request.optional_field("consumerGroup");
     let subscription = group.and_then(|group| newest_subscription(messages, group, &topic));
     let filter = subscription.as_ref().and_then(|it| it.filter.as_ref().ok());
+
     let mut queue_data = Vec::new();
     for offset in from..from.saturating_add(count.min(RECORDS_MAX)) {
         let Some(position) = messages.position_at(&topic, number, offset).await? else {
@@ -227,6 +236,7 @@ pub(super) async fn query_consume_queue(messages: &MessageLog, request: &Request
             });
         }
     }
+
     Reply::json(&Response {
         min_queue_index: queue.first_offset(),
         max_queue_index: queue.next_offset(),

@@ -83,6 +83,7 @@ async fn store_definitions<T>(
             "the list has more than {DEFINITIONS_PER_REQUEST_MAX} elements"
         )));
     }
+
     let commands = definitions
         .into_iter()
         .map(|definition| command(messages, definition));
@@ -92,6 +93,7 @@ async fn store_definitions<T>(
     {
         messages.submit_all(batch.to_vec()).await?;
     }
+
     messages.catch_up().await;
     Ok(Reply::ok())
 }
@@ -99,11 +101,13 @@ async fn store_definitions<T>(
 fn topic_command(messages: &MessageLog, topic: TopicDefinition) -> Result<Command, Reply> {
     let name = topic.topic_name;
     check_topic(&name).map_err(invalid_parameter)?;
+
     let state = messages.state().lock();
     let stored_attributes = state
         .topic(&name)
         .map(|stored| stored.config.attributes.clone());
     drop(state);
+
     let mut config = TopicConfig {
         read_queues: topic.read_queue_nums,
         write_queues: topic.write_queue_nums,
@@ -116,6 +120,7 @@ fn topic_command(messages: &MessageLog, topic: TopicDefinition) -> Result<Comman
         let reason = format!("too many queues: topic {name} may have at most {QUEUES_MAX}");
         return Err(Reply::new(response::SYSTEM_ERROR, reason));
     }
+
     change_attributes(&mut config.attributes, topic.attributes);
     config.attributes.remove(SYSTEM_ATTRIBUTE);
     if let Some(hours) = config.attributes.get(RETENTION_ATTRIBUTE)
@@ -125,6 +130,7 @@ fn topic_command(messages: &MessageLog, topic: TopicDefinition) -> Result<Comman
             "invalid {RETENTION_ATTRIBUTE} {hours:?} of topic {name}: use a number of hours, or -1 for the default"
         )));
     }
+
     Ok(Command::Topic(config))
 }
 
@@ -135,6 +141,7 @@ pub(super) async fn set_topic(messages: &MessageLog, request: &Request) -> Handl
         let (key, value) = change.split_once('=').unwrap_or((change, ""));
         (key.to_owned(), Some(value.to_owned()))
     });
+
     let topic = TopicDefinition {
         topic_name: request.text_field("topic")?.to_owned(),
         read_queue_nums: request.parse_field("readQueueNums")?,
@@ -164,11 +171,13 @@ pub(super) async fn delete_topic(messages: &MessageLog, request: &Request) -> Ha
 fn group_command(messages: &MessageLog, group: GroupDefinition) -> Result<Command, Reply> {
     let name = group.group_name;
     check_group(&name).map_err(invalid_parameter)?;
+
     let state = messages.state().lock();
     let stored_attributes = state
         .group(&name)
         .map(|stored| stored.config.attributes.clone());
     drop(state);
+
     let mut attributes = stored_attributes.unwrap_or_default();
     change_attributes(&mut attributes, group.attributes);
     let defaults = GroupConfig::new(&name);
@@ -199,10 +208,12 @@ fn retry_backoffs_ms(policy: &Value) -> Vec<u64> {
     if let ("CUSTOMIZED", Some(next)) = (json_text(policy, "type"), customized) {
         return next.iter().filter_map(Value::as_u64).take(100).collect();
     }
+
     let exponential = &policy["exponentialRetryPolicy"];
     if json_text(policy, "type") != "EXPONENTIAL" || !exponential.is_object() {
         return Vec::new();
     }
+
     let number = |name: &str, fallback| exponential[name].as_u64().unwrap_or(fallback);
     let (initial, max) = (number("initial", 5_000), number("max", 7_200_000));
     let multiplier = number("multiplier", 2);

@@ -42,6 +42,7 @@ fn group_not_found(name: &str) -> Reply {
 pub(super) async fn topic_stats(messages: &MessageLog, request: &Request) -> HandlerResult {
     let (name, state) = (request.name_field("topic")?, messages.frozen_state());
     let topic = state.topic(&name).ok_or_else(|| topic_not_found(&name))?;
+
     let mut rows = Vec::new();
     for (number, queue) in topic.queues() {
         let updated_ms = stored_ms_at_offset(
@@ -56,6 +57,7 @@ pub(super) async fn topic_stats(messages: &MessageLog, request: &Request) -> Han
         });
         rows.push((name.clone(), number, value));
     }
+
     let table = format_queue_table(&messages.settings().broker_name, &rows);
     let rate = rate_per_second(messages, &CounterKey::TopicMessages(name));
     let body = format!("{{\"offsetTable\":{table},\"topicPutTps\":{rate:.3}}}");
@@ -103,6 +105,7 @@ async fn format_consume_stats(
             rows.push(((*topic).clone(), backlog.number, value));
         }
     }
+
     let table = format_queue_table(&messages.settings().broker_name, &rows);
     Ok(format!(
         "{{\"consumeTps\":{total_rate:.3},\"offsetTable\":{table}}}"
@@ -131,6 +134,7 @@ pub(super) async fn all_group_stats(messages: &MessageLog, request: &Request) ->
         messages.frozen_state(),
     );
     let (mut groups, mut lag, mut in_flight) = (Vec::new(), 0, 0);
+
     for (name, group) in state.groups() {
         let mut topics = Vec::new();
         for (topic, backlogs) in backlogs_by_topic(&state, group) {
@@ -141,6 +145,7 @@ pub(super) async fn all_group_stats(messages: &MessageLog, request: &Request) ->
             in_flight += backlogs.iter().map(Backlog::in_flight).sum::<usize>();
             topics.push(format_consume_stats(messages, name, &[(topic, backlogs)]).await?);
         }
+
         groups.push(format!(
             "{{{}:[{}]}}",
             Value::from(&**name),
@@ -148,6 +153,7 @@ pub(super) async fn all_group_stats(messages: &MessageLog, request: &Request) ->
         ));
         tokio::task::coop::consume_budget().await;
     }
+
     let address = Value::from(&*messages.settings().advertised.broker);
     Ok(Reply::ok().with_body(format!(
         "{{\"brokerAddr\":{address},\"consumeStatsList\":[{}],\
@@ -181,6 +187,7 @@ pub(super) async fn query_time_spans(messages: &MessageLog, request: &Request) -
     let (name, state) = (request.text_field("topic")?, messages.frozen_state());
     let topic = state.topic(name).ok_or_else(|| topic_not_found(name))?;
     let group = state.group(request.text_field("group")?);
+
     let or_minus_one = |ms: Option<u64>| ms.map_or(-1, |ms| ms as i64);
     let mut spans = Vec::new();
     for (queue_id, queue) in topic.queues() {
@@ -197,6 +204,7 @@ pub(super) async fn query_time_spans(messages: &MessageLog, request: &Request) -
         let consumed_ms =
             stored_ms_at_offset(messages, (name, queue_id), committed.checked_sub(1)).await?;
         let next_ms = stored_ms_at_offset(messages, (name, queue_id), Some(committed)).await?;
+
         spans.push(TimeSpan {
             message_queue: MessageQueue {
                 topic: name,
@@ -209,6 +217,7 @@ pub(super) async fn query_time_spans(messages: &MessageLog, request: &Request) -
             delay_time: next_ms.map_or(0, |ms| messages.now_ms().saturating_sub(ms)),
         });
     }
+
     Reply::json(&BTreeMap::from([("consumeTimeSpanSet", spans)]))
 }
 
@@ -235,6 +244,7 @@ pub(super) async fn clone_offsets(messages: &MessageLog, request: &Request) -> H
     if source == target {
         return Err(invalid_parameter("srcGroup and destGroup must differ"));
     }
+
     messages.catch_up().await;
     let (requested_topics, state) = (request.optional_field("topic"), messages.frozen_state());
     let progress = state
@@ -248,6 +258,7 @@ pub(super) async fn clone_offsets(messages: &MessageLog, request: &Request) -> H
         // A retry topic belongs to its own group.
         .filter(|(topic, ..)| !topic.starts_with("%RETRY%"))
         .filter_map(|(topic, queue, progress)| Some((topic.clone(), queue, progress.offset?)));
+
     let (group, offsets) = (target, offsets.collect());
     // The consumers of an existing group would overwrite a plain commit.
     let command = if state
@@ -258,6 +269,7 @@ pub(super) async fn clone_offsets(messages: &MessageLog, request: &Request) -> H
     } else {
         Command::Consumed { group, offsets }
     };
+
     messages.submit(command).await?;
     messages.catch_up().await;
     Ok(Reply::ok())

@@ -52,6 +52,7 @@ pub(super) async fn get_runtime_info(messages: &MessageLog) -> HandlerResult {
     for key in ALWAYS_ZERO_KEYS {
         table.set(key, 0);
     }
+
     let seconds = messages.uptime().as_secs();
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60);
     let uptime = format!(
@@ -61,9 +62,11 @@ pub(super) async fn get_runtime_info(messages: &MessageLog) -> HandlerResult {
     table.set("runtime", uptime);
     let uptime_ms = messages.uptime().as_millis() as u64;
     table.set("bootTimestamp", messages.now_ms().saturating_sub(uptime_ms));
+
     table.set("brokerActive", messages.leader().is_some());
     table.set("brokerVersion", VERSION);
     table.set("brokerVersionDesc", "diwan");
+
     add_traffic(messages, &mut table);
     add_storage(messages, &mut table).await?;
     Reply::json(&table)
@@ -96,6 +99,7 @@ fn add_traffic(messages: &MessageLog, table: &mut RuntimeTable) {
         });
         table.set(key, rates.join(" "));
     }
+
     let (summary, [bytes_in, messages_out, _]) =
         (messages.traffic_summary(), messages.traffic_totals());
     let stored = messages.state().lock().totals().messages;
@@ -113,13 +117,16 @@ fn add_traffic(messages: &MessageLog, table: &mut RuntimeTable) {
     ] {
         table.set(key, value);
     }
+
     let average = bytes_in as f64 / summary.sends.max(1) as f64;
     table.set("putMessageAverageSize", format!("{average:.1}"));
+
     let buckets = summary.latencies.buckets();
     let buckets: Vec<_> = buckets
         .map(|(label, count)| format!("[{label}]:{count}"))
         .collect();
     table.set("putMessageDistributeTime", buckets.join(" "));
+
     for (key, quantile) in [("putLatency99", 0.99), ("putLatency999", 0.999)] {
         table.set(
             key,
@@ -140,6 +147,7 @@ fn oldest_message(reader: IndexReader<'_>) -> Result<Option<Position>, SegmentEr
             Some((position, name, number))
         })
     });
+
     let Some((_, topic, queue)) = queues
         .min()
         .filter(|(position, ..)| *position < Position::copy(0))
@@ -159,6 +167,7 @@ async fn add_storage(messages: &MessageLog, table: &mut RuntimeTable) -> std::io
     for key in ["commitLogDiskRatio", "consumeQueueDiskRatio"] {
         table.set(key, format!("{used:.4}"));
     }
+
     let [total, free] = [total, free].map(|bytes| bytes as f64 / f64::from(1 << 30));
     let capacity = format!("Total : {total:.3} GiB, Free : {free:.3} GiB.");
     table.set("commitLogDirCapacity", capacity);
@@ -170,11 +179,13 @@ async fn add_storage(messages: &MessageLog, table: &mut RuntimeTable) -> std::io
         Some(position) => messages.read_stored_ms(position).await?,
         None => None,
     };
+
     let (state, now_ms) = (messages.frozen_state(), messages.now_ms());
     let end = Position::entry(state.last_applied_index() + 1, 0);
     table.set("earliestMessageTimeStamp", oldest_ms.unwrap_or(now_ms));
     table.set("commitLogMinOffset", oldest.unwrap_or(end).offset());
     table.set("commitLogMaxOffset", end.offset());
+
     table.set("timerCongestNum", state.delayed_count());
     let next_due_ms = state
         .delayed_messages()
@@ -207,6 +218,7 @@ pub(super) fn get_counter_statistics(messages: &MessageLog, request: &Request) -
         let reason = format!("The stats <{name}> <{key}> not exist");
         Reply::new(response::SYSTEM_ERROR, reason)
     };
+
     let counter = match (name, key.split_once('@')) {
         ("BROKER_PUT_NUMS", _) => CounterKey::Broker(BrokerCounter::MessagesIn),
         ("BROKER_GET_NUMS", _) => CounterKey::Broker(BrokerCounter::MessagesOut),
@@ -223,6 +235,7 @@ pub(super) fn get_counter_statistics(messages: &MessageLog, request: &Request) -
         }
         _ => return Err(not_found()),
     };
+
     let mut periods = BTreeMap::new();
     for (period, seconds) in [
         ("statsMinute", 60),
@@ -234,5 +247,6 @@ pub(super) fn get_counter_statistics(messages: &MessageLog, request: &Request) -
         let (sum, tps, avgpt) = (growth.sum, growth.per_second, growth.average);
         periods.insert(period, PeriodStatistics { sum, tps, avgpt });
     }
+
     Reply::json(&periods)
 }

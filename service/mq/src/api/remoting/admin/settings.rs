@@ -21,6 +21,7 @@ fn properties_reply(entries: &[(&str, &dyn Display)]) -> Reply {
         }
         text.push('\n');
     }
+
     Reply::ok().with_body(text)
 }
 
@@ -30,11 +31,13 @@ pub(super) fn get_broker_config(messages: &MessageLog) -> Reply {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     let is_leader = messages.leader().as_ref() == Some(&settings.node);
     let role = if is_leader { "SYNC_MASTER" } else { "SLAVE" };
+
     // Routes list the leader as broker 0, and the other nodes after it.
     let mut addresses = messages.broker_entry().addresses.into_iter();
     let id = addresses
         .find(|(_, candidate)| candidate == address)
         .map(|(id, _)| id);
+
     let reply = properties_reply(&[
         ("brokerClusterName", &settings.cluster),
         ("brokerName", &settings.broker_name),
@@ -65,6 +68,7 @@ pub(super) fn get_broker_config(messages: &MessageLog) -> Reply {
         ("authenticationEnabled", &!settings.users.is_auth_disabled()),
         ("authorizationEnabled", &!settings.users.is_auth_disabled()),
     ]);
+
     // Settings do not change while a node runs, so their version is constant.
     reply.with_field("version", r#"{"counter":0,"timestamp":0}"#)
 }

@@ -67,6 +67,7 @@ pub(super) fn list_values(messages: &MessageLog, request: &Request) -> HandlerRe
                 .extend(topics.filter_map(|(name, topic)| Some((name.to_string(), value(topic)?))));
         }
     }
+
     if table.is_empty() {
         return Err(not_found());
     }
@@ -80,12 +81,14 @@ pub(super) async fn put_value(messages: &MessageLog, request: &Request) -> Handl
             "the value exceeds {VALUE_BYTES_MAX} bytes"
         )));
     }
+
     let (log, mut config) = find_topic(messages, request).await?.ok_or_else(|| {
         invalid_parameter(format!(
             "only the namespace {ORDER_NAMESPACE} is supported, and the key must be a topic of \
              this cluster"
         ))
     })?;
+
     let attributes = &mut config.attributes;
     attributes.insert(ORDER_ATTRIBUTE.to_owned(), value.to_owned());
     log.submit(Command::Topic(config)).await?;

@@ -58,12 +58,14 @@ pub(super) fn execute_registration_request(
             }
         }
     });
+
     result.map_err(|error| {
         if peer.messages.federation().count_rejection(&error) {
             let name = name_field(request, "brokerName").unwrap_or("?");
             tracing::warn!(peer = %peer.link.peer, broker = name, %error, "rejected a broker's request");
             record_audit(peer, request, &format!("register broker {name}"), false);
         }
+
         let code = match error {
             RegistrationError::Disabled => response::ILLEGAL_OPERATION,
             RegistrationError::Invalid(_) => response::INVALID_PARAMETER,
@@ -81,6 +83,7 @@ fn authorize_broker(peer: &ClientConnection, request: &Request) -> Result<()> {
         key.is_ok_and(|key| key.has_right(Right::Admin, ""))
     };
     let is_trusted = federation.accept_from.contains(peer.link.peer.ip()) || is_admin();
+
     if federation.accepts_brokers && is_trusted {
         Ok(())
     } else if !federation.accepts_brokers && (is_trusted || users.is_auth_disabled()) {
@@ -144,11 +147,13 @@ fn read_header(peer: &ClientConnection, request: &Request) -> Result<Registratio
             "brokerAddr must have the form HOST:PORT",
         ));
     }
+
     let members = fields.get(MEMBERS_FIELD).into_iter();
     let members = members.flat_map(|list| list.split(',')).take(MEMBERS_MAX);
     let members =
         members.map(|member_address| check_name(MEMBERS_FIELD, member_address).map(str::to_owned));
     let timeout_ms = number_field(request, "heartbeatTimeoutMillis")?.unwrap_or(TIMEOUT_MS);
+
     Ok(Registration {
         cluster: name_field(request, "clusterName")?.to_owned(),
         name: name_field(request, "brokerName")?.to_owned(),
@@ -192,16 +197,19 @@ fn register_broker(peer: &ClientConnection, request: &Request) -> Result<Reply> 
     if is_own_cluster_node(&peer.messages, &registration)? {
         return Ok(Reply::ok());
     }
+
     let crc = number_field(request, "bodyCrc32")?.filter(|crc| *crc != 0);
     if crc.is_some_and(|crc| crc != u64::from(body_crc(&request.body))) {
         return Err(invalid_registration("the body does not match bodyCrc32"));
     }
+
     let is_compressed = request.command.fields.get("compressed") == Some("true");
     let table = TopicTable::read(&request.body, is_compressed).map_err(invalid_registration)?;
     check_topics(&table.topics)?;
     if let Some(address) = &table.grpc_address {
         check_name("the gRPC address", address)?;
     }
+
     let (name, is_slave, broker) = (
         registration.name.clone(),
         registration.id != 0,
@@ -212,6 +220,7 @@ fn register_broker(peer: &ClientConnection, request: &Request) -> Result<Reply> 
         tracing::info!(broker, "a broker has registered");
         record_audit(peer, request, &format!("register broker {broker}"), true);
     }
+
     // A RocketMQ slave finds its master through this response.
     Ok(match directory.master(&name).filter(|_| is_slave) {
         Some(master) => Reply::ok()
@@ -256,6 +265,7 @@ fn register_topic(peer: &ClientConnection, request: &Request) -> Result<Reply> {
     };
     let topics = [(name_field(request, "topic")?.to_owned(), queues)].into();
     check_topics(&topics)?;
+
     let broker = (check_name("brokerName", &entry.broker_name)?, &*peer.link);
     let mut directory = peer.messages.federation().directory();
     directory.register_topics(broker, topics, Instant::now())?;

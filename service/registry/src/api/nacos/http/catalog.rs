@@ -26,11 +26,13 @@ impl NamingCall {
         filter: impl Fn(&NacosName) -> bool + Send + 'static,
     ) -> Result<Vec<NacosName>, ApiError> {
         let namespace = namespace.map(|value| names::normalize_namespace(value).to_owned());
+
         if let Some(namespace) = &namespace {
             self.caller.read(Items::all(ItemKind::Service, namespace))?;
         } else {
             self.caller.require(Role::Viewer)?;
         }
+
         let is_wanted = move |name: &NacosName| {
             namespace
                 .as_ref()
@@ -99,12 +101,14 @@ pub(super) async fn list_catalog_services(call: NamingCall) -> HandlerResult {
     let mut names = call
         .search_services(Some(call.get("namespaceId")), filter)
         .await?;
+
     let page = call.page(PAGE_SIZE)?;
     let has_instances = call.parse_flag("withInstances")? == Some(true);
     let omits_empty = call
         .parse_flag("hasIpCount")?
         .or(call.parse_flag("ignoreEmptyService")?)
         == Some(true);
+
     if omits_empty && !has_instances {
         let used = call.http.query_when_serving(|shared| {
             let registry = shared.registry.borrow();
@@ -116,6 +120,7 @@ pub(super) async fn list_catalog_services(call: NamingCall) -> HandlerResult {
         let used = used.await?;
         names.retain(|name| used.contains(&name.to_service()));
     }
+
     let describe = |service| {
         if has_instances {
             describe_with_instances(service, call.api)
@@ -123,8 +128,10 @@ pub(super) async fn list_catalog_services(call: NamingCall) -> HandlerResult {
             service_overview(service)
         }
     };
+
     let services = call.load_services(page.slice(&names)).await?;
     let items: Vec<Value> = services.iter().map(describe).collect();
+
     match call.api {
         ApiVersion::V1 if has_instances => data_reply(items),
         ApiVersion::V1 => data_reply(json!({ "count": names.len(), "serviceList": items })),
@@ -140,6 +147,7 @@ pub(super) async fn search_service_names(call: NamingCall) -> HandlerResult {
         is_match(&pattern, &name.grouped_name())
     });
     let names = names.await?;
+
     let mut names_by_namespace: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for name in &names {
         names_by_namespace
@@ -147,6 +155,7 @@ pub(super) async fn search_service_names(call: NamingCall) -> HandlerResult {
             .or_default()
             .push(name.grouped_name());
     }
+
     // Nacos 1.x uses the first key, and later versions the second.
     data_reply(
         json!({ "count": names.len(), "services": names_by_namespace, "META-INF/services": names_by_namespace }),
@@ -158,6 +167,7 @@ pub(super) async fn list_cluster_instances(call: NamingCall) -> HandlerResult {
     let name = call.readable_name()?;
     let (page, service) = (call.page(PAGE_SIZE)?, call.service(&name).await?);
     let healthy = call.parse_flag("healthyOnly")?;
+
     if call.api == ApiVersion::V2 {
         let enabled = call.parse_flag("enabledOnly")?;
         let mut hosts = service.map(|service| service.hosts).unwrap_or_default();
@@ -167,18 +177,22 @@ pub(super) async fn list_cluster_instances(call: NamingCall) -> HandlerResult {
         });
         return data_reply(json!({ "instances": page.slice(&hosts), "count": hosts.len() }));
     }
+
     let mut hosts = service.ok_or_else(|| not_in_catalog_error(&name))?.hosts;
     let cluster = name.cluster_or_default(call.get("clusterName"));
     hosts.retain(|host| host.cluster_name == cluster);
+
     if hosts.is_empty() {
         return Err(ApiError {
             code: SERVER_ERROR,
             ..ApiError::not_found(format!("cluster {cluster:.100} is not found!"))
         });
     }
+
     if call.api == ApiVersion::V1 {
         return data_reply(json!({ "list": page.slice(&hosts), "count": hosts.len() }));
     }
+
     hosts.retain(|host| host.healthy || healthy != Some(true));
     data_reply(hosts)
 }
@@ -198,6 +212,7 @@ fn prometheus_target(name: &NacosName, host: &Instance) -> Value {
     let mut labels: Map<String, Value> = metadata
         .filter_map(|(key, value)| Some((to_label_name(key), value.clone()?.into())))
         .collect();
+
     for (label, value) in [
         ("__meta_clusterName", &*host.cluster_name),
         ("__meta_namespaceId", name.namespace_id()),
@@ -206,6 +221,7 @@ fn prometheus_target(name: &NacosName, host: &Instance) -> Value {
     ] {
         labels.insert(label.to_owned(), value.into());
     }
+
     json!({ "targets": [format_address(&host.ip, host.port)], "labels": labels })
 }
 
@@ -216,6 +232,7 @@ impl RegistryHttp {
             self.query_when_serving(|shared| Ok(shared.service_names(|_| true))),
             Vec::new(),
         );
+
         for name in names.await.ok()? {
             let name = name.authorize_read(&Principal::unrestricted()).ok()?;
             let service = self
@@ -238,6 +255,7 @@ impl RegistryHttp {
                 }));
             }
         }
+
         Some(instances)
     }
 }

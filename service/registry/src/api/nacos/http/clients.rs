@@ -101,15 +101,18 @@ pub(super) async fn get_client_detail(call: NamingCall) -> HandlerResult {
         "clientIp": client.ip,
         "clientPort": client.port,
     });
+
     if call.api == ApiVersion::V2 {
         detail["clientPort"] = client.port.to_string().into();
     }
+
     if client.kind == ClientKind::Connection {
         detail["clientType"] = "connection".into();
         detail["connectType"] = "GRPC".into();
         detail["appName"] = client.application_name().into();
         detail["version"] = client.agent.into();
     }
+
     data_reply(detail)
 }
 
@@ -180,12 +183,14 @@ pub(super) async fn list_service_subscriptions(call: NamingCall) -> HandlerResul
                 "serviceName": name.service,
             }),
         };
+
         subscriber["namespaceId"] = name.namespace_id().into();
         subscriber["ip"] = json!(client.ip);
         subscriber["port"] = client.push_port().into();
         subscriber["agent"] = json!(client.agent);
         subscriber
     };
+
     let mut subscriptions = Vec::new();
     for client in &clients {
         subscriptions.extend(
@@ -195,11 +200,13 @@ pub(super) async fn list_service_subscriptions(call: NamingCall) -> HandlerResul
                 .map(|(name, selection)| describe(client, name, selection)),
         );
     }
+
     if call.api == ApiVersion::V1 {
         return data_reply(
             json!({ "subscribers": call.page(1000)?.slice(&subscriptions), "count": subscriptions.len() }),
         );
     }
+
     let page = call.page(100)?;
     data_reply(page.to_v3_json(subscriptions.len(), page.slice(&subscriptions).to_vec()))
 }

@@ -87,10 +87,12 @@ impl NamingCall {
         else {
             return Ok(None);
         };
+
         let (ip, port) = match self.api {
             ApiVersion::V1 => ("clientIP", "udpPort"),
             _ => ("ip", "port"),
         };
+
         let port = self
             .parse_number::<i32>(port)?
             .and_then(|value| value.try_into().ok());
@@ -164,6 +166,7 @@ pub(super) async fn deregister_instance(call: NamingCall) -> HandlerResult {
 /// Handles a heartbeat. An unknown instance is registered if the heartbeat describes it.
 pub(super) async fn handle_heartbeat(call: NamingCall) -> HandlerResult {
     let name = call.writable_name()?;
+
     let is_described = !call.get("beat").is_empty();
     let mut instance = match call.get("beat") {
         "" => call.instance_address()?,
@@ -172,12 +175,14 @@ pub(super) async fn handle_heartbeat(call: NamingCall) -> HandlerResult {
     if instance.cluster_name.is_empty() {
         call.cluster().clone_into(&mut instance.cluster_name);
     }
+
     let response = call.http.query_when_serving(move |shared| {
         let mut timeouts = shared.renew_lease(&name, &instance)?;
         if timeouts.is_none() && is_described {
             check_weight(instance.weight)?;
             timeouts = Some(shared.register_leased(&name, &instance)?);
         }
+
         let switches = shared.nacos.switches.borrow();
         Ok(json!({
             "clientBeatInterval": timeouts.map_or(switches.client_beat_interval, |current| current.interval_ms),
@@ -185,6 +190,7 @@ pub(super) async fn handle_heartbeat(call: NamingCall) -> HandlerResult {
             "lightBeatEnabled": switches.light_beat_enabled,
         }))
     });
+
     response.await.map(ReplyBody::Bare)
 }
 
@@ -193,11 +199,13 @@ pub(super) async fn handle_heartbeat(call: NamingCall) -> HandlerResult {
 pub(super) async fn update_instance(call: NamingCall) -> HandlerResult {
     let (name, instance) = (call.writable_name()?, call.instance()?);
     identity::validate_instance(&instance)?;
+
     if !call.has_service(&name).await? {
         let (namespace, service) = (name.namespace_id(), name.grouped_name());
         let message = format!("service not found, namespace: {namespace}, service: {service}");
         return Err(ApiError::new(INVALID_INSTANCE, message));
     }
+
     let replace = |edit: &mut InstanceEdit| {
         *edit = InstanceEdit {
             weight: Some(instance.weight),
@@ -205,6 +213,7 @@ pub(super) async fn update_instance(call: NamingCall) -> HandlerResult {
             metadata: instance.metadata.clone(),
         };
     };
+
     let endpoint = Endpoint::from_instance(&name, &instance);
     call.http.edit_instance(&name, &endpoint, replace).await?;
     data_reply("ok")
@@ -215,6 +224,7 @@ pub(super) async fn patch_instance(call: NamingCall) -> HandlerResult {
     let name = call.writable_name()?;
     let endpoint = Endpoint::from_instance(&name, &call.instance_address()?);
     let (weight, enabled, metadata) = (call.weight()?, call.enabled()?, call.metadata()?);
+
     if !call
         .hosts(&name)
         .await?
@@ -223,6 +233,7 @@ pub(super) async fn patch_instance(call: NamingCall) -> HandlerResult {
     {
         return Err(instance_not_found_error(&name, &endpoint));
     }
+
     let merge = |edit: &mut InstanceEdit| {
         edit.weight = weight.or(edit.weight);
         edit.enabled = enabled.or(edit.enabled);
@@ -230,6 +241,7 @@ pub(super) async fn patch_instance(call: NamingCall) -> HandlerResult {
             edit.metadata.clone_from(metadata);
         }
     };
+
     call.http.edit_instance(&name, &endpoint, merge).await?;
     match call.api {
         ApiVersion::V3Admin => data_reply("ok"),
@@ -243,6 +255,7 @@ pub(super) async fn edit_metadata(call: NamingCall) -> HandlerResult {
     let metadata = call
         .metadata()?
         .ok_or_else(|| call.missing_parameter_error("metadata"))?;
+
     // Nacos changes all instances if it cannot parse the selection. That is too dangerous to copy.
     let selected = match call.get("instances") {
         "" => Vec::new(),
@@ -252,6 +265,7 @@ pub(super) async fn edit_metadata(call: NamingCall) -> HandlerResult {
         .iter()
         .map(|instance| Endpoint::from_instance(&name, instance))
         .collect();
+
     let change = |edit: &mut InstanceEdit| {
         if call.method == Method::DELETE {
             edit.metadata.retain(|key, _| !metadata.contains_key(key));
@@ -259,6 +273,7 @@ pub(super) async fn edit_metadata(call: NamingCall) -> HandlerResult {
             edit.metadata.extend(metadata.clone());
         }
     };
+
     let mut updated = Vec::new();
     for host in call.hosts(&name).await? {
         let endpoint = Endpoint::from_instance(&name, &host);
@@ -273,6 +288,7 @@ pub(super) async fn edit_metadata(call: NamingCall) -> HandlerResult {
             updated.push(format!("{ip}:{port}:unknown:{cluster}:{kind}"));
         }
     }
+
     data_reply(json!({ "updated": updated }))
 }
 
@@ -284,6 +300,7 @@ pub(super) async fn set_health(call: NamingCall) -> HandlerResult {
         healthy: healthy.ok_or_else(|| call.missing_parameter_error("healthy"))?,
         ..call.instance_address()?
     };
+
     let (service, cluster) = (
         name.to_service(),
         Endpoint::from_instance(&name, &instance).cluster,
@@ -292,14 +309,17 @@ pub(super) async fn set_health(call: NamingCall) -> HandlerResult {
         "health check is still working, service: {}, cluster: {cluster:.100}",
         name.grouped_name()
     );
+
     let is_unchecked = call.http.run_on_registry(move |shared| {
         let services = shared.nacos.services.borrow();
         let settings = services.cluster(&service, &cluster);
         Ok(settings.is_some_and(|settings| settings.checker == Checker::None))
     });
+
     if !is_unchecked.await? {
         return Err(ApiError::new(SERVER_ERROR, message));
     }
+
     call.http.set_persistent_health(&name, instance).await?;
     data_reply("ok")
 }
@@ -308,6 +328,7 @@ pub(super) async fn set_health(call: NamingCall) -> HandlerResult {
 /// cluster, and the others list all.
 pub(super) async fn list_instances(call: NamingCall) -> HandlerResult {
     let name = call.readable_name()?;
+
     let clusters = call
         .parameters
         .first_non_empty(["clusters", "clusterName", "cluster"]);
@@ -318,6 +339,7 @@ pub(super) async fn list_instances(call: NamingCall) -> HandlerResult {
         },
         healthy_only: call.parse_flag("healthyOnly")?.unwrap_or(false),
     };
+
     let (receiver, application) = (call.udp_receiver()?, call.get("app").to_owned());
     let info = call.http.query_when_serving(move |shared| {
         let info = shared.polled_service_info(&name, &selection);
@@ -336,6 +358,7 @@ pub(super) async fn list_instances(call: NamingCall) -> HandlerResult {
         Ok(info)
     });
     let info = info.await?;
+
     match call.api {
         ApiVersion::V3Client => data_reply(info.hosts),
         _ => data_reply(info),
@@ -346,12 +369,14 @@ pub(super) async fn list_instances(call: NamingCall) -> HandlerResult {
 pub(super) async fn get_instance(call: NamingCall) -> HandlerResult {
     let name = call.readable_name()?;
     let endpoint = Endpoint::from_instance(&name, &call.instance_address()?);
+
     let hosts = call.hosts(&name).await?;
     let is_in_other_cluster =
         |host: &&Instance| call.cluster().is_empty() && endpoint.has_address_of(host);
     let host = hosts.iter().find(|host| endpoint.matches(host));
     let host = host.or_else(|| hosts.iter().find(is_in_other_cluster));
     let mut description = json!(host.ok_or_else(|| instance_not_found_error(&name, &endpoint))?);
+
     match call.api {
         ApiVersion::V1 => description["service"] = name.grouped_name().into(),
         ApiVersion::V3Admin => return data_reply(description),
@@ -363,6 +388,7 @@ pub(super) async fn get_instance(call: NamingCall) -> HandlerResult {
             }
         }
     }
+
     Ok(ReplyBody::Bare(description))
 }
 

@@ -38,6 +38,7 @@ fn instance_routes() -> Router<RegistryHttp> {
     let instance = admin.clone().patch(versioned_handler(patch_instance));
     let metadata = put(versioned_handler(edit_metadata)).delete(versioned_handler(edit_metadata));
     let health = put(versioned_handler(instances::set_health));
+
     Router::new()
         .route("/nacos/v1/ns/instance", instance.clone())
         .route("/nacos/v2/ns/instance", instance)
@@ -101,6 +102,7 @@ fn service_routes() -> Router<RegistryHttp> {
         get(versioned_handler(catalog::list_cluster_instances)),
     );
     let targets = get(versioned_handler(catalog::list_prometheus_targets));
+
     Router::new()
         .route("/nacos/v1/ns/service", service.clone())
         .route("/nacos/v2/ns/service", service.clone())
@@ -155,6 +157,7 @@ fn operator_routes() -> Router<RegistryHttp> {
     use operator::{get_naming_metrics, list_health_checkers};
     let switches =
         get(versioned_handler(operator::get_switches)).put(versioned_handler(operator::set_switch));
+
     Router::new()
         .route(
             "/nacos/v1/ns/service/subscribers",

@@ -48,12 +48,15 @@ pub(super) async fn get_naming_metrics(call: NamingCall) -> HandlerResult {
         .http
         .run_on_registry(|shared| Ok(shared.registry.borrow().is_serving()));
     let status = if is_serving.await? { "UP" } else { "STARTING" };
+
     if call.parse_flag("onlyStatus")? != Some(false) {
         return data_reply(json!({ "status": status }));
     }
+
     let counts = call.http.registry.status().await.counts;
     let clients = call.http.clients(ClientFilter::All).await;
     let count = |kind| clients.iter().filter(|client| client.kind == kind).count();
+
     data_reply(json!({
         "status": status,
         "serviceCount": counts.services,

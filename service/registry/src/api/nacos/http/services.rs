@@ -35,15 +35,18 @@ impl RegistryContext {
     pub(super) fn service(&self, name: &Readable<NacosName>) -> Option<ServiceDetails> {
         let (hosts, service) = (self.hosts(name), name.to_service());
         let services = self.nacos.services.borrow();
+
         let implicit = || ServiceSettings {
             ephemeral: hosts.iter().any(|host| host.ephemeral),
             ..ServiceSettings::default()
         };
         let settings = services.get(&service).cloned();
+
         let clusters = hosts.iter().map(|host| {
             let settings = services.cluster(&service, &host.cluster_name).cloned();
             (host.cluster_name.clone(), settings.unwrap_or_default())
         });
+
         Some(ServiceDetails {
             name: NacosName::clone(name),
             settings: settings.or_else(|| (!hosts.is_empty()).then(implicit))?,
@@ -91,6 +94,7 @@ impl ServiceDetails {
             }
             cluster
         });
+
         let mut detail = self.summary();
         let namespace = if api == ApiVersion::V2 {
             "namespace"
@@ -101,6 +105,7 @@ impl ServiceDetails {
         detail["serviceName"] = json!(self.name.service);
         detail["ephemeral"] = self.settings.ephemeral.into();
         detail["clusterMap"] = clusters.collect();
+
         detail
     }
 }
@@ -135,6 +140,7 @@ impl NamingCall {
         let selector = self.get("selector");
         diwan_limits::check_json(selector.as_bytes())
             .map_err(|error| ApiError::invalid(format!("Param 'selector' is illegal: {error}")))?;
+
         if !selector.is_empty() {
             let selector: Value = serde_json::from_str(selector)
                 .map_err(|_| self.illegal_parameter_error("selector"))?;
@@ -145,10 +151,12 @@ impl NamingCall {
                 ));
             }
         }
+
         let protect_threshold: f64 = self.parse_number("protectThreshold")?.unwrap_or(0.0);
         if !protect_threshold.is_finite() {
             return Err(self.illegal_parameter_error("protectThreshold"));
         }
+
         Ok(ServiceSettings {
             protect_threshold,
             metadata: self.plain_metadata()?,
@@ -175,6 +183,7 @@ pub(super) fn not_in_catalog_error(name: &NacosName) -> ApiError {
 /// Creates, changes or deletes a service.
 pub(super) async fn change_service(call: NamingCall) -> HandlerResult {
     let name = call.writable_name()?;
+
     let is_allowed = |character: char| !character.is_control() && !character.is_whitespace();
     if name.service.len() > NAME_BYTES_MAX || !name.service.chars().all(is_allowed) {
         let message = format!(
@@ -183,6 +192,7 @@ pub(super) async fn change_service(call: NamingCall) -> HandlerResult {
         );
         return Err(ApiError::new(INVALID_SERVICE_NAME, message));
     }
+
     let grouped = name.grouped_name();
     let settings = match (&call.method, call.service(&name).await?) {
         (&Method::POST, None) => Some(call.service_settings(false)?),
@@ -200,6 +210,7 @@ pub(super) async fn change_service(call: NamingCall) -> HandlerResult {
             return Err(ApiError::new(SERVICE_NOT_EMPTY, message));
         }
     };
+
     call.http.set_service(&name, settings).await?;
     data_reply("ok")
 }
@@ -225,6 +236,7 @@ pub(super) async fn get_catalog_detail(call: NamingCall) -> HandlerResult {
     let name = call.readable_name()?;
     let service = call.service(&name).await?;
     let service = service.ok_or_else(|| not_in_catalog_error(&name))?;
+
     let clusters = service.describe_clusters(|cluster, settings| {
         json!({
             "name": cluster,
@@ -235,6 +247,7 @@ pub(super) async fn get_catalog_detail(call: NamingCall) -> HandlerResult {
         })
     });
     let clusters: Vec<Value> = clusters.map(|(_, cluster)| cluster).collect();
+
     let mut summary = service.summary();
     summary["name"] = json!(name.service);
     data_reply(json!({ "service": summary, "clusters": clusters }))
@@ -244,6 +257,7 @@ pub(super) async fn get_catalog_detail(call: NamingCall) -> HandlerResult {
 pub(super) async fn list_service_names(call: NamingCall) -> HandlerResult {
     let group = NacosName::new(call.get("namespaceId"), call.get("groupName"), "");
     let group = group.authorize_read(&call.caller)?;
+
     let (key, mut page) = match call.api {
         ApiVersion::V1 => ("doms", call.page(10)?),
         _ => ("services", call.page(20)?),
@@ -251,6 +265,7 @@ pub(super) async fn list_service_names(call: NamingCall) -> HandlerResult {
     if call.api != ApiVersion::V1 {
         page.size = page.size.min(PAGE_MAX);
     }
+
     let names = call
         .http
         .query_when_serving(move |shared| Ok(shared.service_names_in_group(&group)));
@@ -273,6 +288,7 @@ pub(super) async fn set_cluster(call: NamingCall) -> HandlerResult {
     let name = call.writable_name()?;
     let cluster = call.required_parameter("clusterName")?;
     validate_cluster(cluster)?;
+
     let uses_instance_port = call.parse_flag("useInstancePort4Check")?;
     let settings = ClusterSettings {
         checker: Checker::parse(call.required_parameter("healthChecker")?)?,
@@ -283,10 +299,12 @@ pub(super) async fn set_cluster(call: NamingCall) -> HandlerResult {
             .ok_or_else(|| call.missing_parameter_error("useInstancePort4Check"))?,
         metadata: call.plain_metadata()?,
     };
+
     if !call.has_service(&name).await? {
         let message = format!("service not found:{}", name.grouped_name());
         return Err(ApiError::new(SERVER_ERROR, message));
     }
+
     call.http.set_cluster(&name, cluster, &settings).await?;
     data_reply("ok")
 }
