@@ -34,8 +34,8 @@ fn main() -> io::Result<()> {
     let mut table = String::from("&[\n");
     for (number, path) in list_files("")?.iter().enumerate() {
         let content = fs::read(Path::new(CONSOLE_BUILD_DIRECTORY).join(&path[1..]))?;
-        let (mut gzip, mut checksum) =
-            (GzEncoder::new(Vec::new(), Compression::best()), Crc::new());
+        let mut gzip = GzEncoder::new(Vec::new(), Compression::best());
+        let mut checksum = Crc::new();
         gzip.write_all(&content)?;
         checksum.update(&content);
 

@@ -176,7 +176,8 @@ impl Audit {
         query: &ListQuery,
         is_wanted: impl Fn(&AuditEntry) -> bool,
     ) -> AuditLog {
-        let (mut entries_found, mut total) = (std::collections::VecDeque::new(), 0);
+        let mut entries_found = std::collections::VecDeque::new();
+        let mut total = 0;
 
         for name in ["changes.old.jsonl", "changes.jsonl"] {
             let Ok(file) = File::open(self.directory.join(name)) else {
@@ -293,7 +294,8 @@ impl Audit {
     ) -> impl Fn(SocketAddr, Option<&str>, &str, bool) + Send + Sync + use<> {
         let audit = self.clone();
         move |from, who, what, is_done| {
-            let (audit, who) = (audit.clone(), who.map(str::to_owned));
+            let audit = audit.clone();
+            let who = who.map(str::to_owned);
             let what: String = what.chars().take(PATH_CHARS_MAX).collect();
             let outcome = if is_done {
                 StatusCode::OK
@@ -458,7 +460,8 @@ mod tests {
 
     #[tokio::test]
     async fn change_is_recorded_when_the_client_disconnects() {
-        let (root, address) = (tempfile::tempdir().unwrap(), "127.0.0.1:1".parse().unwrap());
+        let root = tempfile::tempdir().unwrap();
+        let address = "127.0.0.1:1".parse().unwrap();
         let audit = Audit::new(root.path(), address, NodeClock::default());
         let request = Request::post("/cluster/add").extension(Principal::application("ann"));
         let request = request.body(Body::empty()).unwrap();
@@ -540,7 +543,8 @@ mod tests {
 
     #[test]
     fn ordinary_client_traffic_is_not_audited() {
-        let (get, post) = (Method::GET, Method::POST);
+        let get = Method::GET;
+        let post = Method::POST;
         for (method, path, expected) in [
             (&post, "/saga/v1/sagas", false),
             (&post, "/saga/v1/sagas/7/compensate", true),

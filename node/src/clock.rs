@@ -39,7 +39,8 @@ pub(crate) async fn read_clock_status(node: &NodeHandle) -> Option<ClockStatus> 
 }
 
 fn describe_clock(node: &Node, logs: Vec<LogClock>) -> ClockStatus {
-    let (name, reading) = (node.id(), node.clock().read());
+    let name = node.id();
+    let reading = node.clock().read();
     let seconds = reading.error_us.unsigned_abs() / 1_000_000;
     let direction = if reading.error_us > 0 {
         "ahead"

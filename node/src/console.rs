@@ -54,7 +54,8 @@ pub(crate) struct PageCounts {
 
 impl PageCounts {
     pub(crate) fn read_metrics(&self, readings: &Readings) {
-        let (open, rejected) = (self.open.load(Relaxed), self.rejected.load(Relaxed));
+        let open = self.open.load(Relaxed);
+        let rejected = self.rejected.load(Relaxed);
         let figures = [
             ("pages", "Open console pages (event streams)", open as u64),
             (
@@ -260,7 +261,8 @@ async fn watch_paths(
     let (events, receiver) = mpsc::channel(PATHS_MAX);
     let mut followers = JoinSet::new();
     for path in &paths {
-        let (mut response_channel, events) = (console.subscribe(&caller, path), events.clone());
+        let mut response_channel = console.subscribe(&caller, path);
+        let events = events.clone();
         followers.spawn(async move {
             response_channel.mark_changed();
             while response_channel.changed().await.is_ok() {

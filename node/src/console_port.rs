@@ -106,7 +106,8 @@ impl ConsolePort {
         let local = listener.local_addr().map_err(failed("console.listen"))?;
 
         let (ready, connections) = mpsc::channel(READY_MAX);
-        let (files, active_tls) = (self.files.clone(), self.tls);
+        let files = self.files.clone();
+        let active_tls = self.tls;
         tokio::spawn(certificate::reload_on_change(
             self.files.into(),
             move || {

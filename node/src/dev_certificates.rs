@@ -75,10 +75,8 @@ impl Authority {
         let certificate = params.signed_by(&key, issuer)?;
 
         let file = name.replace([':', '*'], "_");
-        let (certificate_file, key_file) = (
-            dir.join(format!("{file}.pem")),
-            dir.join(format!("{file}.key")),
-        );
+        let certificate_file = dir.join(format!("{file}.pem"));
+        let key_file = dir.join(format!("{file}.key"));
         write_atomically(&key_file, &key.serialize_pem(), 0o600)?;
         write_atomically(&certificate_file, &certificate.pem(), 0o644)?;
         Ok((certificate_file, key_file))
@@ -86,7 +84,8 @@ impl Authority {
 }
 
 fn load_or_create_authority(dir: &Path, days: u16) -> CertificateResult<Issuer<'static, KeyPair>> {
-    let (certificate_file, key_file) = (dir.join("ca.pem"), dir.join("ca.key"));
+    let certificate_file = dir.join("ca.pem");
+    let key_file = dir.join("ca.key");
     let mut params = CertificateParams::new(Vec::new())?;
     set_validity(&mut params, days.saturating_mul(10));
     params

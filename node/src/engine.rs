@@ -28,10 +28,8 @@ pub(crate) async fn start_external_logs(
         seed: diwan_runtime::random(),
     };
 
-    let (address_text, timeout) = (
-        address.to_string(),
-        Duration::from_millis(engine.timeout_ms),
-    );
+    let address_text = address.to_string();
+    let timeout = Duration::from_millis(engine.timeout_ms);
     let started = Logs::start(node, address, timeout, options, groups).await;
     let logs = started.map_err(|failure| ServeError::Engine(address_text, failure))?;
 

@@ -66,7 +66,8 @@ pub async fn copy(
 
     match (from.contains("://"), to.contains("://")) {
         (true, true) => {
-            let (from, to) = (connect(from).await?, connect(to).await?);
+            let from = connect(from).await?;
+            let to = connect(to).await?;
             for log in &logs_in_store(&from).await? {
                 let copied = diwan_external::copy(&from, &to, log).await;
                 report(log, Some(&copied.map_err(|error| log_error(log, error))?));
@@ -74,7 +75,8 @@ pub async fn copy(
         }
         (false, true) => {
             let nodes = from.split(',').map(|path| Stopped::open(path.as_ref()));
-            let (nodes, to) = (nodes.collect::<Result<Vec<_>, _>>()?, connect(to).await?);
+            let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
+            let to = connect(to).await?;
             let standard_logs: Vec<String> = standard_log_names().map(str::to_owned).collect();
             if logs.is_empty() && nodes.iter().any(|node| node.has_others(&standard_logs)) {
                 return Err(LogCopyError::UnknownLogs);

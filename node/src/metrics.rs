@@ -304,7 +304,8 @@ pub(crate) fn read_node_metrics(
 }
 
 fn read_group_metrics(group: &GroupMetrics, readings: &Readings) {
-    let (label, status) = (("group", &*group.name), &group.status);
+    let label = ("group", &*group.name);
+    let status = &group.status;
     for (name, help, value) in GROUP_METRICS {
         readings.add(name, help, &[label], value(group) as f64);
     }

@@ -133,7 +133,8 @@ impl Operation {
     ///
     /// `member` is the recipient. It must be the leader, except for a reset or a snapshot.
     pub fn message(&self, group: &str, member: &PeerId) -> Message {
-        let (group_id, leader_id) = (group.to_owned(), member.to_string());
+        let group_id = group.to_owned();
+        let leader_id = member.to_string();
         match self {
             Self::Peers { alive } => Message::GetPeersRequest(jraft::GetPeersRequest {
                 group_id,

@@ -81,7 +81,8 @@ impl Cluster for NodeCluster {
 
     fn entries(&self, log: &'static str) -> Task<'_, Option<Arc<dyn RetainedEntries>>> {
         Box::pin(async move {
-            let (node, entries) = (self.0.of(log), self.0.entries(log).await?);
+            let node = self.0.of(log);
+            let entries = self.0.entries(log).await?;
             Some(Arc::new(LogEntries { node, log, entries }) as _)
         })
     }
@@ -108,7 +109,8 @@ impl RetainedEntries for LogEntries {
     }
 
     fn truncation_points(&self) -> Task<'static, Vec<u64>> {
-        let (node, log) = (self.node.clone(), self.log);
+        let node = self.node.clone();
+        let log = self.log;
         Box::pin(async move {
             node.ask(move |node| node.truncation_points(log))
                 .await
@@ -117,7 +119,8 @@ impl RetainedEntries for LogEntries {
     }
 
     fn durable_index(&self) -> Task<'static, u64> {
-        let (node, log) = (self.node.clone(), self.log);
+        let node = self.node.clone();
+        let log = self.log;
         Box::pin(async move {
             let status = node.ask(move |node| node.status(log)).await;
             status.flatten().map_or(0, |status| status.stable)
@@ -150,7 +153,8 @@ impl RetainedEntries for LogEntries {
     }
 
     fn is_being_copied(&self) -> Task<'static, bool> {
-        let (node, log) = (self.node.clone(), self.log);
+        let node = self.node.clone();
+        let log = self.log;
         Box::pin(
             async move { node.ask(move |node| node.is_being_copied(log)).await != Some(false) },
         )
@@ -173,7 +177,9 @@ struct NodeCaller {
 
 impl Caller for NodeCaller {
     fn request(&self, to: &str, request: Bytes) -> PendingCall {
-        let (node, class, timeout) = (self.node.clone(), self.class, self.timeout);
+        let node = self.node.clone();
+        let class = self.class;
+        let timeout = self.timeout;
         let to = to.parse::<PeerId>();
         Box::pin(async move {
             let to = to.map_err(|error| CallError::NotSent(error.to_string()))?;
@@ -196,7 +202,8 @@ struct GroupLog {
 
 impl Proposer for GroupLog {
     fn propose(&self, entry: Bytes, on_accepted: Option<OnAccepted>) -> Proposal {
-        let (node, group) = (self.node.clone(), self.group);
+        let node = self.node.clone();
+        let group = self.group;
         Box::pin(async move {
             match node.try_propose(group, entry, on_accepted).await {
                 Ok(committed) => Ok(committed.answer),

@@ -211,12 +211,12 @@ async fn run_node(
     let ports = Arc::new(RolePorts::new(&settings, audit.clone(), link));
     ports.keys_in_use().extend(ports_in_use);
 
-    let (segment_bytes, has_login) = (
-        settings.wal.segment_bytes,
-        login::is_login_required(&settings),
-    );
+    let segment_bytes = settings.wal.segment_bytes;
+    let has_login = login::is_login_required(&settings);
     let needs_users = login::needs_users(&settings);
-    let (mut roles, mut role_groups, mut starts) = (Vec::new(), Vec::new(), Vec::new());
+    let mut roles = Vec::new();
+    let mut role_groups = Vec::new();
+    let mut starts = Vec::new();
     for (index, (role, config)) in std::mem::take(&mut settings.roles).into_iter().enumerate() {
         let mut reads = None;
         let users_only = needs_users && role.name == diwan_config::role::ROLE.name;
@@ -244,7 +244,8 @@ async fn run_node(
     let record_change = audit
         .for_listener(settings.listen.unwrap_or(listen))
         .change_recorder("raft");
-    let (tls, node_tls) = (settings.tls.clone(), settings.security.tls.clone());
+    let tls = settings.tls.clone();
+    let node_tls = settings.security.tls.clone();
     let scrub = crate::repair::scrub_options(&settings.storage);
     let backed_up_settings = Arc::new(settings.shared.0.clone());
     let engine_name = settings
@@ -367,7 +368,8 @@ async fn run_node(
         // others.
         let mut starting: JoinSet<Result<(), ServeError>> = JoinSet::new();
         for (index, start) in starts {
-            let (roles, node) = (roles.clone(), role_node.clone());
+            let roles = roles.clone();
+            let node = role_node.clone();
             starting.spawn(async move {
                 let _ = roles[index].running.set(start(node).await?);
                 Ok(())

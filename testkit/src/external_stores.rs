@@ -150,8 +150,10 @@ impl Postgres {
             "-p {} -k {sockets} -c listen_addresses=127.0.0.1",
             self.port
         );
-        let (data, log) = (self.data_directory(), self.directory.path().join("log"));
-        let (data, log) = (data.to_str().unwrap(), log.to_str().unwrap());
+        let data = self.data_directory();
+        let log = self.directory.path().join("log");
+        let data = data.to_str().unwrap();
+        let log = log.to_str().unwrap();
         self.run_tool(
             "pg_ctl",
             &["-D", data, "-w", "-l", log, "-o", &options, "start"],

@@ -108,7 +108,8 @@ impl Request {
         let head = diwan_http::Request::builder().method(self.method);
         // An operator may list everything that a node stores, so the size is not limited.
         let limits = Limits::new(timeout, usize::MAX);
-        let (client, origin) = (Client::default(), to.resolve().await?);
+        let client = Client::default();
+        let origin = to.resolve().await?;
         let response = client.send(&origin, head.uri(self.path), self.body, limits);
         response.await.map_err(|error| to.unreachable_error(error))
     }
@@ -116,7 +117,8 @@ impl Request {
     /// Sends the request and returns the JSON body of a successful response.
     pub async fn fetch(self, to: &Address, timeout: Duration) -> Result<Reply, Error> {
         let response = self.send(to, timeout).await?;
-        let (status, body) = (response.status(), response.body());
+        let status = response.status();
+        let body = response.body();
         if !status.is_success() {
             return Err(rejection_error(to, status, body));
         }
@@ -135,11 +137,14 @@ impl Request {
         mut write: impl FnMut(Bytes) -> std::io::Result<()>,
     ) -> Result<(), Error> {
         let head = diwan_http::Request::builder().method(self.method);
-        let (client, origin) = (Client::default(), to.resolve().await?);
+        let client = Client::default();
+        let origin = to.resolve().await?;
         let response = client.stream(&origin, head.uri(self.path), self.body).await;
         let response = response.map_err(|error| to.unreachable_error(error))?;
 
-        let (status, mut body, mut error) = (response.status(), response.into_body(), Vec::new());
+        let status = response.status();
+        let mut body = response.into_body();
+        let mut error = Vec::new();
         while let Some(chunk) = body
             .chunk()
             .await

@@ -162,7 +162,8 @@ fn is_up(states: &[CheckState]) -> bool {
 
 async fn run_check_loop(check: Check, index: usize, sender: Arc<watch::Sender<Vec<CheckState>>>) {
     let options = check.options;
-    let (mut failures, mut has_passed) = (0_u32, false);
+    let mut failures = 0_u32;
+    let mut has_passed = false;
     let mut unfinished = None;
 
     while !sender.is_closed() {

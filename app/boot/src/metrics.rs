@@ -53,7 +53,8 @@ pub(crate) fn render_prometheus(metrics: &[Metric], app: &str, format: Format) -
         } else {
             ""
         };
-        let (name, labels) = (metric.name.clone() + suffix, [("application", app)]);
+        let name = metric.name.clone() + suffix;
+        let labels = [("application", app)];
         readings.add(&name, &metric.name, &labels, metric.value);
     }
 

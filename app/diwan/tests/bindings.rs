@@ -216,10 +216,8 @@ impl Relay for RelayService {
         if let Some(next) = urls.pop() {
             return relay_client(&next).relay(urls).await.unwrap();
         }
-        let (xid, order) = (
-            current_xid().unwrap_or_default(),
-            context.baggage("orderId").unwrap_or_default(),
-        );
+        let xid = current_xid().unwrap_or_default();
+        let order = context.baggage("orderId").unwrap_or_default();
         vec![
             xid,
             order.into(),

@@ -70,8 +70,9 @@ async fn invalid_dubbo_requests_get_errors_and_keep_the_connection() {
     let (server, mut stream) = start_server_and_connect().await;
     let valid = dubbo_request("com.x.Hello", "say", STRING, "Ann");
 
-    let (mut java_serialization, mut truncated, mut heartbeat) =
-        (valid.clone(), valid.clone(), Vec::new());
+    let mut java_serialization = valid.clone();
+    let mut truncated = valid.clone();
+    let mut heartbeat = Vec::new();
     java_serialization[2] += 1;
     truncated.truncate(valid.len() - 4);
     truncated[15] -= 4;
@@ -270,11 +271,9 @@ async fn invalid_rest_requests_get_errors_and_keep_the_connection() {
     let (server, stream) = start_server_and_connect().await;
     let mut stream = BufReader::new(stream);
 
-    let (say, deep, large) = (
-        "POST /com.x.Hello/say",
-        "[".repeat(500),
-        " ".repeat(REQUEST_BYTES_MAX + 1),
-    );
+    let say = "POST /com.x.Hello/say";
+    let deep = "[".repeat(500);
+    let large = " ".repeat(REQUEST_BYTES_MAX + 1);
 
     for (line, body, status, expected_text) in [
         ("POST /com.x.Nowhere/say", "[]", 404, "cannot find service"),

@@ -31,7 +31,8 @@ async fn build_application(app: App<Settings>) -> Result<App> {
         return Err("no such database".into());
     }
 
-    let (db, mode) = (db.clone(), mode.clone());
+    let db = db.clone();
+    let mode = mode.clone();
     let blocks_in = |phase: &'static str| {
         let blocks = mode == format!("blocks in {phase}");
         move || {
@@ -158,7 +159,8 @@ impl Shop {
 
     fn send_request(&self, request: &str, extra_headers: &str, body: &str) -> Option<(u16, Value)> {
         let mut stream = TcpStream::connect(&self.admin).ok()?;
-        let (admin, length) = (&self.admin, body.len());
+        let admin = &self.admin;
+        let length = body.len();
         write!(
             stream,
             "{request} HTTP/1.1\r\nHost: {admin}\r\nConnection: close\r\n{extra_headers}Content-Length: {length}\r\n\r\n{body}"

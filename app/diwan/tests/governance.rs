@@ -411,7 +411,8 @@ async fn a_graceful_stop_under_load_fails_no_call() {
     let stopped = Arc::new(AtomicBool::new(false));
     let callers: Vec<_> = (0..8)
         .map(|_| {
-            let (hello, stopped) = (hello.clone(), stopped.clone());
+            let hello = hello.clone();
+            let stopped = stopped.clone();
             tokio::spawn(async move {
                 let mut rounds_after_stop = 0;
                 while rounds_after_stop < 10 {

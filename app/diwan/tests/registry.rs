@@ -233,10 +233,8 @@ async fn graceful_server_stop_fails_no_call() {
     let registry = start_registry(any_port());
     let provider_registry = RegistryClient::start(options_for(registry.addr())).unwrap();
     let consumer_registry = RegistryClient::start(options_for(registry.addr())).unwrap();
-    let (surviving, stopping) = (
-        start_registered_server(&provider_registry, "a "),
-        start_registered_server(&provider_registry, "b "),
-    );
+    let surviving = start_registered_server(&provider_registry, "a ");
+    let stopping = start_registered_server(&provider_registry, "b ");
     let mut list = consumer_registry.subscribe(SERVICE);
     wait_for_providers(&mut list, 2).await;
 
@@ -375,7 +373,8 @@ async fn snapshot_provides_lists_while_the_registry_is_down() {
 
 #[tokio::test]
 async fn another_server_of_the_registry_takes_over() {
-    let (first, second) = (start_registry(any_port()), start_registry(any_port()));
+    let first = start_registry(any_port());
+    let second = start_registry(any_port());
     let servers = Servers::Fixed(vec![first.addr().to_string(), second.addr().to_string()]);
     let (provider_registry, mut events) = start_client_with_events(RegistryOptions::new(servers));
     let server = start_registered_server(&provider_registry, "");
@@ -458,10 +457,8 @@ async fn server_can_deregister_temporarily_unless_it_is_the_last() {
     let registry = start_registry(any_port());
     let (provider_registry, _events) = start_client_with_events(options_for(registry.addr()));
     let mut list = provider_registry.subscribe(SERVICE);
-    let (first, second) = (
-        start_registered_server(&provider_registry, "one"),
-        start_registered_server(&provider_registry, "two"),
-    );
+    let first = start_registered_server(&provider_registry, "one");
+    let second = start_registered_server(&provider_registry, "two");
     wait_for_providers(&mut list, 2).await;
 
     assert_eq!(first.leave_registries().await, [""; 0]);

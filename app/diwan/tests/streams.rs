@@ -39,7 +39,8 @@ struct Feeder {
 impl Feed for Feeder {
     async fn endless(&self, fail_after: i32) -> Streaming<String> {
         let (sender, stream) = Streaming::channel();
-        let (produced, stopped) = (self.produced.clone(), self.stopped.clone());
+        let produced = self.produced.clone();
+        let stopped = self.stopped.clone();
         tokio::spawn(async move {
             while sender.send("x".repeat(ITEM_BYTES)).await.is_ok() {
                 if produced.fetch_add(1, Relaxed) as i32 + 1 == fail_after {
@@ -195,7 +196,8 @@ async fn unread_streams_of_tiny_messages_leave_the_connection_open() {
     let mut unread = Vec::new();
     for count in 1..=STREAMS {
         unread.push(ticker.ticks(TICKS).await.unwrap());
-        let (ticker, requests) = (ticker.clone(), counted_ticks(TICKS, &feeder.produced));
+        let ticker = ticker.clone();
+        let requests = counted_ticks(TICKS, &feeder.produced);
         tokio::spawn(async move { ticker.ignore(requests).await });
         // Each step has its own timeout, so a slow machine only needs to make progress.
         for step in (0..=2 * count * TICKS as usize).step_by(TICKS as usize / 10) {

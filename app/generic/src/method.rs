@@ -130,7 +130,9 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
     where
         F: Future<Output = Result<Value<'static>, RpcError<Throwable>>>,
     {
-        let (mut tried, mut conversion_error, mut not_found_error) = (Vec::new(), None, None);
+        let mut tried = Vec::new();
+        let mut conversion_error = None;
+        let mut not_found_error = None;
         let mut decode_errors = Vec::new();
         let mut signatures = self.candidate_signatures(cache).into_iter();
         let mut retry_signature = None;
@@ -500,7 +502,8 @@ mod tests {
 
     #[test]
     fn a_method_is_found_by_its_name_and_remembered() {
-        let (cache, types) = (SignatureCache::default(), Types::default());
+        let cache = SignatureCache::default();
+        let types = Types::default();
         let server_signature =
             "java.lang.String,java.lang.Long,java.math.BigDecimal,java.lang.Integer";
         let arguments = json!(["b1", 7, 99.5, 2]);
@@ -555,7 +558,8 @@ mod tests {
     /// parameters.
     #[test]
     fn missing_arguments_are_filled_with_null() {
-        let (cache, types) = (SignatureCache::default(), Types::default());
+        let cache = SignatureCache::default();
+        let types = Types::default();
         let (attempts, output) =
             call_mock_server(&cache, &types, "fills java.util.Map", json!([]), None);
         assert!(attempts > 1 && output == "[null]", "{attempts} {output}");
@@ -571,7 +575,8 @@ mod tests {
 
     #[test]
     fn missing_method_error_names_the_first_signature_tried() {
-        let (cache, types) = (SignatureCache::default(), Types::default());
+        let cache = SignatureCache::default();
+        let types = Types::default();
         let (attempts, output) =
             call_mock_server(&cache, &types, "", json!(["a", 1, 2, 3, 4, 5]), None);
         assert!(

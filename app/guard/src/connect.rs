@@ -145,7 +145,8 @@ impl Guard {
     pub fn connect(&self, node: impl Into<String>, app: impl Into<String>) -> io::Result<()> {
         self.enable_host_monitoring();
 
-        let (node, guard) = (node.into(), self.downgrade());
+        let node = node.into();
+        let guard = self.downgrade();
         let mut message = Message {
             app: app.into(),
             process: std::process::id(),

@@ -29,7 +29,8 @@ impl RuleFile {
     /// Fails if the input as a whole is not a valid rule set.
     pub fn parse(text: &str, kind: Option<RuleKind>) -> Result<Self, RuleError> {
         let rules = RuleLists::read(&parse_json(text)?, kind)?;
-        let (mut errors, mut warnings) = (Rules::from_lists(&rules)?.1, Vec::new());
+        let mut errors = Rules::from_lists(&rules)?.1;
+        let mut warnings = Vec::new();
         for (&kind, list) in &rules.lists {
             errors.extend(find_rule_errors(kind, list));
             warnings.extend(unknown_fields(kind, list));

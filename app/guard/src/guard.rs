@@ -294,7 +294,8 @@ impl ResourceCell {
     fn report(&self) -> Report {
         let state = self.state.lock();
         let mut figures = state.node.totals();
-        let (calls, errors) = (self.calls.load(Relaxed), self.errors.load(Relaxed));
+        let calls = self.calls.load(Relaxed);
+        let errors = self.errors.load(Relaxed);
         figures.pass += calls;
         figures.ended += calls;
         figures.errors += errors;
@@ -397,7 +398,8 @@ impl Resource {
             retry_after: Duration::ZERO,
         };
 
-        let (mut result, mut is_shadowed) = (Ok(()), false);
+        let mut result = Ok(());
+        let mut is_shadowed = false;
         if !state.admits(call.caller) {
             if state.has_authority_shadow() {
                 is_shadowed = true

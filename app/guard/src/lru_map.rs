@@ -114,10 +114,8 @@ impl<V> LruMap<V> {
     }
 
     fn unlink(&mut self, index: u32) {
-        let (newer, older) = (
-            self.slots[index as usize].newer,
-            self.slots[index as usize].older,
-        );
+        let newer = self.slots[index as usize].newer;
+        let older = self.slots[index as usize].older;
         match newer {
             NO_SLOT => self.newest = older,
             newer => self.slots[newer as usize].older = older,

@@ -61,7 +61,8 @@ impl Rules {
     }
 
     pub(crate) fn from_lists(lists: &RuleLists) -> Result<(Self, Vec<RuleError>), RuleError> {
-        let (mut rules, mut errors) = (Self::default(), Vec::new());
+        let mut rules = Self::default();
+        let mut errors = Vec::new();
         for (&kind, list) in &lists.lists {
             if list.len() > RULES_MAX {
                 let reason = format!("more than {RULES_MAX} {} rules", kind.name());

@@ -66,7 +66,8 @@ impl Pacing {
 
         let per_second = round_like_java(limit);
         let needs_ns_precision = per_second == 0 || 1_000 % per_second != 0 || limit > 1_000.0;
-        let (now, queue) = (now_ns as i64, i64::from(queue_ms));
+        let now = now_ns as i64;
+        let queue = i64::from(queue_ms);
         if needs_ns_precision {
             let cost = round_like_java(1e9 * count as f64 / limit);
             return self.schedule_call(now, cost, queue * NS_PER_MS, 1);

@@ -143,7 +143,8 @@ impl FlowLimit {
     }
 
     fn check(&mut self, node: &mut CallStatistics, now_ns: u64, call: &Call<'_>) -> Verdict {
-        let (now_ms, count) = (now_ns / NS_PER_MS, u64::from(call.count));
+        let now_ms = now_ns / NS_PER_MS;
+        let count = u64::from(call.count);
         let allowed = self.rule.count;
         let reject_until_next_bucket =
             || Verdict::Refuse((BUCKET_MS - now_ms % BUCKET_MS) * NS_PER_MS);
@@ -659,7 +660,8 @@ impl ResourceState {
                 ..Call::default()
             };
 
-            let (mut copy, mut progress) = (self.clone(), CheckProgress::default());
+            let mut copy = self.clone();
+            let mut progress = CheckProgress::default();
             let mut check = copy.check(now_ns, &call, &mut progress, None);
             while let CheckResult::Ask(index) = check {
                 let node = copy.related_resource(index).and_then(&related);

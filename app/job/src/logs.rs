@@ -86,7 +86,8 @@ mod tests {
 
     #[test]
     fn memory_is_bounded_and_unfinished_runs_keep_their_log() {
-        let (logs, line) = (Logs::default(), "é".repeat(300_000));
+        let logs = Logs::default();
+        let line = "é".repeat(300_000);
         for run in 0..100 {
             logs.create(run);
             (0..5).for_each(|_| logs.append(run, &line));

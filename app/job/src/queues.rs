@@ -116,7 +116,8 @@ impl Queues {
             .get(name)
             .ok_or_else(|| Rejection::NoHandler(name.to_owned()))?;
 
-        let (job, mut state) = (trigger.job_id, self.lock());
+        let job = trigger.job_id;
+        let mut state = self.lock();
         if self.logs.contains(trigger.log_id) {
             return Err(Rejection::Repeated(trigger.log_id));
         }
@@ -169,7 +170,8 @@ async fn execute_run(run: &Run, handler: &Handler) -> Outcome {
     run.check().map_err(|reason| reason.to_string())?;
     run.log(format_args!("Run {} started.", run.id()));
 
-    let (function, handler_run) = (handler.function.clone(), run.clone());
+    let function = handler.function.clone();
+    let handler_run = run.clone();
     // The handler has its own task, so that a panic fails only this run.
     let mut task = tokio::spawn(async move { function(handler_run).await });
 

@@ -93,7 +93,8 @@ impl Scheduler {
         mut reports: mpsc::Receiver<Report>,
         stop: impl Future,
     ) {
-        let (mut batch, mut stop) = (Vec::new(), std::pin::pin!(stop));
+        let mut batch = Vec::new();
+        let mut stop = std::pin::pin!(stop);
         loop {
             tokio::select! {
                 count = reports.recv_many(&mut batch, REPORTS_PER_CALL) => if count == 0 { return },

@@ -44,8 +44,10 @@ pub(crate) fn expand_with_span(
         return Err(Error::new_spanned(&item.sig.ident, message));
     };
 
-    let (attributes, visibility, signature, body) =
-        (&item.attrs, &item.vis, &item.sig, &item.block);
+    let attributes = &item.attrs;
+    let visibility = &item.vis;
+    let signature = &item.sig;
+    let body = &item.block;
     let work = match item.sig.asyncness {
         Some(_) => quote! {
             async {

@@ -174,9 +174,11 @@ impl Method {
     /// Generates the function that returns the method's codecs. The server and the client share it,
     /// so that the compiler reports an unsuitable type once.
     pub(crate) fn codec_function(&self, codecs: &[Ident]) -> TokenStream {
-        let (arguments, value, exception) =
-            (self.argument_tuple(), &self.value, self.exception_type());
-        let (names, returns_text) = (self.parameter_names(), is_text(value));
+        let arguments = self.argument_tuple();
+        let value = &self.value;
+        let exception = self.exception_type();
+        let names = self.parameter_names();
+        let returns_text = is_text(value);
         let are_text = self.arguments.iter().map(|(_, ty)| is_text(ty));
         let route = match &self.route {
             Some(route) => quote!(::core::option::Option::Some(#route)),
@@ -253,12 +255,10 @@ impl Method {
 
     /// Generates a worker that adapts the method to a function from a stream to a stream.
     fn stream_worker(&self, table: &Ident, codecs: &[Ident]) -> TokenStream {
-        let (ident, value, tuple, table) = (
-            &self.ident,
-            &self.value,
-            self.argument_tuple(),
-            self.codecs_call(table),
-        );
+        let ident = &self.ident;
+        let value = &self.value;
+        let tuple = self.argument_tuple();
+        let table = self.codecs_call(table);
 
         let java_type = if has_codec(codecs, "hessian") {
             quote!(<#value as ::diwan::hessian::JavaType>::java_boxed())
@@ -292,7 +292,9 @@ impl Method {
 
     /// Generates the signature and the body of a streaming client method.
     fn stream_client_method(&self) -> TokenStream {
-        let (ident, value, (name, ty)) = (&self.ident, &self.value, &self.arguments[0]);
+        let ident = &self.ident;
+        let value = &self.value;
+        let (name, ty) = &self.arguments[0];
         let (parameter, requests) = if self.streams_requests {
             (
                 quote!(::diwan::rpc::Streaming<#ty>),
@@ -320,25 +322,26 @@ impl Method {
 
     /// Generates the method's field in the client's method table.
     pub(crate) fn client_field(&self) -> TokenStream {
-        let (ident, arguments, value, exception) = (
-            &self.ident,
-            self.argument_tuple(),
-            &self.value,
-            self.exception_type(),
-        );
+        let ident = &self.ident;
+        let arguments = self.argument_tuple();
+        let value = &self.value;
+        let exception = self.exception_type();
         quote!(#ident: ::diwan::rpc::client::ClientMethod<#arguments, #value, #exception>)
     }
 
     /// Generates the initializer of the method's field in the client's method table.
     pub(crate) fn client_value(&self, table: &Ident) -> TokenStream {
-        let (ident, name) = (&self.ident, &self.java_name);
+        let ident = &self.ident;
+        let name = &self.java_name;
         let codecs = self.codecs_call(table);
         quote!(#ident: ::diwan::rpc::client::ClientMethod::new(#name, #codecs.java_types(), #codecs))
     }
 
     /// Generates the typed client method.
     pub(crate) fn client_method(&self) -> TokenStream {
-        let (ident, value, exception) = (&self.ident, &self.value, self.exception_type());
+        let ident = &self.ident;
+        let value = &self.value;
+        let exception = self.exception_type();
         let names: Vec<_> = self.arguments.iter().map(|(name, _)| name).collect();
         let types = self.arguments.iter().map(|(_, ty)| ty);
         let documentation = &self.documentation;

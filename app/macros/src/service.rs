@@ -99,12 +99,11 @@ pub(crate) fn expand_service(arguments: TokenStream, mut item: ItemTrait) -> Res
     item.supertraits.push(parse_quote!(::core::marker::Sync));
     item.supertraits.push(parse_quote!('static));
 
-    let (visibility, name) = (&item.vis, &item.ident);
-    let (server, client, table) = (
-        format_ident!("{name}Server"),
-        format_ident!("{name}Client"),
-        format_ident!("{name}Methods"),
-    );
+    let visibility = &item.vis;
+    let name = &item.ident;
+    let server = format_ident!("{name}Server");
+    let client = format_ident!("{name}Client");
+    let table = format_ident!("{name}Methods");
 
     let descriptors = methods.iter().map(|method| method.descriptor(&table));
     let workers = methods.iter().map(|method| method.worker(&table, &codecs));

@@ -11,8 +11,10 @@ pub(crate) fn expand_traced(arguments: TokenStream, mut item: ItemFn) -> Result<
         return guarded::expand_with_span(resource, Some(name), item);
     }
 
-    let (attributes, visibility, signature, body) =
-        (&item.attrs, &item.vis, &item.sig, &item.block);
+    let attributes = &item.attrs;
+    let visibility = &item.vis;
+    let signature = &item.sig;
+    let body = &item.block;
     let (output, has_failed) = match &item.sig.output {
         ReturnType::Default => (quote!(()), quote!(|_| false)),
         ReturnType::Type(_, output) if is_result(output) => (

@@ -105,8 +105,10 @@ pub(crate) fn expand_transactional(arguments: TokenStream, item: ItemFn) -> Resu
         None => quote!(::diwan::tx::TxClient::installed()?),
     };
 
-    let (attributes, visibility, signature, body) =
-        (&item.attrs, &item.vis, &item.sig, &item.block);
+    let attributes = &item.attrs;
+    let visibility = &item.vis;
+    let signature = &item.sig;
+    let body = &item.block;
     Ok(quote! {
         #(#attributes)*
         #visibility #signature {

@@ -102,8 +102,8 @@ impl ConfigCopier<'_> {
         source: Option<&Config>,
         target: Option<&Config>,
     ) -> Option<State> {
-        let (source_digest, target_digest) =
-            (source.map(release_digest), target.map(release_digest));
+        let source_digest = source.map(release_digest);
+        let target_digest = target.map(release_digest);
         let is_copy = target.is_some_and(|config| config.create_user == AUTHOR);
         let on_target = target_digest
             .as_deref()

@@ -159,7 +159,8 @@ impl Report {
 
     /// Prints the final comparison. Returns whether the target has everything that the source has.
     pub(crate) fn conclude(&mut self, differences: Vec<Finding>) -> bool {
-        let (mut count, mut has_omissions) = (0, false);
+        let mut count = 0;
+        let mut has_omissions = false;
 
         for finding in differences {
             let is_omitted = matches!(finding.state, State::Omitted(_));

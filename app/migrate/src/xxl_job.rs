@@ -67,10 +67,8 @@ pub(crate) async fn migrate_xxl_job(
         .as_ref()
         .or(arguments.dump.as_ref())
         .map_or("", String::as_str);
-    let (url, zone) = (
-        source.strip_prefix("jdbc:").unwrap_or(source),
-        arguments.zone.as_deref(),
-    );
+    let url = source.strip_prefix("jdbc:").unwrap_or(source);
+    let zone = arguments.zone.as_deref();
 
     let import = match url
         .strip_prefix("mysql://")

@@ -75,7 +75,8 @@ impl Client {
             return Ok((connection, false));
         }
 
-        let (access, timeout) = (self.options.access.clone(), self.options.request_timeout);
+        let access = self.options.access.clone();
+        let timeout = self.options.request_timeout;
         let connection = Connection::open(address, access, timeout, self.requests.clone()).await?;
         if let Some(existing) = self.existing_connection(address) {
             // Another task connected first.

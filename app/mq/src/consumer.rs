@@ -233,7 +233,8 @@ async fn run_rebalancing(shared: Arc<ConsumerState>, mut stopped: watch::Receive
 impl ConsumerState {
     /// Returns the queues assigned to this member, and whether all subscribed topics exist.
     async fn assigned_queues(&self) -> Result<(Vec<Queue>, bool), MqError> {
-        let (mut assigned, mut has_all_topics) = (Vec::new(), true);
+        let mut assigned = Vec::new();
+        let mut has_all_topics = true;
         for topic in self.subscriptions.keys() {
             let route = match self.client.route(topic, false).await {
                 // The topic may be created later.
@@ -387,11 +388,9 @@ impl ConsumerState {
     /// Runs the handler, and sends the message back to the broker for a retry if the handler fails.
     /// Returns an error only if sending it back fails.
     async fn handle_message(&self, address: &str, message: ReceivedMessage) -> Result<(), MqError> {
-        let (physical_offset, topic, id) = (
-            message.physical_offset,
-            message.topic.clone(),
-            message.id.clone(),
-        );
+        let physical_offset = message.physical_offset;
+        let topic = message.topic.clone();
+        let id = message.id.clone();
         let Err(Refused(why)) = (self.handler)(message).await else {
             return Ok(());
         };
@@ -428,7 +427,8 @@ async fn consume_queue(
     let wanted_tags = shared.subscriptions.get(&queue.topic);
     let wanted_tags = wanted_tags.map(|tags| parse_tags(tags)).unwrap_or_default();
 
-    let (mut next, mut committed) = (None, None);
+    let mut next = None;
+    let mut committed = None;
     while !*stopped.borrow() {
         let pull = async {
             let offset = match next {

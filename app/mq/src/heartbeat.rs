@@ -21,7 +21,8 @@ pub(crate) enum Membership {
 impl Membership {
     /// Returns the JSON body of a heartbeat.
     pub(crate) fn heartbeat_body(&self, client: &str) -> String {
-        let (mut producers, mut consumers) = (Vec::new(), Vec::new());
+        let mut producers = Vec::new();
+        let mut consumers = Vec::new();
         match self {
             Self::Producer(group) => producers.push(json!({ "groupName": group })),
             Self::Consumer {

@@ -150,7 +150,8 @@ pub(crate) fn new_id() -> String {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let process = PROCESS.get_or_init(|| [random(), random()]);
     let ms = diwan_clock::unix_ms();
-    let (first, second) = (process[0], process[1] as u16);
+    let first = process[0];
+    let second = process[1] as u16;
     let next = NEXT.fetch_add(1, Relaxed);
     format!(
         "{first:016X}{second:04X}{:08X}{next:04X}",

@@ -174,7 +174,8 @@ impl Producer {
         message.properties.set(key::UNIQUE_ID, &*id);
 
         let deadline = Instant::now() + self.client.options.send_timeout;
-        let (mut backoff, mut failed_brokers) = (BACKOFF_INITIAL, BTreeSet::new());
+        let mut backoff = BACKOFF_INITIAL;
+        let mut failed_brokers = BTreeSet::new();
         loop {
             let result = match self.select_queue(&message, &failed_brokers).await {
                 Ok(target) => {
@@ -387,7 +388,8 @@ async fn handle_transaction_checks(
             continue;
         };
 
-        let (group, check) = (group.clone(), check.clone());
+        let group = group.clone();
+        let check = check.clone();
         tokio::spawn(async move {
             let decision = check(message).await;
             if let Err(error) = send_check_decision(&group, &request, decision) {

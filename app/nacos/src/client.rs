@@ -102,7 +102,8 @@ impl NacosClient {
         &self,
         work: impl AsyncFnOnce(&ClientState) -> Result<T, NacosError> + Send + 'static,
     ) -> Result<T, NacosError> {
-        let (shared, (sender, outcome)) = (self.shared.clone(), oneshot::channel());
+        let shared = self.shared.clone();
+        let (sender, outcome) = oneshot::channel();
         self.spawn(move || async move {
             let outcome = timeout(shared.options.timeout, work(&shared)).await;
             let _ = sender.send(outcome.unwrap_or_else(|_| Err(shared.lock().last_error.clone())));
@@ -181,7 +182,8 @@ impl NacosClient {
     /// Follows a configuration for as long as the client runs. The value is `None` until the server
     /// has responded.
     pub fn subscribe_config(&self, key: impl Into<Key>) -> watch::Receiver<Option<ConfigContent>> {
-        let (key, mut state) = (key.into(), self.shared.lock());
+        let key = key.into();
+        let mut state = self.shared.lock();
         if !state.configs.contains_key(&key) {
             self.shared.schedule(&mut state, Work::Config(key.clone()));
         }
@@ -194,7 +196,8 @@ impl NacosClient {
         &self,
         key: impl Into<Key>,
     ) -> watch::Receiver<Option<Arc<[Instance]>>> {
-        let (key, mut state) = (key.into(), self.shared.lock());
+        let key = key.into();
+        let mut state = self.shared.lock();
         if !state.services.contains_key(&key) {
             self.shared
                 .schedule(&mut state, Work::Subscribe(key.clone()));
@@ -210,7 +213,9 @@ impl NacosClient {
     /// Registers an instance until the returned value is dropped. It replaces an earlier
     /// registration of the same service and address.
     pub fn register(&self, key: impl Into<Key>, instance: Instance) -> Registration {
-        let (key, id, mut state) = (key.into(), diwan_random::random(), self.shared.lock());
+        let key = key.into();
+        let id = diwan_random::random();
+        let mut state = self.shared.lock();
         let address = (instance.ip.clone(), instance.port);
         state
             .instances

@@ -76,10 +76,8 @@ impl Connection {
 
             let mut grpc = self.grpc.clone();
             grpc.ready().await.map_err(unavailable_error)?;
-            let (path, codec) = (
-                PathAndQuery::from_static("/Request/request"),
-                ProstCodec::<Payload, Payload>::default(),
-            );
+            let path = PathAndQuery::from_static("/Request/request");
+            let codec = ProstCodec::<Payload, Payload>::default();
             let response = grpc.unary(tonic::Request::new(payload), path, codec).await;
             parse_payload(
                 response
@@ -126,10 +124,8 @@ impl Connection {
             let mut grpc = self.grpc.clone();
             grpc.ready().await.map_err(unavailable_error)?;
             let path = PathAndQuery::from_static("/BiRequestStream/requestBiStream");
-            let (request, codec) = (
-                tonic::Request::new(ReceiverStream::new(queued)),
-                ProstCodec::<Payload, Payload>::default(),
-            );
+            let request = tonic::Request::new(ReceiverStream::new(queued));
+            let codec = ProstCodec::<Payload, Payload>::default();
             let mut incoming = grpc
                 .streaming(request, path, codec)
                 .await

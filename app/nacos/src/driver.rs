@@ -222,7 +222,8 @@ impl ClientState {
     async fn next_work(&self) -> Option<Work> {
         let check_at = Instant::now() + HEALTH_INTERVAL;
         loop {
-            let (now, mut wake_at) = (Instant::now(), check_at);
+            let now = Instant::now();
+            let mut wake_at = check_at;
             {
                 let agenda = &mut self.lock().agenda;
                 if let Some((work, due)) = agenda
@@ -270,8 +271,9 @@ impl ClientState {
             .map(|(_, (_, instance))| instance.clone())
             .collect::<Vec<_>>();
 
-        let (namespace, service_name, group_name) =
-            (self.naming_namespace(), key.name.clone(), key.group.clone());
+        let namespace = self.naming_namespace();
+        let service_name = key.name.clone();
+        let group_name = key.group.clone();
         let previous = registered.get(key).map_or(&[][..], Vec::as_slice);
 
         // A connection has one registration for each service, which holds one instance or a batch.
@@ -410,7 +412,8 @@ impl ClientState {
         match (class, body["group"].as_str(), body["dataId"].as_str()) {
             ("NotifySubscriberRequest", ..) => self.apply_list(body),
             ("ConfigChangeNotifyRequest", Some(group), Some(name)) => {
-                let (key, mut state) = (Key::new(group, name), self.lock());
+                let key = Key::new(group, name);
+                let mut state = self.lock();
                 if state.configs.contains_key(&key) {
                     self.schedule(&mut state, Work::Config(key));
                 }

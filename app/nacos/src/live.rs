@@ -82,7 +82,8 @@ impl NacosClient {
         let rejected = Arc::new(AtomicU64::new(0));
 
         // The task keeps the client running.
-        let (client, counter) = (self.clone(), rejected.clone());
+        let client = self.clone();
+        let counter = rejected.clone();
         self.spawn(move || async move {
             let _client = client;
             loop {

@@ -44,7 +44,8 @@ impl ClientSpan {
     }
 
     pub(crate) fn end_blocked<R: AsRef<MethodResources>>(self, guarded: &GuardedCall<R>) {
-        let (names, record) = (guarded.names(), guarded.blocked_record());
+        let names = guarded.names();
+        let record = guarded.blocked_record();
         self.report(
             names,
             record,
@@ -172,7 +173,8 @@ pub(crate) fn report_blocked_request<R: AsRef<MethodResources>>(
     if !Tracer::global().is_on() {
         return;
     }
-    let (names, record) = (guarded.names(), guarded.blocked_record());
+    let names = guarded.names();
+    let record = guarded.blocked_record();
     let timings = PhaseTimings::default();
     report_server_span(
         context,

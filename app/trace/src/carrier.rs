@@ -150,7 +150,8 @@ impl SpanContext {
             is_sampled: true,
             ..SpanIdentity::default()
         };
-        let (mut system, mut business) = (String::new(), String::new());
+        let mut system = String::new();
+        let mut business = String::new();
 
         for (key, value) in text.split('&').filter_map(|pair| pair.split_once('=')) {
             match key {
@@ -232,14 +233,17 @@ impl SpanContext {
         // A malformed header must not hide a valid one in another format.
         let w3c = |text: &str| {
             let mut parts = text.trim().split('-');
-            let (_, trace, span, flags) =
-                (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+            let _ = parts.next()?;
+            let trace = parts.next()?;
+            let span = parts.next()?;
+            let flags = parts.next()?;
             let is_sampled = u8::from_str_radix(flags, 16).ok()? & 1 == 1;
             is_hex_pair(trace, span).then(|| incoming_context(trace, span, is_sampled))
         };
         let b3 = |text: &str| {
             let mut parts = text.split('-');
-            let (trace, span) = (parts.next()?, parts.next()?);
+            let trace = parts.next()?;
+            let span = parts.next()?;
             is_hex_pair(trace, span)
                 .then(|| incoming_context(trace, span, parts.next() != Some("0")))
         };
@@ -248,7 +252,8 @@ impl SpanContext {
             return Some(context);
         }
 
-        let (trace, span) = (header("x-b3-traceid")?, header("x-b3-spanid")?);
+        let trace = header("x-b3-traceid")?;
+        let span = header("x-b3-spanid")?;
         // SOFATracer's HTTP plugins write SOFATracer IDs into the B3 headers.
         if !is_hex_pair(trace, span) && !is_sofa_id_pair(trace, span) {
             return None;
@@ -279,7 +284,8 @@ impl SpanContext {
 
     /// Returns HTTP headers in SOFATracer and W3C format. The last header includes the baggage.
     pub fn to_http(&self) -> [(&'static str, String); 4] {
-        let (trace, span) = (to_hex(&self.trace_bytes()), to_hex(&self.span_bytes()));
+        let trace = to_hex(&self.trace_bytes());
+        let span = to_hex(&self.span_bytes());
         let flags = u8::from(self.identity.is_sampled);
         [
             ("SOFA-TraceId", self.trace().to_owned()),
@@ -556,7 +562,8 @@ mod tests {
             SpanContext::from_http(header)
         };
 
-        let (trace, span) = ("4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7");
+        let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
+        let span = "00f067aa0ba902b7";
         let parent = format!("00-{trace}-{span}-01");
         for headers in [
             &[("traceparent", parent.as_str())][..],

@@ -411,7 +411,8 @@ mod tests {
         // Spans are numbered only while tracing is on.
         let _guard = crate::ring::tests::lock_global_tracer();
         let first = SpanContext::root(1).shared();
-        let (held, number) = (first.clone(), first.number);
+        let held = first.clone();
+        let number = first.number;
         SpanContext::recycle(first);
         let second = SpanContext::root(1).child().shared();
         assert_eq!((held.span(), second.span()), ("0", "0.1"));
@@ -435,7 +436,8 @@ mod tests {
         assert_eq!((received.caller(), child.caller()), ("shop", ""));
         assert_eq!(child.baggage(), "customer=1&");
 
-        let (again, other) = (baggage_from("shop"), baggage_from("bank"));
+        let again = baggage_from("shop");
+        let other = baggage_from("bank");
         let is_same = |left: &Option<Arc<_>>, other: &Option<Arc<_>>| {
             left.as_ref().map(Arc::as_ptr) == other.as_ref().map(Arc::as_ptr)
         };

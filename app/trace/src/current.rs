@@ -105,7 +105,8 @@ pub async fn in_span<F: Future>(context: Arc<SpanContext>, work: F) -> F::Output
 /// Sets a searchable attribute on the current span. Does nothing if there is no current span.
 #[inline]
 pub fn set(key: impl Into<Cow<'static, str>>, value: impl Into<AttributeValue>) {
-    let (key, value) = (key.into(), value.into());
+    let key = key.into();
+    let value = value.into();
     // The compiler can select the branch for each call site from the argument types.
     match (&key, pack_small_value(&value)) {
         (Cow::Borrowed(key), Some(small)) if report_small_attribute(NUMBER.get(), (key, small)) => {

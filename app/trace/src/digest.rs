@@ -216,7 +216,8 @@ pub(crate) fn write_line(
 
     // Escaping is rarely needed, and scanning the whole line once is much faster than scanning its
     // 50 strings separately.
-    let (start, mut quotes) = (line.len(), 0);
+    let start = line.len();
+    let mut quotes = 0;
     for tags in [&ids, texts, numbers] {
         for (key, value) in tags {
             line.push('"');

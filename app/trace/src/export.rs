@@ -53,11 +53,13 @@ impl Exporter {
     /// Creates the exporter and starts its sender thread. The current thread only collects spans,
     /// so a slow node does not delay collection.
     pub(crate) fn new(options: Options) -> io::Result<Self> {
-        let (application, node) = (options.application, options.node);
+        let application = options.application;
+        let node = options.node;
         let (outgoing, messages) = channel::<(RequestKind, Vec<u8>)>();
         let (response_sender, responses) = channel();
 
-        let (address, reader) = (node.clone(), thread::current());
+        let address = node.clone();
+        let reader = thread::current();
         let send = move || {
             for (message, body) in messages {
                 let (path, kind) = match message {
@@ -218,7 +220,8 @@ fn attach_exemplar(ended: &Ended) {
     };
 
     let trace = to_hex(&ended.context.trace_bytes());
-    let (caller, duration) = (ended.context.caller(), ended.record.took());
+    let caller = ended.context.caller();
+    let duration = ended.record.took();
     for (side, method) in metric_keys {
         CallMeter::show(*side, [&ended.service, method], caller, duration, &trace);
     }
@@ -313,7 +316,8 @@ mod tests {
                 spans: Arc::default(),
             };
 
-            let (is_stalled, stalls) = (collector.is_stalled.clone(), collector.stalls.clone());
+            let is_stalled = collector.is_stalled.clone();
+            let stalls = collector.stalls.clone();
             let spans = collector.spans.clone();
             thread::spawn(move || {
                 let mut unread = Vec::new();
@@ -370,7 +374,8 @@ mod tests {
         };
         tracer.connect(options).unwrap();
 
-        let (service, method): (Arc<str>, Arc<str>) = ("x".into(), "x#pay()".into());
+        let service: Arc<str> = "x".into();
+        let method: Arc<str> = "x#pay()".into();
         for number in 1..=SPANS {
             let record = Record {
                 began_ns: number,

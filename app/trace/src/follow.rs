@@ -114,7 +114,8 @@ impl Follower {
 
         let read = lines().filter_map(|line| digest(line)?.to_span());
         let resource_spans: Vec<_> = read.collect();
-        let (sent, line_count) = (resource_spans.len() as u64, lines().count() as u64);
+        let sent = resource_spans.len() as u64;
+        let line_count = lines().count() as u64;
 
         if sent > 0 {
             let request = ExportTraceServiceRequest { resource_spans };

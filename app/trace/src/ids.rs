@@ -63,7 +63,9 @@ impl Id {
     #[inline]
     pub(crate) fn set_child(&mut self, parent: &Self, number: u32) {
         // A dot and up to ten digits.
-        let (mut digits, mut start, mut rest) = ([b'.'; 11], 11, number);
+        let mut digits = [b'.'; 11];
+        let mut start = 11;
+        let mut rest = number;
         loop {
             start -= 1;
             digits[start] = b'0' + (rest % 10) as u8;
@@ -79,7 +81,8 @@ impl Id {
 
     /// Appends ASCII text.
     fn append(&mut self, text: &[u8]) {
-        let (start, end) = (self.length(), self.length() + text.len());
+        let start = self.length();
+        let end = self.length() + text.len();
         match &self.long {
             None if end <= SHORT_BYTES => {
                 self.short[start..end].copy_from_slice(text);
@@ -192,10 +195,12 @@ impl LocalTraceId {
             static LAST: RefCell<(u64, Id, usize)> = RefCell::default();
         }
 
-        let (ms, mut number) = (self.0 >> 16, self.0 as u16);
+        let ms = self.0 >> 16;
+        let mut number = self.0 as u16;
         let template_for = |last: &mut (u64, Id, usize)| {
             if last.0 != ms {
-                let (mut id, address) = (Id::default(), u32::from(local_address()));
+                let mut id = Id::default();
+                let address = u32::from(local_address());
                 let _ = write!(id, "{address:08x}{ms}");
                 let digits = id.length();
                 let _ = write!(id, "0000{}", std::process::id());

@@ -540,7 +540,8 @@ mod tests {
         const SECOND: u64 = 1_000_000_000;
         let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
         let root = SpanContext::root(SECOND);
-        let (mut recorded, mut waiting_max) = (0, 0);
+        let mut recorded = 0;
+        let mut waiting_max = 0;
 
         for second in 1..=3_600 {
             let now = second * SECOND;
@@ -608,7 +609,8 @@ mod tests {
     #[test]
     fn slow_threshold_follows_recent_latencies() {
         let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
-        let (call, second) = (ended_span(false, 1), 1_000_000_000);
+        let call = ended_span(false, 1);
+        let second = 1_000_000_000;
         for duration_ns in [second, 1_000] {
             for _ in 0..5 * HISTORY_CALLS_MAX {
                 keeper.is_slow(&call, duration_ns);

@@ -193,7 +193,8 @@ fn write_json_line(
         duration,
     ]: FormattedParts<'_>,
 ) {
-    let (context, record) = (&ended.context, &ended.record);
+    let context = &ended.context;
+    let record = &ended.record;
     let ids = LineIds {
         timestamp: time,
         trace: context.trace(),
@@ -328,8 +329,10 @@ fn write_comma_line(
         .iter()
         .for_each(|value| write_column(out, *value));
 
-    let (system, business) = (context.system_baggage(), context.business_baggage());
-    let (thread, result) = (&*details.thread, ended.result.as_str());
+    let system = context.system_baggage();
+    let business = context.business_baggage();
+    let thread = &*details.thread;
+    let result = ended.result.as_str();
     if ended.kind == Kind::Server {
         let rest = [
             (context.caller(), ""),

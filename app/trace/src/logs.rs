@@ -253,7 +253,8 @@ impl LogWriter {
             self.directory.clone()
         };
 
-        let (path, today) = (directory.join(name), now.strftime("%Y-%m-%d").to_string());
+        let path = directory.join(name);
+        let today = now.strftime("%Y-%m-%d").to_string();
         if self.files.get(&path).is_none_or(|(_, day)| *day != today) {
             std::fs::create_dir_all(&directory)?;
             let written = std::fs::metadata(&path).and_then(|metadata| metadata.modified());

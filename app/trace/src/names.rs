@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn equal_names_get_the_same_number_at_any_address() {
-        let (mut cache, mut table) = (NameCache::default(), NameTable::default());
+        let mut cache = NameCache::default();
+        let mut table = NameTable::default();
         let name = "orders.taken";
         let copy: &'static str = Box::leak(name.to_owned().into_boxed_str());
         let number = cache.number_of(name).unwrap();

@@ -19,7 +19,8 @@ pub(crate) fn format_groups<'b, const N: usize>(
         pieces.iter().for_each(|piece| piece.put(buffer));
         buffer.len()
     });
-    let (buffer, mut start) = (&**buffer, 0);
+    let buffer = &**buffer;
+    let mut start = 0;
     ends.map(|end| &buffer[std::mem::replace(&mut start, end)..end])
 }
 

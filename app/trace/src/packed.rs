@@ -282,7 +282,8 @@ impl<'w> PackedReader<'w> {
         let has_flag = |flag| first & flag != 0;
 
         let number = self.next_word();
-        let (began_ns, ended_ns) = (self.next_word(), self.next_word());
+        let began_ns = self.next_word();
+        let ended_ns = self.next_word();
         let trace = match (first >> 32 & 0xffff) as usize {
             0 => LocalTraceId(self.next_word()).into(),
             bytes => self.read_text(bytes).as_str().into(),
@@ -335,7 +336,8 @@ impl<'w> PackedReader<'w> {
             return Some(AttributeEntry::Owner(first >> 3));
         }
 
-        let (name, small) = (first as u32 >> 4, (first >> 32) as u32);
+        let name = first as u32 >> 4;
+        let small = (first >> 32) as u32;
         let key = match first & IS_NAMED {
             0 => names.static_name(name as u16).into(),
             _ => self.read_text(name as usize).into(),
@@ -396,7 +398,8 @@ mod tests {
             (deep, Kind::Internal, addrs[1]),
         ];
 
-        let ((mut writer, mut reader), mut words) = (word_ring(), Vec::new());
+        let (mut writer, mut reader) = word_ring();
+        let mut words = Vec::new();
         let ends = (1..)
             .zip(cases)
             .map(|(number, (mut context, kind, remote))| {
@@ -450,8 +453,10 @@ mod tests {
             ("another".into(), "constant".into()),
         ]);
 
-        let ((mut writer, mut reader), mut words) = (word_ring(), Vec::new());
-        let (mut numbers, mut names) = (NameCache::default(), NameTable::default());
+        let (mut writer, mut reader) = word_ring();
+        let mut words = Vec::new();
+        let mut numbers = NameCache::default();
+        let mut names = NameTable::default();
         let owner = u64::MAX >> 3;
         for (index, attribute) in attributes.iter().enumerate() {
             let new_owner = (index == 0).then_some(owner);

@@ -102,7 +102,8 @@ impl WordReader {
     /// Moves all committed words into `into`, replacing its contents.
     pub(crate) fn read(&mut self, into: &mut Vec<u64>) {
         let ring = &*self.0;
-        let (read, written) = (ring.read.0.load(Relaxed), ring.written.0.load(Acquire));
+        let read = ring.read.0.load(Relaxed);
+        let written = ring.written.0.load(Acquire);
         let word = |position| ring.words[position as usize % WORDS_MAX].load(Relaxed);
         into.clear();
         into.extend((read..written).map(word));
@@ -145,7 +146,8 @@ mod tests {
         };
 
         let writing = std::thread::spawn(write);
-        let (mut words, mut next) = (Vec::new(), 0);
+        let mut words = Vec::new();
+        let mut next = 0;
         while !reader.is_finished() {
             reader.read(&mut words);
             for word in &words {
@@ -159,7 +161,8 @@ mod tests {
 
     #[test]
     fn a_reader_is_woken_before_the_ring_is_full() {
-        let ((mut writer, mut reader), woken) = (word_ring(), Cell::new(0));
+        let (mut writer, mut reader) = word_ring();
+        let woken = Cell::new(0);
         let wake = || woken.set(woken.get() + 1);
 
         let write = |writer: &mut WordWriter| {

@@ -302,7 +302,8 @@ impl Tracer {
         }
 
         // Wait for two cycles, because the current one may already have collected its spans.
-        let (started_at, cycles) = (Instant::now(), self.0.cycles.load(Relaxed) + 2);
+        let started_at = Instant::now();
+        let cycles = self.0.cycles.load(Relaxed) + 2;
         self.0.cycles_wanted.fetch_max(cycles, Relaxed);
         self.0.exporter.get().inspect(|thread| thread.unpark());
 

@@ -198,7 +198,8 @@ async fn commits_at_once(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
         )?;
 
         let commits = (0..8).map(|_| {
-            let (database, key) = (database.clone(), key.clone());
+            let database = database.clone();
+            let key = key.clone();
             tokio::spawn(async move { run_with_retries(&database, &key, Operation::Commit).await })
         });
         let commits: Vec<_> = commits.collect();

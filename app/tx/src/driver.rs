@@ -222,7 +222,8 @@ impl Driver {
                 }
             }
             Output::Order { order, commit, end } => {
-                let (work, inputs) = ((self.branches)(commit, end), self.inputs.clone());
+                let work = (self.branches)(commit, end);
+                let inputs = self.inputs.clone();
                 tokio::task::spawn_local(async move {
                     let _ = inputs.send(Input::CarriedOut(order, work.await));
                 });

@@ -229,7 +229,8 @@ async fn execute_phase_two(
     commit: bool,
     end: BranchEndRequest,
 ) -> BranchEndResponse {
-    let (xid, branch_id) = (&end.xid, end.branch_id);
+    let xid = &end.xid;
+    let branch_id = end.branch_id;
     let Some(resource) = resource else {
         let reason = format!(
             "resource {:?} is not registered in this process",

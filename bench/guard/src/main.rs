@@ -37,7 +37,8 @@ const ROUNDS: usize = 7;
 /// Makes one guarded call without reading the clock. The simulated time advances by one microsecond
 /// per call.
 fn guarded(resource: &Resource, now_ns: &mut u64) {
-    let (call, mut entry) = (Call { is_inbound: false, ..Call::default() }, Entry::default());
+    let call = Call { is_inbound: false, ..Call::default() };
+    let mut entry = Entry::default();
     *now_ns += 1_000;
     if black_box(resource.ask(&call, &mut entry, *now_ns)) == Decision::Pass {
         resource.end(&call, &entry, *now_ns + 500, false);
@@ -78,7 +79,8 @@ fn main() {
     let of = |name: &str| {
         let resource = guard.resource(name);
         move || -> Box<dyn FnMut() + Send> {
-            let (resource, mut now_ns) = (resource.clone(), 1_700_000_000_000_000_000);
+            let resource = resource.clone();
+            let mut now_ns = 1_700_000_000_000_000_000;
             Box::new(move || guarded(&resource, &mut now_ns))
         }
     };
@@ -124,7 +126,8 @@ fn main() {
         println!("{name:40} {:8.1} ns (from {:.1} to {:.1})", times[ROUNDS / 2], times[0], times[ROUNDS - 1]);
     }
     let resource = guard.resource("r");
-    let (before, mut now_ns) = (ALLOCATIONS.load(Relaxed), 1_800_000_000_000_000_000);
+    let before = ALLOCATIONS.load(Relaxed);
+    let mut now_ns = 1_800_000_000_000_000_000;
     (0..100_000).for_each(|_| guarded(&resource, &mut now_ns));
     println!("{:40} {:8}", "allocations in 100,000 calls", ALLOCATIONS.load(Relaxed) - before);
     let all = r#"{"flow": [{"resource": "x.*", "count": 100, "regex": true}], "degrade": [{"resource": "x.*", "regex": true, "grade": 1, "count": 0.5, "timeWindow": 1}]}"#;

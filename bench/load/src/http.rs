@@ -13,7 +13,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// Fails if the connection closes or the message is malformed.
 pub fn read_message(reader: &mut BufReader<&TcpStream>) -> io::Result<(String, String)> {
-    let (mut start_line, mut line, mut length) = (String::new(), String::new(), 0);
+    let mut start_line = String::new();
+    let mut line = String::new();
+    let mut length = 0;
     if reader.read_line(&mut start_line)? == 0 {
         return Err(ErrorKind::UnexpectedEof.into());
     }

@@ -105,8 +105,9 @@ async fn run_benchmark(arguments: Arguments) {
     }
 
     let duration = Duration::from_secs(arguments.seconds);
-    let (mut transaction_medians, mut sequential_medians, mut concurrent_rates) =
-        (Vec::new(), Vec::new(), Vec::new());
+    let mut transaction_medians = Vec::new();
+    let mut sequential_medians = Vec::new();
+    let mut concurrent_rates = Vec::new();
     for _ in 0..arguments.rounds {
         let mut latencies = Vec::new();
         let started = Instant::now();
@@ -174,7 +175,8 @@ async fn keep_commands_in_flight(
     }
 
     fn propose_next(run: Rc<LoadState>) {
-        let (sent_at, log) = (Instant::now(), run.log.clone());
+        let sent_at = Instant::now();
+        let log = run.log.clone();
         let command = Bytes::from(vec![7; COMMAND_BYTES]);
         let on_committed = move |result: Result<_, _>| {
             let _committed: diwan_log::Committed = result.unwrap();

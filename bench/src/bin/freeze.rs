@@ -59,7 +59,8 @@ fn measure_saga_snapshot(count: u64) {
     let (write, freeze_time) = measure_elapsed(|| shared.machine().snapshot());
     let writer = std::thread::spawn(move || measure_elapsed(|| write(&mut std::io::sink())));
 
-    let (mut slowest, mut number) = (Duration::ZERO, count);
+    let mut slowest = Duration::ZERO;
+    let mut number = count;
     while !writer.is_finished() {
         number += 1;
         let ((), elapsed) = measure_elapsed(|| start_saga(&mut shared.lock(), number));
@@ -78,7 +79,8 @@ fn measure_saga_snapshot(count: u64) {
 fn main() {
     let mut arguments = std::env::args().skip(1).map(|text| text.parse::<u64>());
     let mut next = |default| arguments.next().and_then(Result::ok).unwrap_or(default);
-    let (entries, value_bytes) = (next(1 << 20), next(1024));
+    let entries = next(1 << 20);
+    let value_bytes = next(1024);
     let value = || bytes::Bytes::from(vec![7; usize::try_from(value_bytes).unwrap_or(0)]);
 
     let mut table = Table::new(1);

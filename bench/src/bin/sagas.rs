@@ -190,12 +190,16 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for round in 0..arguments.rounds {
         let number = Arc::new(AtomicU64::new(0));
         let finished = Arc::new(AtomicU64::new(0));
-        let (started, cpu, syncs_before) = (Instant::now(), cpu_seconds(), sync_count(&node).await);
+        let started = Instant::now();
+        let cpu = cpu_seconds();
+        let syncs_before = sync_count(&node).await;
         let deadline = started + Duration::from_secs(arguments.seconds);
 
         let workers = (0..arguments.in_flight).map(|_| {
-            let (host, participants) = (host.clone(), participants.clone());
-            let (number, finished) = (number.clone(), finished.clone());
+            let host = host.clone();
+            let participants = participants.clone();
+            let number = number.clone();
+            let finished = finished.clone();
             tokio::spawn(async move {
                 while Instant::now() < deadline {
                     let id = format!("{round}-{}", number.fetch_add(1, Relaxed));
@@ -209,10 +213,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             worker.await?;
         }
 
-        let (finished, seconds) = (
-            finished.load(Relaxed) as f64,
-            started.elapsed().as_secs_f64(),
-        );
+        let finished = finished.load(Relaxed) as f64;
+        let seconds = started.elapsed().as_secs_f64();
         let report = json!({
             "mode": "durable-sagas", "steps": 3, "in_flight": arguments.in_flight,
             "sagas_per_s": (finished / seconds).round(),

@@ -52,7 +52,8 @@ fn connect_to_closing_server(
 fn main() -> std::io::Result<()> {
     connect_to_closing_server(Tracer::global(), |options| options)?;
     print_median("record a span with 4 attributes", || {
-        let (mut spent, mut span_count) = (Duration::ZERO, 0);
+        let mut spent = Duration::ZERO;
+        let mut span_count = 0;
         while spent < ROUND_DURATION / 10 {
             sleep(Duration::from_millis(2));
             let started = Instant::now();
@@ -86,7 +87,8 @@ fn main() -> std::io::Result<()> {
     println!("a span has {} bytes", bytes.len() / SPANS);
 
     print_median("decode an OTLP span", || {
-        let (started, mut span_count) = (Instant::now(), 0);
+        let started = Instant::now();
+        let mut span_count = 0;
         while started.elapsed() < ROUND_DURATION {
             black_box(diwan_otlp::read_protobuf(bytes.clone()).is_ok());
             span_count += SPANS;
@@ -109,10 +111,11 @@ fn measure_digest_log() -> std::io::Result<()> {
     let directory = std::env::temp_dir().join(format!("diwan-spans-{}", std::process::id()));
     let micros = |us| Some(Duration::from_micros(us));
     let measure_cost = |logs: Option<PathBuf>| {
-        let (tracer, has_logs) = (Tracer::default(), logs.is_some());
+        let tracer = Tracer::default();
+        let has_logs = logs.is_some();
         connect_to_closing_server(&tracer, |options| Options { logs, ..options })?;
-        let (service, method): (Arc<str>, Arc<str>) =
-            ("x.Teller:1.0".into(), "x.Teller#pay()".into());
+        let service: Arc<str> = "x.Teller:1.0".into();
+        let method: Arc<str> = "x.Teller#pay()".into();
 
         let cpu_before = cpu_ns();
         for number in 0..CALLS {

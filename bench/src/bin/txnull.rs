@@ -118,7 +118,8 @@ fn main() -> io::Result<()> {
         .register(&mut listener, LISTENER, Interest::READABLE)?;
 
     let mut links: Vec<Option<Connection>> = Vec::new();
-    let (mut buffer, mut last_xid) = (vec![0; 256 << 10], 0);
+    let mut buffer = vec![0; 256 << 10];
+    let mut last_xid = 0;
 
     loop {
         match poll.poll(&mut events, None) {

@@ -54,10 +54,8 @@ fn start_populated_node(root: &std::path::Path, keep_ended_ms: u64) -> Node {
             "timestamp": diwan_clock::unix_ms() * 1_000, "duration": 5,
             "localEndpoint": { "serviceName": "item-shop" },
         }]);
-        let (zipkin, json) = (
-            format!("{}:9411", node.host),
-            "Content-Type: application/json\r\n",
-        );
+        let zipkin = format!("{}:9411", node.host);
+        let json = "Content-Type: application/json\r\n";
         let sent = raw_http_request(&zipkin, "POST /api/v2/spans", json, &span.to_string());
         assert_eq!(sent.unwrap().0, 202);
     }

@@ -43,10 +43,8 @@ struct MockEndpoint {
 impl MockEndpoint {
     fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (url, state) = (
-            format!("http://{}", listener.local_addr().unwrap()),
-            Arc::<Mutex<MockState>>::default(),
-        );
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let state = Arc::<Mutex<MockState>>::default();
 
         let shared = state.clone();
         let serve = move |mut stream: &std::net::TcpStream| {
@@ -67,7 +65,8 @@ impl MockEndpoint {
             let mut body = vec![0; length.unwrap_or(0)];
             reader.read_exact(&mut body).ok()?;
 
-            let (path, mut state) = (head.first()?.split(' ').nth(1)?, shared.lock().unwrap());
+            let path = head.first()?.split(' ').nth(1)?;
+            let mut state = shared.lock().unwrap();
             let (status, response) = match path {
                 "/metrics" => (200, state.page.clone()),
                 _ if path.starts_with("/wrong") => (
@@ -127,11 +126,9 @@ struct MetricsNode {
 
 impl MetricsNode {
     fn start(root: &Path, id: &str, peers: &str, mock: &MockEndpoint) -> Self {
-        let (api, jobs, config) = (
-            free_address(),
-            free_address(),
-            root.join(format!("{id}.toml")),
-        );
+        let api = free_address();
+        let jobs = free_address();
+        let config = root.join(format!("{id}.toml"));
         let settings = format!(
             "[job]\nlisten = '{jobs}'\n[metrics]\nlisten = '{api}'\nscrape = ['shop={}/metrics']\n\
              scrape_interval_ms = 500\nevaluation_interval_ms = 500\n",
@@ -236,11 +233,9 @@ impl MetricsNode {
 
 #[test]
 fn an_alert_fires_survives_a_restart_and_is_resolved() {
-    let (root, id, mock) = (
-        tempfile::tempdir().unwrap(),
-        free_address(),
-        MockEndpoint::start(),
-    );
+    let root = tempfile::tempdir().unwrap();
+    let id = free_address();
+    let mock = MockEndpoint::start();
     let mut server = MetricsNode::start(root.path(), &id, &id, &mock);
     server.assert_healthy(1);
 
@@ -311,10 +306,8 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
             .find(|entry| entry.starts_with("diwan_raft_applied_index{group=\"metrics\""))
             .map(str::to_owned)
     };
-    let (before, page) = (
-        applied_index(&server),
-        mock.state().page.replace("} 1", "} 2"),
-    );
+    let before = applied_index(&server);
+    let page = mock.state().page.replace("} 1", "} 2");
     mock.state().page = page;
     server.wait_for_firing("p0 has 2 errors");
     assert_eq!(applied_index(&server), before);
@@ -348,7 +341,8 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
 
 #[test]
 fn a_new_leader_delivers_the_queued_notification_and_reports_the_lost_node() {
-    let (root, mock) = (tempfile::tempdir().unwrap(), MockEndpoint::start());
+    let root = tempfile::tempdir().unwrap();
+    let mock = MockEndpoint::start();
     let ids = [(); 3].map(|()| free_address());
     let mut servers = Vec::from_iter(
         ids.iter()
@@ -415,15 +409,14 @@ fn a_new_leader_delivers_the_queued_notification_and_reports_the_lost_node() {
 
 #[test]
 fn errors_of_rules_and_receivers_are_reported_without_credentials() {
-    let (root, id, mock) = (
-        tempfile::tempdir().unwrap(),
-        free_address(),
-        MockEndpoint::start(),
-    );
+    let root = tempfile::tempdir().unwrap();
+    let id = free_address();
+    let mock = MockEndpoint::start();
     let server = MetricsNode::start(root.path(), &id, &id, &mock);
     server.wait_for_leader();
 
-    let (invalid, path) = (RULES.replace("400ms", "soon"), root.path().join("bad.yml"));
+    let invalid = RULES.replace("400ms", "soon");
+    let path = root.path().join("bad.yml");
     fs::write(&path, &invalid).unwrap();
     let (code, _, err) = server.cli(&format!("metrics rules check {}", path.display()));
     assert!(code == 1 && err.contains("bad.yml: line 9: `for`"), "{err}");
@@ -491,11 +484,9 @@ fn errors_of_rules_and_receivers_are_reported_without_credentials() {
 
 #[test]
 fn job_alarms_reach_the_receivers_and_the_webhook_of_the_job() {
-    let (root, id, mock) = (
-        tempfile::tempdir().unwrap(),
-        free_address(),
-        MockEndpoint::start(),
-    );
+    let root = tempfile::tempdir().unwrap();
+    let id = free_address();
+    let mock = MockEndpoint::start();
     let server = MetricsNode::start(root.path(), &id, &id, &mock);
     server.node.wait_for_ready();
     server.wait_for_leader();

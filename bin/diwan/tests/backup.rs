@@ -112,7 +112,8 @@ fn backup_under_load_contains_all_acknowledged_writes() {
     define_waiting_saga(&node);
 
     let backup = root.path().join("backup.diwan").display().to_string();
-    let (stop, acknowledged) = (AtomicBool::new(false), AtomicU32::new(0));
+    let stop = AtomicBool::new(false);
+    let acknowledged = AtomicU32::new(0);
     let (before, written) = std::thread::scope(|scope| {
         let writer = scope.spawn(|| write_until_stopped(&node, &stop, &acknowledged));
         eventually("30 acknowledged writes", || {
@@ -238,7 +239,8 @@ fn a_backup_names_the_roles_that_it_lacks() {
 
 #[test]
 fn node_does_not_start_with_fewer_queue_logs_than_it_stores() {
-    let (root, mut program) = (tempfile::tempdir().unwrap(), diwan());
+    let root = tempfile::tempdir().unwrap();
+    let mut program = diwan();
     program.env("DIWAN__MQ__LOGS", "2");
     let mut node = start_on_host_with(program, &root.path().join("data"), &free_host(), &[]);
     node.wait_for_roles();

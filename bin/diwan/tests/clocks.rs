@@ -178,7 +178,8 @@ fn leader_with_an_outvoted_clock_transfers_leadership() {
 #[test]
 fn a_single_node_ignores_a_jump_until_it_is_confirmed() {
     let root = tempfile::tempdir().unwrap();
-    let (clock, host) = (ShiftableClock::new(root.path()), free_host());
+    let clock = ShiftableClock::new(root.path());
+    let host = free_host();
     let mut node = clock.start_single_node(&host);
     schedule_work(&node);
 
@@ -217,7 +218,8 @@ fn a_single_node_ignores_a_jump_until_it_is_confirmed() {
 #[test]
 fn a_log_that_was_created_in_the_future_can_be_repaired() {
     let root = tempfile::tempdir().unwrap();
-    let (clock, host) = (ShiftableClock::new(root.path()), free_host());
+    let clock = ShiftableClock::new(root.path());
+    let host = free_host();
     clock.shift(YEAR_S);
     let mut node = clock.start_single_node(&host);
     schedule_work(&node);
@@ -241,7 +243,8 @@ fn a_log_that_was_created_in_the_future_can_be_repaired() {
 #[test]
 fn dates_are_correct_and_nothing_times_out_after_long_downtime() {
     let root = tempfile::tempdir().unwrap();
-    let (clock, host) = (ShiftableClock::new(root.path()), free_host());
+    let clock = ShiftableClock::new(root.path());
+    let host = free_host();
     let mut node = clock.start_single_node(&host);
     publish_and_get_date(&node);
     define_waiting_saga(&node);

@@ -287,7 +287,8 @@ fn empty_nodes_with_begin_with_all_wait_for_the_restored_node() {
 #[ignore = "needs user namespaces"]
 fn member_rejoins_after_its_ip_address_changes() {
     let root = tempfile::tempdir().unwrap();
-    let (hosts, stable_host) = (root.path().join("hosts"), free_host());
+    let hosts = root.path().join("hosts");
+    let stable_host = free_host();
 
     let with_hosts_file = || {
         let mut command = Command::new("unshare");

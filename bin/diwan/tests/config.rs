@@ -25,7 +25,8 @@ impl ConfigNode {
 
     /// Starts a node with the additional `[config]` settings in `extra`.
     fn start_with(root: &Path, id: &str, peers: &str, extra: &str) -> Self {
-        let (nacos, apollo) = (free_address(), free_address());
+        let nacos = free_address();
+        let apollo = free_address();
         let config = root.join(format!("{id}.toml"));
         let text = format!("[config]\nnacos = \"{nacos}\"\napollo = \"{apollo}\"\n{extra}");
         fs::write(&config, text).unwrap();

@@ -338,7 +338,8 @@ fn a_reset_shows_the_old_and_new_offsets_and_a_dry_run_changes_nothing() {
 #[ignore = "needs script(1)"]
 fn a_reset_asks_on_a_terminal_before_it_skips_messages() {
     let (_root, queue) = start_queue_with_backlog();
-    let (program, admin) = (env!("CARGO_BIN_EXE_diwan"), &queue.node.admin);
+    let program = env!("CARGO_BIN_EXE_diwan");
+    let admin = &queue.node.admin;
     let command_line = format!("{program} mq reset billing orders --admin {admin}");
     for (reply, expected) in [("\n", 1), ("y\n", 0)] {
         let mut terminal = Command::new("script");

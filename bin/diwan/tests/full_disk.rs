@@ -148,10 +148,8 @@ fn full_disk_rejects_writes_until_space_is_freed() {
 fn restore_on_a_full_disk_leaves_no_empty_cluster_and_can_be_retried() {
     let root = tempfile::tempdir().unwrap();
     let disk = SmallDisk::mount(&root.path().join("disk"));
-    let (host, backup) = (
-        free_host(),
-        root.path().join("backup").display().to_string(),
-    );
+    let host = free_host();
+    let backup = root.path().join("backup").display().to_string();
 
     let lost = start_on_host(root.path(), &host, &[]);
     lost.wait_for_ok("PUT /meta/owner", "Ann");

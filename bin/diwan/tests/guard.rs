@@ -30,7 +30,8 @@ impl TokenServer {
 
     /// Starts a node that also has the configuration store.
     pub fn start_with_store(root: &Path) -> Self {
-        let (nacos, apollo) = (free_address(), free_address());
+        let nacos = free_address();
+        let apollo = free_address();
         let server = Self::start_with(root, &format!("nacos = '{nacos}'\napollo = '{apollo}'\n"));
         server.node.wait_for_ok("GET /config/v1/items", "");
         server
@@ -86,7 +87,8 @@ impl TokenServer {
 
     /// Requests one token of a flow rule.
     pub fn request_token(&self, flow_id: i64) -> diwan_sentinel::Status {
-        let (mut request, mut response) = (Vec::new(), [0; 16]);
+        let mut request = Vec::new();
+        let mut response = [0; 16];
         diwan_sentinel::write_flow(&mut request, 1, flow_id, 1);
         let mut stream = TcpStream::connect(&self.tokens).unwrap();
         stream.set_read_timeout(Some(wait_timeout())).unwrap();
@@ -363,7 +365,8 @@ fn application_is_contacted_only_at_its_heartbeat_source_address() {
 fn node_pushes_rules_to_applications_and_reports_their_calls() {
     let root = tempfile::tempdir().unwrap();
     let server = TokenServer::start(root.path());
-    let (node, commands) = (&server.node, &server.commands);
+    let node = &server.node;
+    let commands = &server.commands;
     let cli = |arguments: &[&str]| server.cli(arguments);
 
     let rules = root.path().join("rules.json");
@@ -475,7 +478,8 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
         matches!(call(), Decision::Refused(_))
     });
 
-    let (started, mut passed) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut passed = 0;
     while passed < 10 {
         assert!(
             started.elapsed() < wait_timeout(),

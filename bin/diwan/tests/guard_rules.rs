@@ -153,15 +153,14 @@ fn a_plain_list_replaces_only_its_own_kind() {
 #[test]
 fn both_commands_name_unknown_fields_and_duplicate_flow_ids() {
     let node = Fixture::start();
-    let (mut misspelt, mut noted) = (cluster_rule(1, 5), cluster_rule(1, 5));
+    let mut misspelt = cluster_rule(1, 5);
+    let mut noted = cluster_rule(1, 5);
     misspelt["cuont"] = misspelt["count"].take();
     noted["note"] = "x".into();
     let twice = json!([cluster_rule(1, 5), cluster_rule(1, 6)]);
-    let (check, put, quota) = (
-        "guard rules check",
-        "guard rules put shop",
-        "quota put --namespace shop",
-    );
+    let check = "guard rules check";
+    let put = "guard rules put shop";
+    let quota = "quota put --namespace shop";
 
     for (commands, rules, code, expected) in [
         (&[check, put, quota][..], json!([misspelt]), 1, "\"cuont\""),
@@ -234,7 +233,8 @@ fn the_token_server_follows_the_configuration_store() {
 
 #[test]
 fn a_java_application_gets_its_rules_again_and_loses_removed_ones() {
-    let (node, java) = (Fixture::start(), MockJavaApplication::start());
+    let node = Fixture::start();
+    let java = MockJavaApplication::start();
     let shadow = json!({"resource": "pay", "count": 1, "shadow": true});
     let rules =
         json!({"flow": [flow_rules(5)[0], shadow], "degrade": degrade_rules(1), "param": []});
@@ -250,7 +250,8 @@ fn a_java_application_gets_its_rules_again_and_loses_removed_ones() {
 /// The node has no record of a successful push to this instance, as after a change of the leader.
 #[test]
 fn rules_that_another_leader_pushed_are_removed() {
-    let (node, java) = (Fixture::start(), MockJavaApplication::start());
+    let node = Fixture::start();
+    let java = MockJavaApplication::start();
     // Earlier versions of the log do not date a change by the wall clock.
     node.server.wait_for_upgrade();
     java.load(json!({ BROKEN: [] }));
@@ -269,7 +270,8 @@ fn rules_that_another_leader_pushed_are_removed() {
 
 #[test]
 fn rules_that_were_moved_to_another_source_are_kept() {
-    let (node, java) = (Fixture::start(), MockJavaApplication::start());
+    let node = Fixture::start();
+    let java = MockJavaApplication::start();
     node.run_with_file_ok("guard rules put shop", json!({"flow": flow_rules(5)}));
     node.run_with_file_ok("guard rules put shop", "{}");
     let changed_ms = node.run_json("quota get shop")["changed_ms"]
@@ -289,7 +291,8 @@ fn rules_that_were_moved_to_another_source_are_kept() {
 
 #[test]
 fn a_rejected_kind_is_reported_and_does_not_block_the_others() {
-    let (node, java) = (Fixture::start(), MockJavaApplication::start());
+    let node = Fixture::start();
+    let java = MockJavaApplication::start();
     let param = json!([{"resource": "pay", "count": 1, "paramIdx": 0}]);
     let system = json!([{"qps": 9}]);
     node.run_with_file_ok(
@@ -333,11 +336,9 @@ fn a_rust_application_loses_a_removed_kind() {
 
 #[test]
 fn an_import_changes_nothing_unless_all_sources_agree() {
-    let (node, first, second) = (
-        Fixture::start(),
-        MockJavaApplication::start(),
-        MockJavaApplication::start(),
-    );
+    let node = Fixture::start();
+    let first = MockJavaApplication::start();
+    let second = MockJavaApplication::start();
     let shadow = json!({"resource": "pay", "count": 1, "shadow": true});
     let stored = json!({"flow": [flow_rules(9)[0], shadow], "degrade": degrade_rules(1)});
     node.run_with_file_ok("guard rules put shop", &stored);

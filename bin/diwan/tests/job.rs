@@ -96,7 +96,8 @@ fn register_executor(admin: &str, app: &str, address: &str) {
 /// Reads an HTTP request and returns its head and its body.
 fn read_request(stream: &TcpStream) -> Option<(String, Value)> {
     let mut reader = BufReader::new(stream);
-    let (mut head, mut length) = (String::new(), 0);
+    let mut head = String::new();
+    let mut length = 0;
 
     loop {
         let mut line = String::new();
@@ -151,7 +152,8 @@ impl Executor {
         let serving = executor.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming() {
-                let (executor, admins) = (serving.clone(), admins.clone());
+                let executor = serving.clone();
+                let admins = admins.clone();
                 std::thread::spawn(move || executor.handle_request(stream.unwrap(), &admins));
             }
         });
@@ -424,7 +426,8 @@ fn no_due_time_is_lost_or_doubled_when_the_leader_dies() {
     let dues = runs.iter().map(|run| run["due"].as_u64().unwrap());
     let dues: BTreeSet<u64> = dues.collect();
     assert_eq!(dues.len(), runs.len(), "a due time was decided twice");
-    let (first, last) = (dues.first().unwrap(), dues.last().unwrap());
+    let first = dues.first().unwrap();
+    let last = dues.last().unwrap();
     assert_eq!(dues.len() as u64, (last - first) / 200 + 1, "one was lost");
 
     let seen = executor.runs.lock().unwrap();

@@ -65,7 +65,8 @@ fn crates_depend_only_on_their_own_layer_and_those_below() {
     let root = metadata["workspace_root"].as_str().unwrap();
     let relative = |path: &Path| path.strip_prefix(root).unwrap().display().to_string();
 
-    let (mut checked, mut violations) = (0, Vec::new());
+    let mut checked = 0;
+    let mut violations = Vec::new();
     for package in metadata["packages"].as_array().unwrap() {
         let manifest = Path::new(package["manifest_path"].as_str().unwrap());
         let from = relative(manifest.parent().unwrap());

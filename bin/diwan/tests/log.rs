@@ -20,7 +20,8 @@ fn start_three_nodes(root: &Path, url: &str) -> Vec<Node> {
     let config = root.join("node.toml");
     fs::write(&config, "[engine]\nlease_ms = 1000\ntimeout_ms = 1000\n").unwrap();
     let ids: Vec<String> = (0..3).map(|_| free_address()).collect();
-    let (peers, config) = (ids.join(","), config.to_string_lossy().into_owned());
+    let peers = ids.join(",");
+    let config = config.to_string_lossy().into_owned();
     let arguments = ["--log", url, "--peers", &peers, "--config", &config];
     let arguments = [&arguments[..], &DISABLED_ROLES].concat();
     ids.iter()
@@ -228,7 +229,8 @@ fn no_acknowledged_write_is_lost_on_etcd() {
     let etcd = std::cell::RefCell::new(Etcd::start(&[]));
     let url = etcd.borrow().url();
     run_bank_demo(&format!("{url}-bank"), &[]);
-    let (end, start) = (|| etcd.borrow_mut().kill(), || etcd.borrow_mut().launch());
+    let end = || etcd.borrow_mut().kill();
+    let start = || etcd.borrow_mut().launch();
     check_no_acknowledged_write_is_lost(&url, end, start);
 }
 
@@ -261,7 +263,8 @@ fn nodes_on_an_external_store_compare_their_settings() {
 #[test]
 #[ignore = "needs etcd and PostgreSQL"]
 fn logs_move_from_etcd_to_postgres() {
-    let (etcd, postgres) = (Etcd::start(&[]), Postgres::start(""));
+    let etcd = Etcd::start(&[]);
+    let postgres = Postgres::start("");
     let root = tempfile::tempdir().unwrap();
     let id = free_address();
     let node = start_node(
@@ -471,7 +474,8 @@ fn full_etcd_rejects_writes_and_loses_no_data() {
         nodes[owner_index].http(&request, &value(number))
     };
 
-    let (mut stored, mut redirected) = (0, 0);
+    let mut stored = 0;
+    let mut redirected = 0;
     let (owner_index, rejection) = loop {
         let owner_index = wait_for_owner(&nodes, None);
         match put(owner_index, stored) {
@@ -534,7 +538,8 @@ fn logs_are_spread_over_nodes() {
     let etcd = Etcd::start(&[]);
     let root = tempfile::tempdir().unwrap();
     let ids: Vec<String> = (0..3).map(|_| free_address()).collect();
-    let (peers, url) = (ids.join(","), etcd.url());
+    let peers = ids.join(",");
+    let url = etcd.url();
     let mut nodes: Vec<Node> = Vec::new();
 
     for id in &ids {
@@ -604,7 +609,8 @@ fn logs_are_spread_over_nodes() {
 #[test]
 #[ignore = "needs etcd and PostgreSQL"]
 fn edited_or_deleted_block_makes_the_node_exit() {
-    let (etcd, postgres) = (Etcd::start(&[]), Postgres::start(""));
+    let etcd = Etcd::start(&[]);
+    let postgres = Postgres::start("");
     let sql = |what: &str| {
         postgres.run_sql(&what.replace("THERE", "WHERE log = 'system' AND number = 3"))
     };
@@ -675,7 +681,8 @@ fn edited_or_deleted_block_makes_the_node_exit() {
 #[test]
 fn unreachable_or_unsupported_external_store_is_reported() {
     let root = tempfile::tempdir().unwrap();
-    let (unreachable, node) = (free_address(), free_address());
+    let unreachable = free_address();
+    let node = free_address();
 
     for (url, code, expected) in [
         (

@@ -70,7 +70,8 @@ fn serve_http(respond: impl Fn(String) -> String + Send + 'static) -> u16 {
 
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
-            let (mut request, mut byte) = (Vec::new(), [0]);
+            let mut request = Vec::new();
+            let mut byte = [0];
             while stream.read(&mut byte).is_ok_and(|count| count == 1) {
                 request.push(byte[0]);
                 let text = String::from_utf8_lossy(&request).to_lowercase();
@@ -103,7 +104,8 @@ fn otlp_gauge_body(name: &str, value: u64) -> String {
 
 #[test]
 fn every_source_of_a_node_reaches_the_store() {
-    let (root, (sender, forwarded)) = (tempfile::tempdir().unwrap(), mpsc::channel());
+    let root = tempfile::tempdir().unwrap();
+    let (sender, forwarded) = mpsc::channel();
     let collector = serve_http(move |request| {
         sender
             .send(request)
@@ -152,7 +154,8 @@ fn every_source_of_a_node_reaches_the_store() {
         200
     );
 
-    let (now, trace) = (diwan_clock::unix_ns(), "5b8efff798038103d269b633813fc60c");
+    let now = diwan_clock::unix_ns();
+    let trace = "5b8efff798038103d269b633813fc60c";
     let span = json!({ "traceId": trace, "spanId": "0000000000000001", "name": "checkout", "kind": 2,
         "startTimeUnixNano": now - 5_000_000, "endTimeUnixNano": now, "status": { "code": 2 } });
     let resource =
@@ -246,7 +249,8 @@ fn every_source_of_a_node_reaches_the_store() {
 
 #[test]
 fn upgraded_data_directory_enables_new_defaults_only_explicitly() {
-    let (root, host) = (tempfile::tempdir().unwrap(), free_host());
+    let root = tempfile::tempdir().unwrap();
+    let host = free_host();
     let explicit = format!("metrics.listen = '{host}:9090'\ntx.register = true");
 
     for (settings, is_on) in [("", true), ("", false), (&*explicit, true)] {
@@ -281,7 +285,8 @@ fn upgraded_data_directory_enables_new_defaults_only_explicitly() {
 
 #[test]
 fn query_warns_about_a_killed_node_and_its_samples_return() {
-    let (root, hosts) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| free_host()));
+    let root = tempfile::tempdir().unwrap();
+    let hosts = [(); 3].map(|()| free_host());
     let peers = hosts
         .each_ref()
         .map(|host| format!("{host}:8701"))

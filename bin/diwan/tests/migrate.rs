@@ -234,7 +234,8 @@ fn nacos_copy_is_complete_repeatable_and_keeps_target_changes() {
 #[test]
 fn following_copies_changes_mirrors_instances_and_survives_an_outage() {
     let root = tempfile::tempdir().unwrap();
-    let (mut source, target) = (start_ready_node(&root), start_ready_node(&root));
+    let mut source = start_ready_node(&root);
+    let target = start_ready_node(&root);
     let config = |id: &str| format!("cs/configs?group=g&dataId={id}");
     // These instances send no heartbeats.
     let instance = |service: &str, port: u16| {
@@ -343,10 +344,8 @@ fn an_apollo_export_is_served_with_the_existing_key_behind_a_login() {
         (PASSWORD, 0, "Made 3 changes"),
         (PASSWORD, 0, "Made 0 changes"),
     ] {
-        let (to, password) = (
-            nacos_address(&node.server),
-            write("password", password.as_bytes()),
-        );
+        let to = nacos_address(&node.server);
+        let password = write("password", password.as_bytes());
         let target = [
             "--to",
             &to,

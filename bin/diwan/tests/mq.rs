@@ -699,7 +699,8 @@ fn a_topic_has_queues_in_each_log() {
 #[test]
 fn access_keys_can_be_created_and_deleted_at_runtime() {
     let root = tempfile::tempdir().unwrap();
-    let (nacos, apollo) = (free_address(), free_address());
+    let nacos = free_address();
+    let apollo = free_address();
     let settings = format!("login = true\n[config]\nnacos = '{nacos}'\napollo = '{apollo}'\n");
     let queue = start_queue_with(root.path(), &settings);
     queue.node.wait_for_ok("GET /config/v1/users", "");

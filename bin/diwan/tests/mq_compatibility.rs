@@ -329,7 +329,8 @@ fn a_grpc_namespace_selects_the_prefixed_topic_only_if_it_exists() {
         request.message_queue.as_mut().unwrap().topic = resource("orders");
 
         runtime.block_on(async {
-            let (mut client, ok) = (grpc::connect_grpc(&queue.grpc).await, (0, Code::Ok.into()));
+            let mut client = grpc::connect_grpc(&queue.grpc).await;
+            let ok = (0, Code::Ok.into());
             let messages = vec![message];
             let send = grpc::grpc_frame(&SendMessageRequest { messages }.encode_to_vec());
             assert_eq!(
@@ -409,7 +410,8 @@ fn admin_requests_report_real_figures_and_changes_are_audited() {
     let subscription = [("group", "billing"), ("topic", "orders")];
     let records = override_fields(&pull_fields("0", "0"), &[("index", "0"), ("count", "3")]);
     let counter = |name, key| vec![("statsName", name), ("statsKey", key)];
-    let (runtime, stats) = (code::GET_BROKER_RUNTIME_INFO, code::VIEW_BROKER_STATS_DATA);
+    let runtime = code::GET_BROKER_RUNTIME_INFO;
+    let stats = code::VIEW_BROKER_STATS_DATA;
 
     for (code, fields, pointer, expected) in [
         (runtime, vec![], "/table/msgPutTotalTodayNow", json!("3")),

@@ -209,7 +209,8 @@ fn a_registration_cannot_take_another_brokers_name_or_delete_its_topic() {
     let root = tempfile::tempdir().unwrap();
     let group = start_broker_group(root.path(), "own", ACCEPT_LOOPBACK);
     group.admin_request("PUT /mq/v1/topics/orders", r#"{"queues":1}"#);
-    let (mut old, mut other) = (group.connect(), group.connect());
+    let mut old = group.connect();
+    let mut other = group.connect();
     assert_eq!(
         register_broker(&mut old, "old", "127.0.0.1:1"),
         response::SUCCESS
@@ -380,10 +381,8 @@ fn migration_copies_metadata_once_and_reports_the_backlog() {
     };
 
     let acl = "accounts:\n- {accessKey: shop, secretKey: s, topicPerms: [orders=SUB]}";
-    let (acl, users) = (
-        write_secret_file(root.path(), "acl", acl),
-        root.path().join("users"),
-    );
+    let acl = write_secret_file(root.path(), "acl", acl);
+    let users = root.path().join("users");
     let keys = ["--acl-file", &acl, "--users-file", users.to_str().unwrap()];
 
     let (_, out) = migrate(&[&keys[..], &["--dry-run"]].concat());

@@ -89,7 +89,8 @@ pub async fn call_streaming(client: &mut Client, method: &str, body: Vec<u8>) ->
     let trailers = body.trailers().unwrap();
     let status = trailers["grpc-status"].to_str().unwrap().parse().unwrap();
 
-    let (mut bytes, mut messages) = (body.to_bytes(), Vec::new());
+    let mut bytes = body.to_bytes();
+    let mut messages = Vec::new();
     while let Some(length) = bytes.get(1..5) {
         let length = u32::from_be_bytes(length.try_into().unwrap()) as usize;
         messages.push(bytes.split_to(5 + length).slice(5..));
@@ -345,13 +346,12 @@ fn connection_renews_only_the_messages_delivered_over_it() {
     let push = grpc_frame(&push.encode_to_vec());
     let group = resource("billing");
     let termination = grpc_frame(&NotifyClientTerminationRequest { group }.encode_to_vec());
-    let (ok, not_found) = ((0, Code::Ok.into()), (0, Code::MessageNotFound.into()));
+    let ok = (0, Code::Ok.into());
+    let not_found = (0, Code::MessageNotFound.into());
 
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let (mut first, mut second) = (
-            connect_grpc(&queue.grpc).await,
-            connect_grpc(&queue.grpc).await,
-        );
+        let mut first = connect_grpc(&queue.grpc).await;
+        let mut second = connect_grpc(&queue.grpc).await;
         let order = grpc_frame(&send_request_body("orders", "1", b"order".to_vec()));
         assert_eq!(call_for_status(&mut first, "SendMessage", order).await, ok);
         assert_eq!(

@@ -68,7 +68,8 @@ fn disk_space_is_freed_even_while_sends_are_rejected() {
     for _ in 0..20 {
         send_message(&mut client, &[("b", "busy"), ("i", "")], &vec![7; 1 << 20]);
     }
-    let (before, last) = (pull_orders(&mut client), log_status(&queue, "last"));
+    let before = pull_orders(&mut client);
+    let last = log_status(&queue, "last");
 
     let config = root.path().join("mq.toml");
     let text = fs::read_to_string(&config).unwrap();

@@ -208,20 +208,16 @@ fn a_late_member_and_a_backup_receive_the_sealed_messages() {
 
     let mut restored = restore_and_start(root.path(), &backup, &[]);
     assert_has_messages(&restored, 80);
-    let (mut client, from_first) = (
-        connect_to_broker(&restored),
-        override_fields(&pop_fields("60000"), &[("queueId", "0")]),
-    );
+    let mut client = connect_to_broker(&restored);
+    let from_first = override_fields(&pop_fields("60000"), &[("queueId", "0")]);
     for number in 0..3 {
         let body = wait_for_success(&mut client, code::POP_MESSAGE, &from_first, b"");
         assert_eq!(Message::read(&body).unwrap().0.queue_offset, number);
     }
 
     restored.kill();
-    let (oldest, intact) = (
-        &segment_files(&restored)[0],
-        fs::read(&segment_files(&restored)[0]).unwrap(),
-    );
+    let oldest = &segment_files(&restored)[0];
+    let intact = fs::read(&segment_files(&restored)[0]).unwrap();
     fs::remove_file(oldest).unwrap();
 
     let restored = start_queue_node(root.path(), &restored.host, &[], &[]);
@@ -242,7 +238,8 @@ fn a_late_member_and_a_backup_receive_the_sealed_messages() {
 #[test]
 #[ignore = "needs RELEASED_DIWAN"]
 fn the_log_of_the_last_release_is_sealed_after_an_upgrade() {
-    let (root, host) = (tempfile::tempdir().unwrap(), free_host());
+    let root = tempfile::tempdir().unwrap();
+    let host = free_host();
     let released = Command::new(std::env::var("RELEASED_DIWAN").unwrap());
     let mut node = start_queue_only(node_builder().program(released), root.path(), &host);
     send_numbered_messages(&node, 0..250);
@@ -265,7 +262,8 @@ fn the_log_of_the_last_release_is_sealed_after_an_upgrade() {
 fn segments_move_to_the_tier_and_sends_continue_while_it_is_down() {
     let root = tempfile::tempdir().unwrap();
     let variable = |name| std::env::var(name).unwrap();
-    let (bucket, store) = (variable("S3_BUCKET"), variable("S3_PID").parse().unwrap());
+    let bucket = variable("S3_BUCKET");
+    let store = variable("S3_PID").parse().unwrap();
     let tier = format!("s3://{bucket}/queue");
     let settings = [
         ("DIWAN__MQ__TIER", &*tier),
@@ -336,8 +334,10 @@ fn start_stalling_relay(is_upload: bool, bytes: u64) -> (String, mpsc::Receiver<
             for (from, to, is_limited) in
                 [(&node, &server, is_upload), (&server, &node, !is_upload)]
             {
-                let (from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
-                let (limit, stall) = (if is_limited { bytes } else { u64::MAX }, stall.clone());
+                let from = from.try_clone().unwrap();
+                let mut to = to.try_clone().unwrap();
+                let limit = if is_limited { bytes } else { u64::MAX };
+                let stall = stall.clone();
                 thread::spawn(move || match io::copy(&mut from.take(limit), &mut to) {
                     Ok(copied) if copied == limit => drop(stall.send(to)),
                     _ => drop(to.shutdown(Shutdown::Both)),
@@ -351,7 +351,8 @@ fn start_stalling_relay(is_upload: bool, bytes: u64) -> (String, mpsc::Receiver<
 #[test]
 #[ignore = "needs an S3 server"]
 fn a_kill_during_an_upload_or_its_verification_loses_nothing() {
-    let (root, host) = (tempfile::tempdir().unwrap(), free_host());
+    let root = tempfile::tempdir().unwrap();
+    let host = free_host();
     let tier = format!("s3://{}/stalled", std::env::var("S3_BUCKET").unwrap());
     let start = |endpoint: &str| {
         let settings = [

@@ -70,7 +70,8 @@ impl Namespace {
         let roles = "--no-job --no-quota --no-mq --no-saga --no-tx --no-observe --no-db";
         let arguments = format!("{roles} --config {} {extra_arguments}", file.display());
         let arguments: Vec<&str> = arguments.split_whitespace().collect();
-        let (program, data) = (diwan(), root.join(number.to_string()));
+        let program = diwan();
+        let data = root.join(number.to_string());
         let host = format!("10.77.0.{number}");
 
         let server = start_on_host_with(
@@ -125,7 +126,8 @@ impl Drop for Namespace {
 #[test]
 #[ignore = "needs user namespaces"]
 fn only_members_and_listed_addresses_use_the_port() {
-    let (root, switch) = (tempfile::tempdir().unwrap(), Namespace::create_switch());
+    let root = tempfile::tempdir().unwrap();
+    let switch = Namespace::create_switch();
     let [first, second, stranger, listed] = [1, 2, 8, 9].map(|number| switch.create_host(number));
     let config = format!("{LOGIN}[raft]\njraft = ['10.77.0.9']\n");
     let node = first.start_node(root.path(), 1, &config, "");
@@ -165,7 +167,8 @@ fn only_members_and_listed_addresses_use_the_port() {
     assert!(first.rejected_count() > before);
 
     // A second node with a member's name still detects that the name is in use.
-    let (data, other) = (root.path().join("twin"), switch.create_host(7));
+    let data = root.path().join("twin");
+    let other = switch.create_host(7);
     let file = root.path().join("twin.toml");
     fs::write(&file, "node = '10.77.0.1:8701'\nlisten = '10.77.0.7:8701'").unwrap();
     let twin = format!(
@@ -183,7 +186,8 @@ fn only_members_and_listed_addresses_use_the_port() {
 #[test]
 #[ignore = "needs user namespaces"]
 fn a_node_without_a_login_accepts_every_address() {
-    let (root, switch) = (tempfile::tempdir().unwrap(), Namespace::create_switch());
+    let root = tempfile::tempdir().unwrap();
+    let switch = Namespace::create_switch();
     let [first, other] = [1, 2].map(|number| switch.create_host(number));
     let node = first.start_node(root.path(), 1, "", "");
     other.wait_for_output("raft snapshot --peers 10.77.0.1:8701 --group config", "");
@@ -193,7 +197,8 @@ fn a_node_without_a_login_accepts_every_address() {
 #[test]
 #[ignore = "needs user namespaces"]
 fn a_node_that_was_down_accepts_a_leader_that_joined_meanwhile() {
-    let (root, switch) = (tempfile::tempdir().unwrap(), Namespace::create_switch());
+    let root = tempfile::tempdir().unwrap();
+    let switch = Namespace::create_switch();
     let root = root.path();
     let hosts = root.join("hosts");
     fs::write(&hosts, "127.0.0.1 localhost\n10.77.0.4 late.test\n").unwrap();

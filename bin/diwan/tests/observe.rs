@@ -425,7 +425,8 @@ fn acknowledged_spans_survive_kills() {
     let id = free_address();
     let (mut node, otlp) = start_trace_node(root.path(), &id, &id);
 
-    let (acknowledged, is_finished) = (Mutex::new(Vec::new()), AtomicBool::new(false));
+    let acknowledged = Mutex::new(Vec::new());
+    let is_finished = AtomicBool::new(false);
     let send = |sender: u64| {
         for number in (1..).take_while(|_| !is_finished.load(Relaxed)) {
             let trace = format!("{sender:016x}{number:016x}");

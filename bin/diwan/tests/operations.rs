@@ -46,7 +46,8 @@ fn node_on_a_loopback_host_opens_all_ports_and_can_be_renamed() {
     assert_eq!(node.stop(), Some(0));
 
     // Starting under another name requires `--rename`.
-    let (host, data) = (free_host(), node.data.clone());
+    let host = free_host();
+    let data = node.data.clone();
     let mut rejected = start_on_host_at(&data, &host, &[]);
     assert_eq!(rejected.wait_for_exit().code(), Some(4));
     assert!(rejected.log().contains("--rename"), "{}", rejected.log());
@@ -74,7 +75,8 @@ fn probe_port_serves_only_health_and_metrics() {
         format!("\u{feff}[probe]\r\nmetrics_token_file = {token:?}\r\nallow = ['127.0.0.0/8']\r\n");
     fs::write(&settings, text).unwrap();
 
-    let (settings, probes) = (settings.display().to_string(), format!("{host}:8791"));
+    let settings = settings.display().to_string();
+    let probes = format!("{host}:8791");
     let node = start_on_host(
         root.path(),
         &host,
@@ -217,18 +219,17 @@ fn node_with_an_expired_or_wrong_certificate_joins_only_after_renewal() {
     let start = |host: &str, extra: &[&str]| {
         let settings = root.path().join(format!("{host}.toml"));
         let file = |name: &str| certificates.join(name).display().to_string();
-        let (chain, key, ca) = (
-            file(&format!("{host}.pem")),
-            file(&format!("{host}.key")),
-            file("ca.pem"),
-        );
+        let chain = file(&format!("{host}.pem"));
+        let key = file(&format!("{host}.key"));
+        let ca = file("ca.pem");
         let table = format!("[tls]\ncertificate = {chain:?}\nkey = {key:?}\nca = {ca:?}\n");
         fs::write(&settings, table).unwrap();
         let config = ["--config", settings.to_str().unwrap()];
         start_on_host(root.path(), host, &[extra, &config].concat())
     };
 
-    let (first, second) = (start(&host, &[]), start(&other, &["--join"]));
+    let first = start(&host, &[]);
+    let second = start(&other, &["--join"]);
     first.wait_for_roles();
     second.wait_for_log("certificate has expired", 1);
     let assert_add_fails = |reason: &str| {
@@ -334,7 +335,8 @@ fn ctrl_c_at_the_password_prompt_restores_the_terminal() {
     script.args(["-qfec", &command, "/dev/null"]);
     let script = script.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = script.spawn().unwrap();
-    let (mut keys, mut screen) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
+    let mut keys = child.stdin.take().unwrap();
+    let mut screen = child.stdout.take().unwrap();
 
     screen.read_exact(&mut [0; "password: ".len()]).unwrap();
     keys.write_all(b"secret\x03").unwrap();

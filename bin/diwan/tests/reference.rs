@@ -76,10 +76,8 @@ fn describe_command(command: &Value, path: &str, inherited: &[Value], page: &mut
             )
             .join(", ")
         };
-        let (syntax, mut help) = (
-            as_string(&argument["syntax"]),
-            escape_cell(as_string(&argument["help"])),
-        );
+        let syntax = as_string(&argument["syntax"]);
+        let mut help = escape_cell(as_string(&argument["help"]));
         if !quoted("values").is_empty() {
             write!(help, ". One of {}", quoted("values")).unwrap();
         }
@@ -112,7 +110,8 @@ fn describe_command(command: &Value, path: &str, inherited: &[Value], page: &mut
 
 #[test]
 fn the_command_reference_is_current() {
-    let (tree, mut page) = (diwan_output(&["command-tree"]), String::new());
+    let tree = diwan_output(&["command-tree"]);
+    let mut page = String::new();
     describe_command(
         &serde_json::from_str(&tree).unwrap(),
         "diwan",
@@ -128,8 +127,9 @@ fn the_command_reference_is_current() {
 #[test]
 fn the_settings_reference_is_current() {
     const HEADING: &str = "| Key | Default | Description |\n|---|---|---|\n";
-    let (mut page, mut prefix, mut help) =
-        (format!("\n## General\n\n{HEADING}"), String::new(), "");
+    let mut page = format!("\n## General\n\n{HEADING}");
+    let mut prefix = String::new();
+    let mut help = "";
     let printed = diwan_output(&["server", "--print-config"]);
 
     for line in printed.lines() {
@@ -187,10 +187,8 @@ fn the_route_reference_is_current() {
                         values => Some(format!("`{name}` ({})", values.join(", "))),
                     }
                 });
-            let (method, summary) = (
-                method.to_uppercase(),
-                escape_cell(as_string(&operation["summary"])),
-            );
+            let method = method.to_uppercase();
+            let summary = escape_cell(as_string(&operation["summary"]));
             let parameters = Vec::from_iter(parameters).join(", ");
             writeln!(rows, "| `{method} {route}` | {summary} | {parameters} |").unwrap();
         }
@@ -225,10 +223,8 @@ fn product_source() -> String {
 /// setup, for as long as the source contains their description.
 #[test]
 fn the_metrics_reference_is_current() {
-    let (page, source) = (
-        fs::read_to_string(reference_path("metrics.md")).unwrap(),
-        product_source(),
-    );
+    let page = fs::read_to_string(reference_path("metrics.md")).unwrap();
+    let source = product_source();
     let mut rows = BTreeMap::new();
     for line in page.lines().filter_map(|line| line.strip_prefix("| `")) {
         let (name, rest) = line.split_once("` | ").unwrap();
@@ -241,7 +237,8 @@ fn the_metrics_reference_is_current() {
     let data = tempfile::tempdir().unwrap();
     let node = start_on_host(data.path(), &free_host(), &[]);
     node.wait_for_roles();
-    let (metrics, mut help) = (node.wait_for_ok("GET /metrics", ""), "");
+    let metrics = node.wait_for_ok("GET /metrics", "");
+    let mut help = "";
     for line in metrics.lines() {
         match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["#", "HELP", _, text] => help = text,

@@ -243,7 +243,8 @@ fn single_registry_node_serves_queries_and_operator_commands() {
     );
 
     // Query SOFARegistry's HTTP routes.
-    let (session, meta) = (&registry.session, &registry.meta);
+    let session = &registry.session;
+    let meta = &registry.meta;
     let publishers = get_json(
         session,
         &format!(

@@ -208,10 +208,8 @@ fn start_participant(recorder: &RecordingParticipant) -> Server {
 #[test]
 fn saga_calls_its_participants_and_compensates_on_failure() {
     let root = tempfile::tempdir().unwrap();
-    let (saga_node, recorder) = (
-        start_saga_node(root.path()),
-        RecordingParticipant::default(),
-    );
+    let saga_node = start_saga_node(root.path());
+    let recorder = RecordingParticipant::default();
     let server = start_participant(&recorder);
     saga_node.define_saga("order", &server.local_addr().to_string());
 
@@ -276,10 +274,8 @@ fn saga_calls_its_participants_and_compensates_on_failure() {
 #[test]
 fn stuck_saga_is_listed_and_resolved_by_an_operator() {
     let root = tempfile::tempdir().unwrap();
-    let (saga_node, recorder) = (
-        start_saga_node(root.path()),
-        RecordingParticipant::default(),
-    );
+    let saga_node = start_saga_node(root.path());
+    let recorder = RecordingParticipant::default();
     // No participant listens at this address.
     let unreachable = free_address();
     saga_node.define_saga("order", &unreachable);
@@ -405,10 +401,8 @@ fn finished_saga_is_archived_and_can_be_reloaded() {
 #[test]
 fn saga_continues_after_its_node_is_killed() {
     let root = tempfile::tempdir().unwrap();
-    let (mut saga_node, recorder) = (
-        start_saga_node(root.path()),
-        RecordingParticipant::default(),
-    );
+    let mut saga_node = start_saga_node(root.path());
+    let recorder = RecordingParticipant::default();
     let server = start_participant(&recorder);
     saga_node.define_saga("order", &server.local_addr().to_string());
 
@@ -437,10 +431,8 @@ fn saga_continues_after_its_node_is_killed() {
 #[test]
 fn sagas_are_spread_over_logs() {
     let root = tempfile::tempdir().unwrap();
-    let (mut saga_node, recorder) = (
-        start_saga_node_with(root.path(), "logs = 3\n"),
-        RecordingParticipant::default(),
-    );
+    let mut saga_node = start_saga_node_with(root.path(), "logs = 3\n");
+    let recorder = RecordingParticipant::default();
     let server = start_participant(&recorder);
     saga_node.define_saga("order", &server.local_addr().to_string());
 
@@ -525,10 +517,8 @@ fn sagas_are_spread_over_logs() {
 #[test]
 fn a_busy_participant_fails_no_saga() {
     let root = tempfile::tempdir().unwrap();
-    let (saga_node, recorder) = (
-        start_saga_node(root.path()),
-        RecordingParticipant::default(),
-    );
+    let saga_node = start_saga_node(root.path());
+    let recorder = RecordingParticipant::default();
     let slow = ("A".to_owned(), Duration::from_millis(300));
     recorder.0.lock().unwrap().slow.extend([slow]);
 
@@ -773,10 +763,8 @@ fn port_with_a_users_file_requires_a_login() {
 #[test]
 fn definition_with_comments_is_accepted_and_runs() {
     let root = tempfile::tempdir().unwrap();
-    let (saga_node, recorder) = (
-        start_saga_node(root.path()),
-        RecordingParticipant::default(),
-    );
+    let saga_node = start_saga_node(root.path());
+    let recorder = RecordingParticipant::default();
     let server = start_participant(&recorder);
     let machine = saga_definition("order", &server.local_addr().to_string());
     let machine = machine.replacen("{\"Name\":", "{ // who\n Name:", 1);

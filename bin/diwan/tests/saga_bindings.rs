@@ -69,7 +69,8 @@ fn order_definition() -> Value {
 #[tokio::test]
 async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_login() {
     let root = tempfile::tempdir().unwrap();
-    let (login, settings) = (root.path().join("login"), root.path().join("node.toml"));
+    let login = root.path().join("login");
+    let settings = root.path().join("node.toml");
     fs::write(&login, "saga a-long-password").unwrap();
     fs::set_permissions(&login, fs::Permissions::from_mode(0o600)).unwrap();
     fs::write(
@@ -158,10 +159,8 @@ async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_lo
     nacos.flush().await.unwrap();
 
     let post = |path: &str, body: Value| -> Value {
-        let (request, headers) = (
-            format!("POST /saga/v1/{path}"),
-            "Content-Type: application/json\r\n",
-        );
+        let request = format!("POST /saga/v1/{path}");
+        let headers = "Content-Type: application/json\r\n";
         let (code, body) = raw_http_request(
             &format!("{}:8792", node.host),
             &request,

@@ -430,7 +430,8 @@ fn invalid_raft_commands_are_explained() {
 #[test]
 fn locked_or_foreign_data_directory_is_rejected() {
     let root = tempfile::tempdir().unwrap();
-    let (id, other) = (free_address(), free_address());
+    let id = free_address();
+    let other = free_address();
     let data = root.path().join(&id);
     let try_start = |id: &str, data: &Path| {
         let output = diwan()
@@ -605,7 +606,8 @@ fn corrupt_data_is_rejected_and_the_file_is_named() {
 #[test]
 fn node_keeps_running_after_its_stderr_is_closed() {
     let root = tempfile::tempdir().unwrap();
-    let (node, admin) = (free_address(), free_address());
+    let node = free_address();
+    let admin = free_address();
     let mut child = diwan()
         .current_dir(root.path())
         .args(["server", "--node", &node, "--admin", &admin])

@@ -10,7 +10,8 @@ use crate::support::diwan;
 #[test]
 fn node_uses_the_systemd_state_directory_and_notifies_readiness() {
     let root = tempfile::tempdir().unwrap();
-    let (socket, state) = (root.path().join("notify"), root.path().join("state"));
+    let socket = root.path().join("notify");
+    let state = root.path().join("state");
     // A new volume contains `lost+found`.
     std::fs::create_dir_all(state.join("lost+found")).unwrap();
     let systemd = UnixDatagram::bind(&socket).unwrap();

@@ -151,9 +151,11 @@ fn write_settings(root: &Path, host: &str, text: &str) -> PathBuf {
 
 impl TlsNode {
     fn start(text: &str) -> Self {
-        let (root, host) = (tempfile::tempdir().unwrap(), free_host());
+        let root = tempfile::tempdir().unwrap();
+        let host = free_host();
         let config = write_settings(root.path(), &host, &text.replace("HOST", &host));
-        let (config, probe) = (config.to_str().unwrap(), format!("{host}:8791"));
+        let config = config.to_str().unwrap();
+        let probe = format!("{host}:8791");
         let server = start_on_host(root.path(), &host, &["--config", config, "--probe", &probe]);
         server.wait_for_json("/security/v1/ports", |report| {
             let ports = report["ports"].as_array().unwrap();
@@ -207,7 +209,8 @@ impl TlsNode {
     async fn get(&self, tls: Option<&ClientTls>, port: u16, path: &str) -> String {
         let host = &self.server.host;
         let request = format!("GET {path} HTTP/1.0\r\nHost: {host}:{port}\r\n\r\n");
-        let (mut stream, mut response) = (self.connect("127.0.0.1", port).await, String::new());
+        let mut stream = self.connect("127.0.0.1", port).await;
+        let mut response = String::new();
 
         if let Some(tls) = tls {
             let mut stream = tls.connect(stream).await.unwrap();
@@ -558,7 +561,8 @@ fn invalid_settings_are_named() {
 #[test]
 fn the_check_command_reports_the_bound_ports() {
     let anywhere = || free_address().replace("127.0.0.1", "0.0.0.0");
-    let (saga, seata) = (anywhere(), anywhere());
+    let saga = anywhere();
+    let seata = anywhere();
     let ports = format!("saga.listen = '{saga}'\ntx.listen = '{seata}'\n");
     let check = |extra_settings: &str, statuses: [&str; 2]| {
         let node = TlsNode::start(&format!("{ports}{extra_settings}"));

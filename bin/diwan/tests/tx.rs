@@ -136,7 +136,8 @@ struct CoordinatorNode {
 }
 
 fn start_coordinator(root: &Path) -> CoordinatorNode {
-    let (listen, http) = (free_address(), free_address());
+    let listen = free_address();
+    let http = free_address();
     let config = root.join("diwan.toml");
     fs::write(
         &config,
@@ -339,7 +340,8 @@ fn console_and_cli_can_stop_resume_and_delete_transactions() {
 
     let branch_query = format!("{query}&branchId={branch}");
     assert_eq!(order("GET globalLock/check", &branch_query).0, 200);
-    let (stop, start) = ("stopBranchSession", "startBranchSession");
+    let stop = "stopBranchSession";
+    let start = "startBranchSession";
     for (what, code) in [(start, 409), (stop, 200), (stop, 409), (start, 200)] {
         let output = order(&format!("PUT branchSession/{what}"), &branch_query);
         assert_eq!(output.0, code, "{what}");

@@ -115,7 +115,8 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
         nodes[0].wait_for_ok(&format!("PUT /job/v1/jobs/{name}"), &job.to_string());
     }
 
-    let (stop, acknowledged) = (AtomicBool::new(false), Acknowledged::default());
+    let stop = AtomicBool::new(false);
+    let acknowledged = Acknowledged::default();
     std::thread::scope(|scope| {
         let _stop = StopOnDrop(&stop);
         for (first, node) in nodes.iter().enumerate() {

@@ -217,7 +217,8 @@ impl Authenticator {
             return Err(AuthError::Missing);
         }
 
-        let (users, now) = (self.current_users()?, unix_seconds());
+        let users = self.current_users()?;
+        let now = unix_seconds();
         let mut cache = lock_ignoring_poison(&self.inner.cache);
         if !Arc::ptr_eq(&cache.users, &users) || cache.tokens.len() >= CACHED_CREDENTIALS_MAX {
             cache.tokens.clear();

@@ -217,7 +217,8 @@ impl Login {
     pub fn require_by_method(&self, router: Router) -> Router {
         let login = self.clone();
         router.layer(from_fn(move |request: Request, next: Next| {
-            let (login, role) = (login.clone(), Role::for_method(request.method()));
+            let login = login.clone();
+            let role = Role::for_method(request.method());
             async move { login.admit(role, json_rejection, request, next).await }
         }))
     }
@@ -263,7 +264,8 @@ mod tests {
         }
 
         for wrong in ["Basic QWxhZGRpbjpvcGVu", "Basic ?", "Basic Og=="] {
-            let (start, count) = (Instant::now(), crate::rejected_logins());
+            let start = Instant::now();
+            let count = crate::rejected_logins();
             assert_eq!(
                 authenticated_name(&login, wrong).await,
                 Err(AuthError::WrongPassword)

@@ -112,7 +112,8 @@ mod tests {
     use crate::ItemKind::{Config, Service};
 
     fn permission(resource: &str, action: &str) -> Permission {
-        let (resource, action) = (resource.to_owned(), action.to_owned());
+        let resource = resource.to_owned();
+        let action = action.to_owned();
         Permission { resource, action }
     }
 

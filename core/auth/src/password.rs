@@ -64,7 +64,8 @@ impl PasswordThrottle {
     /// Checks a password against `hash`, which is `None` for an unknown user.
     pub(crate) async fn check(&self, name: &str, hash: Option<&str>, password: &str) -> bool {
         let permits = self.acquire(hash.map_or("", |_| name)).await;
-        let (hash, password) = (hash.map(str::to_owned), password.to_owned());
+        let hash = hash.map(str::to_owned);
+        let password = password.to_owned();
         let check = tokio::task::spawn_blocking(move || {
             let _permits = permits;
             let Some(hash) = hash else {

@@ -304,7 +304,8 @@ mod tests {
     #[test]
     fn only_a_role_or_a_grant_for_jobs_gives_access_to_jobs() {
         let access = |namespace: &str, group: &str, writes| {
-            let (namespace, group) = (namespace.to_owned(), group.to_owned());
+            let namespace = namespace.to_owned();
+            let group = group.to_owned();
             let grants = vec![Grant {
                 namespace,
                 group,

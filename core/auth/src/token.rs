@@ -105,10 +105,8 @@ fn sign_claims(users: &Users, claims: &str, password: &str) -> String {
         &signing_key(users),
         format!("{claims}\n{password}").as_bytes(),
     );
-    let (claims, signature) = (
-        URL_SAFE_NO_PAD.encode(claims),
-        URL_SAFE_NO_PAD.encode(signature),
-    );
+    let claims = URL_SAFE_NO_PAD.encode(claims);
+    let signature = URL_SAFE_NO_PAD.encode(signature);
     format!("{claims}.{signature}")
 }
 

@@ -207,10 +207,13 @@ mod tests {
     fn extrapolated_time_stays_within_a_microsecond_of_the_system_clock() {
         let origin = clock_origin();
         let system = || origin.epoch_ns + monotonic_ns() - origin.monotonic_ns;
-        let (mut last, mut by_counter) = (now_ns(), 0);
+        let mut last = now_ns();
+        let mut by_counter = 0;
 
         while last < origin.epoch_ns + 3 * CALIBRATION_NS {
-            let (before, now, after) = (system(), now_ns(), system());
+            let before = system();
+            let now = now_ns();
+            let after = system();
             let is_between = now + 1_000 > before && now < after + 1_000;
             assert!(
                 is_between && now + 1_000 > last,
@@ -225,7 +228,8 @@ mod tests {
 
     #[test]
     fn counter_is_disabled_after_a_jump() {
-        let (speed, ns) = (CounterSpeed(AtomicU64::new(0)), CALIBRATION_NS);
+        let speed = CounterSpeed(AtomicU64::new(0));
+        let ns = CALIBRATION_NS;
         assert_eq!(speed.measure(ns - 1, 1), None);
         let calibrated = speed.measure(ns, 3 * ns).unwrap();
         assert_eq!(calibrated, (1 << 32) / 3);

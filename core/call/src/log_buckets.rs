@@ -19,7 +19,8 @@ pub fn bucket_index(value: u64) -> usize {
 
 /// Returns the values in a bucket. `index` must be below 240.
 pub fn bucket_range(index: usize) -> Range<u64> {
-    let (doublings, quarter) = (index / PER_DOUBLING, index % PER_DOUBLING);
+    let doublings = index / PER_DOUBLING;
+    let quarter = index % PER_DOUBLING;
     let bound = |quarter| (((PER_DOUBLING + quarter) as u64) << doublings).div_ceil(4);
     bound(quarter)..bound(quarter + 1)
 }

@@ -209,7 +209,8 @@ impl Meter {
 
     /// Returns the first timer with this name whose labels start with `labels`.
     pub(crate) fn find_timer(&self, name: &str, labels: Labels<'_>) -> Option<Timer> {
-        let (name, label_prefix) = (text::sanitize_name(name), text::format_labels(labels));
+        let name = text::sanitize_name(name);
+        let label_prefix = text::format_labels(labels);
         let families = self
             .0
             .families

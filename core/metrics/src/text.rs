@@ -279,11 +279,9 @@ impl MeterWriter {
             };
             self.write_sample(&bucket, &[labels, &format!("le=\"{bound}\"")], count);
             if let (Format::OpenMetrics, Some(exemplar)) = (self.format, exemplar) {
-                let (trace, value, timestamp) = (
-                    escape_label_value(&exemplar.trace),
-                    exemplar.value,
-                    exemplar.at,
-                );
+                let trace = escape_label_value(&exemplar.trace);
+                let value = exemplar.value;
+                let timestamp = exemplar.at;
                 let _ = write!(
                     self.text.0,
                     " # {{trace_id=\"{trace}\"}} {value} {timestamp:.3}"

@@ -201,9 +201,11 @@ impl Server {
         for index in 0..workers.len() {
             let (sender, accepted) = mpsc::unbounded_channel();
             to_workers.push(sender);
-            let (protocols, options) = (protocols.clone(), options.clone());
-            let (shared, phase, ended) =
-                (shared.clone(), phase_receiver.clone(), ended_sender.clone());
+            let protocols = protocols.clone();
+            let options = options.clone();
+            let shared = shared.clone();
+            let phase = phase_receiver.clone();
+            let ended = ended_sender.clone();
             workers.spawn(index, move || async move {
                 let worker = ServerWorker::new(&protocols, shared, options);
                 worker.run(accepted, phase).await;

@@ -75,7 +75,8 @@ impl Body for ChannelBody {
 #[tokio::test]
 async fn servers_share_a_connection_pool() {
     let admission = leaked_admission(1);
-    let (first_server, second_server) = (start_server(admission), start_server(admission));
+    let first_server = start_server(admission);
+    let second_server = start_server(admission);
     let mut first = RawClient::connect(first_server.local_addr()).await;
     assert!(first.is_alive().await);
     assert_eq!(

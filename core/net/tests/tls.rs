@@ -48,10 +48,8 @@ impl TestCa {
             .signed_by(&key, &self.issuer)
             .unwrap();
 
-        let (chain_file, key_file) = (
-            self.file_path(&format!("{name}.pem")),
-            self.file_path(&format!("{name}.key")),
-        );
+        let chain_file = self.file_path(&format!("{name}.pem"));
+        let key_file = self.file_path(&format!("{name}.key"));
         std::fs::write(&chain_file, certificate.pem()).unwrap();
         std::fs::write(&key_file, key.serialize_pem()).unwrap();
         (chain_file, key_file)

@@ -104,10 +104,8 @@ impl Evaluator<'_> {
         steps: Steps,
     ) -> Result<Vec<f64>, QueryError> {
         let operator = BinaryOperator::from_expr(binary)?;
-        let (left, right) = (
-            self.eval_scalar(&binary.lhs, steps)?,
-            self.eval_scalar(&binary.rhs, steps)?,
-        );
+        let left = self.eval_scalar(&binary.lhs, steps)?;
+        let right = self.eval_scalar(&binary.rhs, steps)?;
         let apply = |(left, right)| operator.apply(left, right, left).unwrap_or(f64::NAN);
         Ok(left.into_iter().zip(right).map(apply).collect())
     }
@@ -134,10 +132,8 @@ impl Evaluator<'_> {
                 }
             };
 
-        let (operator, scalar) = (
-            BinaryOperator::from_expr(binary)?,
-            self.eval_scalar(scalar, steps)?,
-        );
+        let operator = BinaryOperator::from_expr(binary)?;
+        let scalar = self.eval_scalar(scalar, steps)?;
         self.eval_vector(vector, steps, &mut |mut row| {
             row.drops_name |= !matches!(operator, BinaryOperator::Filter(_));
             sink(row.map(|step, value| {
@@ -184,7 +180,8 @@ impl Evaluator<'_> {
             (&binary.rhs, &binary.lhs)
         };
 
-        let (mut present, mut union) = (Groups::default(), Vec::new());
+        let mut present = Groups::default();
+        let mut union = Vec::new();
         let mut keep = |row| {
             union.push(row);
             self.reserve_values(steps.count)
@@ -246,10 +243,8 @@ impl Evaluator<'_> {
 
     fn match_vectors(&self, binary: &BinaryExpr, steps: Steps) -> Result<Vec<Row>, QueryError> {
         let operator = BinaryOperator::from_expr(binary)?;
-        let (left, right) = (
-            self.collect_rows(&binary.lhs, steps)?,
-            self.collect_rows(&binary.rhs, steps)?,
-        );
+        let left = self.collect_rows(&binary.lhs, steps)?;
+        let right = self.collect_rows(&binary.rhs, steps)?;
 
         let cardinality = binary.modifier.as_ref().map(|modifier| &modifier.card);
         let included = cardinality
@@ -263,7 +258,8 @@ impl Evaluator<'_> {
         };
 
         let one_side = self.group_unique_side(binary, one_side, &many_side, side)?;
-        let (mut matched, mut results) = (Groups::default(), Vec::new());
+        let mut matched = Groups::default();
+        let mut results = Vec::new();
         for row in &many_side {
             let signature = match_signature(&row.labels, binary);
             for other in one_side.get(&signature).into_iter().flatten() {

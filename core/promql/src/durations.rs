@@ -47,7 +47,9 @@ fn literal_seconds(text: &str) -> Option<f64> {
         return seconds.is_finite().then_some(seconds);
     }
 
-    let (mut rest, mut units, mut ms) = (text, UNITS.iter(), 0.0);
+    let mut rest = text;
+    let mut units = UNITS.iter();
+    let mut ms = 0.0;
     loop {
         let (number, tail) =
             rest.split_at(rest.find(|character: char| !character.is_ascii_digit())?);
@@ -141,8 +143,9 @@ impl DurationCalculator<'_> {
                 if name == "step" { step } else { range }
             }
             name @ ("min_of" | "max_of") => {
-                let (left, _, right) =
-                    (self.parse_sum()?, self.take_symbol(",")?, self.parse_sum()?);
+                let left = self.parse_sum()?;
+                let _ = self.take_symbol(",")?;
+                let right = self.parse_sum()?;
                 let pick = if name == "min_of" { f64::min } else { f64::max };
                 pick(left, right)
             }
@@ -187,8 +190,11 @@ pub(crate) fn resolve_durations(
     query: &str,
     timing: Option<QueryTiming>,
 ) -> Result<ResolvedQuery, QueryError> {
-    let (mut text, mut uses_timing) = (String::new(), false);
-    let (mut rest, mut is_in_brackets, mut follows_operand) = (query, false, false);
+    let mut text = String::new();
+    let mut uses_timing = false;
+    let mut rest = query;
+    let mut is_in_brackets = false;
+    let mut follows_operand = false;
     while let Some(token) = split_tokens(rest).next() {
         rest = &rest[token.len()..];
 
@@ -231,7 +237,8 @@ pub(crate) fn resolve_durations(
         } else if ms != 0.0 {
             // The parser reads the number of each unit into 32 bits.
             let sign = if ms < 0.0 { "-" } else { "" };
-            let (days, ms) = (ms.abs() as u64 / DAY_MS, ms.abs() as u64 % DAY_MS);
+            let days = ms.abs() as u64 / DAY_MS;
+            let ms = ms.abs() as u64 % DAY_MS;
             let _ = write!(text, "{token} {sign}{days}d{ms}ms ");
         }
 

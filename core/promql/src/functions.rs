@@ -92,7 +92,8 @@ fn absent_labels(expr: &Expr) -> Result<Labels, QueryError> {
         _ => Vec::new(),
     };
 
-    let (mut labels, mut fixed) = (Labels::default(), Vec::new());
+    let mut labels = Labels::default();
+    let mut fixed = Vec::new();
     for matcher in matchers.iter().filter(|item| item.name() != METRIC_NAME) {
         let value = Some(matcher.value())
             .filter(|_| matcher.operator() == Operator::Equal)
@@ -152,7 +153,8 @@ impl Evaluator<'_> {
                 })
             }
             ("clamp", _, [vector, min, max]) => {
-                let (min, max) = (scalar(min)?, scalar(max)?);
+                let min = scalar(min)?;
+                let max = scalar(max)?;
                 map(vector, &|step, value| {
                     clamp_value(value, min[step], max[step])
                 })

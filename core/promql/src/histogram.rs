@@ -20,7 +20,8 @@ struct Bucket {
 
 /// Raises counts that are lower than an earlier one. Returns whether that was more than rounding.
 fn make_monotonic(buckets: &mut [Bucket]) -> bool {
-    let (mut previous, mut was_forced) = (buckets[0].count, false);
+    let mut previous = buckets[0].count;
+    let mut was_forced = false;
     for Bucket { count, .. } in buckets {
         let is_close = (*count - previous).abs() < TOLERANCE * (count.abs() + previous.abs());
         if is_close || *count < previous {
@@ -58,7 +59,8 @@ fn bucket_quantile(quantile: f64, buckets: &[Bucket]) -> f64 {
 /// Estimates the number of observations up to `value`.
 fn estimate_rank(value: f64, buckets: &[Bucket], total: f64) -> f64 {
     let is_signed = buckets[0].upper_bound <= 0.0;
-    let (mut start, mut below) = (if is_signed { f64::NEG_INFINITY } else { 0.0 }, 0.0);
+    let mut start = if is_signed { f64::NEG_INFINITY } else { 0.0 };
+    let mut below = 0.0;
 
     for bucket in buckets {
         if value <= start {

@@ -22,7 +22,8 @@ impl Labels {
 
     /// Sets a label. An empty value removes it.
     pub fn set(&mut self, name: impl Into<Arc<str>>, value: impl Into<Arc<str>>) {
-        let (name, value) = (name.into(), value.into());
+        let name = name.into();
+        let value = value.into();
         match (self.position(&name), value.is_empty()) {
             (Ok(index), true) => drop(self.0.remove(index)),
             (Ok(index), false) => self.0[index].1 = value,

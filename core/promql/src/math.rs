@@ -69,7 +69,8 @@ impl Reduction {
     #[inline]
     pub(crate) fn add(self, state: &mut Accumulator, value: f64) {
         state.count += 1.0;
-        let (count, main) = (state.count, &mut state.main);
+        let count = state.count;
+        let main = &mut state.main;
 
         match self {
             Self::Sum => main.add(value),
@@ -132,7 +133,8 @@ pub(crate) fn interpolate_quantile(quantile: f64, values: &mut [f64]) -> Option<
     Some(out_of_range_result(quantile).unwrap_or_else(|| {
         values.sort_unstable_by(|left, right| compare_nan_last(*right, *left, true));
         let rank = quantile * last as f64;
-        let (lower, weight) = (rank as usize, rank.fract());
+        let lower = rank as usize;
+        let weight = rank.fract();
         values[lower] * (1.0 - weight) + values[last.min(lower + 1)] * weight
     }))
 }

@@ -97,13 +97,15 @@ fn linear_regression(samples: &[Sample], origin_ms: i64) -> Option<(f64, f64)> {
 
     let mut sums = [CompensatedSum::default(); 4];
     for sample in samples {
-        let (x, y) = (ms_to_seconds(sample.time_ms - origin_ms), sample.value);
+        let x = ms_to_seconds(sample.time_ms - origin_ms);
+        let y = sample.value;
         for (sum, term) in sums.iter_mut().zip([x, y, x * y, x * x]) {
             sum.add(term);
         }
     }
 
-    let ([x, y, xy, xx], count) = (sums.map(CompensatedSum::total), samples.len() as f64);
+    let [x, y, xy, xx] = sums.map(CompensatedSum::total);
+    let count = samples.len() as f64;
     let slope = (xy - x * y / count) / (xx - x * x / count);
     Some((slope, y / count - slope * x / count))
 }
@@ -176,7 +178,8 @@ impl Evaluator<'_> {
         // The name of the last metric that was examined for remarks.
         let mut examined = None;
         self.eval_ranges(range, steps, &mut |row| {
-            let (mut values, mut processed) = (Vec::with_capacity(steps.count), 0);
+            let mut values = Vec::with_capacity(steps.count);
+            let mut processed = 0;
             for (step, window) in row.windows.for_samples(row.samples).enumerate() {
                 processed += window.samples.len();
                 if processed > SAMPLES_PER_CHECK {

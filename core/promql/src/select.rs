@@ -34,7 +34,8 @@ pub(crate) struct Windows {
 impl Windows {
     /// Returns the window of each step. `samples` are those of one series.
     pub(crate) fn for_samples(self, samples: &[Sample]) -> impl Iterator<Item = Window<'_>> {
-        let (mut first, mut after) = (0, 0);
+        let mut first = 0;
+        let mut after = 0;
         self.ends.times_ms().map(move |end_ms| {
             let start_ms = end_ms - self.length_ms;
             while samples
@@ -105,7 +106,8 @@ impl Evaluator<'_> {
         windows: Windows,
         visit: &mut crate::Visitor<'_>,
     ) -> Result<(), QueryError> {
-        let (first_ms, last_ms) = (windows.first_ms(), windows.ends.last_ms());
+        let first_ms = windows.first_ms();
+        let last_ms = windows.ends.last_ms();
         let mut counted = |labels: &Labels, samples: &[Sample]| {
             self.count_samples(samples.len())?;
             visit(labels, samples)

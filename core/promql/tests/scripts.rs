@@ -31,7 +31,9 @@ fn duration_ms(text: &str) -> i64 {
 
 /// Splits a line into its series and its values.
 fn split_series(line: &str) -> (Labels, &str) {
-    let (mut is_quoted, mut is_in_braces, mut previous) = (false, false, ' ');
+    let mut is_quoted = false;
+    let mut is_in_braces = false;
+    let mut previous = ' ';
     let end = line.find(|item: char| {
         is_quoted ^= item == '"' && previous != '\\';
         previous = item;
@@ -207,7 +209,8 @@ fn check_outcome(
                 let samples = expand_samples(values, times.0, times.2);
                 Series { labels, samples }
             };
-            let (mut found, mut wanted) = (found.clone(), Vec::from_iter(rows.map(parse)));
+            let mut found = found.clone();
+            let mut wanted = Vec::from_iter(rows.map(parse));
             wanted.retain(|series| !series.samples.is_empty());
             if expected("ordered").is_none() {
                 found.sort_by_key(|series| series.labels.clone());
@@ -288,7 +291,8 @@ struct ScriptReport {
 }
 
 fn run_script(script: &str) -> ScriptReport {
-    let (mut memory, mut report) = (MemoryStorage::default(), ScriptReport::default());
+    let mut memory = MemoryStorage::default();
+    let mut report = ScriptReport::default();
     let is_command = |line: &str| {
         ["load", "eval", "clear"]
             .iter()

@@ -47,9 +47,11 @@ pub fn render_chart(lines: &[ChartLine], (first_ms, last_ms): (u64, u64)) -> Str
     } else {
         0.0
     };
-    let (low, high) = (low - margin, high + margin);
+    let low = low - margin;
+    let high = high + margin;
 
-    let (mut plot, mut legend) = ([[' '; CHART_COLUMNS]; ROWS], String::new());
+    let mut plot = [[' '; CHART_COLUMNS]; ROWS];
+    let mut legend = String::new();
     let cell = |fraction: f64, count: usize| {
         ((fraction * (count - 1) as f64).round() as usize).min(count - 1)
     };
@@ -85,7 +87,8 @@ pub fn render_chart(lines: &[ChartLine], (first_ms, last_ms): (u64, u64)) -> Str
         );
     }
 
-    let (first, last) = (format_time(first_ms), format_time(last_ms));
+    let first = format_time(first_ms);
+    let last = format_time(last_ms);
     let width = CHART_COLUMNS.saturating_sub(first.len());
     let _ = write!(
         text,

@@ -6,7 +6,8 @@ use similar::{Algorithm, DiffTag};
 
 /// Returns the removed and the added lines, each with its line number.
 pub fn line_diff(old: &str, new: &str) -> String {
-    let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
+    let old: Vec<&str> = old.lines().collect();
+    let new: Vec<&str> = new.lines().collect();
     // After the deadline the result is still correct, but it may not be minimal.
     let deadline = Some(std::time::Instant::now() + std::time::Duration::from_secs(2));
 

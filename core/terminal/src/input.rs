@@ -40,7 +40,8 @@ pub fn read_exact_text(file: &Path) -> Result<String, InputError> {
     let bytes = bytes.map_err(|error| InputError::Io(display_name(file), error))?;
 
     String::from_utf8(bytes).map_err(|error| {
-        let (bytes, valid) = (error.as_bytes(), error.utf8_error().valid_up_to());
+        let bytes = error.as_bytes();
+        let valid = error.utf8_error().valid_up_to();
         if matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
             return InputError::Utf16(display_name(file));
         }
@@ -57,7 +58,9 @@ pub fn read_text(file: &Path) -> Result<String, InputError> {
 /// Reads a JSON file. The name `-` selects standard input.
 pub fn read_json(file: &Path) -> Result<Value, InputError> {
     serde_json::from_str(&read_text(file)?).map_err(|error| {
-        let (line, column, message) = (error.line(), error.column(), error.to_string());
+        let line = error.line();
+        let column = error.column();
+        let message = error.to_string();
         let reason = message.trim_end_matches(&format!(" at line {line} column {column}"));
         InputError::Json(display_name(file), line, column, reason.to_owned())
     })

@@ -50,7 +50,8 @@ impl TransferLimit {
 
     /// Reads the limit, and reads it again after every change.
     pub(crate) async fn follow_changes(self, service: SocketAddr) {
-        let (mut http, mut notification_id) = (JsonClient::new(service), -1);
+        let mut http = JsonClient::new(service);
+        let mut notification_id = -1;
         loop {
             let path = format!("/configs/{LIMIT_CONFIG_NAME}?ip=127.0.0.1");
             match http.request_raw(Method::GET, &path, Vec::new()).await {

@@ -61,7 +61,8 @@ impl Notices {
         };
 
         let check = move |message: ReceivedMessage| {
-            let (decided, sagas) = (decided.clone(), sagas.clone());
+            let decided = decided.clone();
+            let sagas = sagas.clone();
             async move { check_transaction(&decided, sagas.as_deref(), &message).await }
         };
         let producer = Producer::with_checks("bank-gateway", options, check).await?;

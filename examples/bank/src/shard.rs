@@ -43,7 +43,8 @@ impl FromStr for Shard {
     fn from_str(text: &str) -> Result<Self, String> {
         let parse = || {
             let (from, to) = text.split_once("..")?;
-            let (from, to) = (from.parse().ok()?, to.parse().ok()?);
+            let from = from.parse().ok()?;
+            let to = to.parse().ok()?;
             (from < to).then_some(Self { from, to })
         };
         parse().ok_or_else(|| format!("{text:?} is not of the form 0..500"))

@@ -280,7 +280,8 @@ impl TccExecutor {
             amount,
         } = transfer;
 
-        let (from, to) = (self.client_for(from)?, self.client_for(to)?);
+        let from = self.client_for(from)?;
+        let to = self.client_for(to)?;
         let work = async {
             from.try_debit(id.clone(), source.clone(), amount.0).await?;
             to.try_credit(id.clone(), target.clone(), amount.0).await?;

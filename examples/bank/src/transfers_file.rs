@@ -97,8 +97,11 @@ fn parse_line(bytes: &[u8]) -> Result<Transfer, String> {
         return Err(format!("{FIELDS} fields expected"));
     }
 
-    let (id, from, to, currency, memo) =
-        (&record[0], &record[1], &record[2], &record[4], &record[5]);
+    let id = &record[0];
+    let from = &record[1];
+    let to = &record[2];
+    let currency = &record[4];
+    let memo = &record[5];
     if id.is_empty() || id.len() > ID_BYTES_MAX {
         return Err(format!("transfer id must have 1 to {ID_BYTES_MAX} bytes"));
     }

@@ -105,7 +105,8 @@ impl StateMachine for KvStateMachine {
             Some((1, key, value)) => {
                 // Copy the key and the value, because a slice would keep the whole receive buffer
                 // alive.
-                let (key, value) = (Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value));
+                let key = Bytes::copy_from_slice(&key);
+                let value = Bytes::copy_from_slice(&value);
                 self.shared.map().insert(key, value);
                 DONE
             }

@@ -138,7 +138,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                 seed,
             };
             let timeout = Duration::from_secs(2);
-            let (node_name, members) = (options.node.clone(), options.members.clone());
+            let node_name = options.node.clone();
+            let members = options.members.clone();
             let logs = Logs::start(&node, address, timeout, options, groups).await?;
             logs.spread(&node, node_name, members);
             (node, Some(logs))

@@ -20,7 +20,9 @@ pub async fn start_http_server(
     shared: SharedMap,
 ) -> std::io::Result<()> {
     let listener = TcpListener::bind(("127.0.0.1", port)).await?;
-    let (status_node, status_group, status_shared) = (node.clone(), group.clone(), shared.clone());
+    let status_node = node.clone();
+    let status_group = group.clone();
+    let status_shared = shared.clone();
     let router = Router::new()
         .route(
             "/status",

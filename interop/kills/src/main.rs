@@ -127,7 +127,9 @@ fn main() -> ExitCode {
         (Err(reason), None) => Err(reason),
     };
 
-    let (history, losses, faults) = (group.shared.history.counts(), group.losses, group.faults);
+    let history = group.shared.history.counts();
+    let losses = group.losses;
+    let faults = group.faults;
     println!("{faults:?}\n{losses:?}\n{history:?}");
 
     match outcome {
@@ -560,7 +562,8 @@ impl RaftGroup {
 
     /// Waits until all members in `victims` serve reads again. Fails if any member has exited.
     fn wait_until_serving(&mut self, mut victims: Vec<usize>) -> Result<(), String> {
-        let (key, started) = (key_name(u64::MAX >> 32), Instant::now());
+        let key = key_name(u64::MAX >> 32);
+        let started = Instant::now();
         let mut client = Client::new(&self.shared.addresses);
         while let Some(awaited) = victims.last() {
             let port = self.members[*awaited].address.port();
@@ -617,7 +620,8 @@ impl RaftGroup {
 
     /// Waits until one more put is acknowledged.
     fn wait_for_put(&self) -> Result<(), String> {
-        let (puts_before, started) = (self.shared.history.counts().puts, Instant::now());
+        let puts_before = self.shared.history.counts().puts;
+        let started = Instant::now();
         while self.shared.history.counts().puts == puts_before {
             if started.elapsed() > RECOVERY_TIMEOUT {
                 return Err(format!(

@@ -62,7 +62,8 @@ impl Network {
                 return Err("unshare could not create a network namespace for a member".to_owned());
             }
 
-            let (router, member_ip) = (subnet_address(index, 1), subnet_address(index, 2));
+            let router = subnet_address(index, 1);
+            let member_ip = subnet_address(index, 2);
             run_ip(&format!(
                 "link add m{index} type veth peer name eth0 netns {id}"
             ))?;
@@ -105,7 +106,8 @@ impl Network {
             let (Some(namespace), target) = (network.namespace(0), network.addresses[1]) else {
                 return false;
             };
-            let (host, port) = (target.ip(), target.port());
+            let host = target.ip();
+            let port = target.port();
             Command::new("nsenter")
                 .arg(format!("--net={}", namespace.display()))
                 .args(["timeout", "0.3", "bash", "-c"])
@@ -157,7 +159,8 @@ impl Network {
     }
 
     fn change_blackhole_rule(&self, action: &str, from: usize, to: usize) -> Result<(), String> {
-        let (from, to) = (self.addresses[from].ip(), self.addresses[to].ip());
+        let from = self.addresses[from].ip();
+        let to = self.addresses[to].ip();
         run_ip(&format!("rule {action} from {from} to {to} blackhole"))
     }
 }

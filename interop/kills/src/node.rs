@@ -63,7 +63,8 @@ pub fn configure_cluster(
 
     let node = |port: u16| {
         let directory = root.join(port.to_string());
-        let (data, file) = (directory.join("data"), directory.join("config.toml"));
+        let data = directory.join("data");
+        let file = directory.join("config.toml");
         fs::create_dir_all(&data)
             .and_then(|()| fs::write(&file, config(port)))
             .map_err(|error| format!("{}: {error}", directory.display()))?;

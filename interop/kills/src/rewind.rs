@@ -295,7 +295,8 @@ fn undo_name_change(
             from,
             to,
         } => {
-            let (from, to) = (directory.join(from), directory.join(to));
+            let from = directory.join(from);
+            let to = directory.join(to);
             if fs::symlink_metadata(&to).map_or(0, |metadata| metadata.ino()) != *inode {
                 return Ok(false);
             }

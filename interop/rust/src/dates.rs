@@ -20,10 +20,13 @@ pub(crate) fn next_day(date: &LocalDate) -> LocalDate {
         let day = day + 1;
         LocalDate { year, month, day }
     } else if month < 12 {
-        let (month, day) = (month + 1, 1);
+        let month = month + 1;
+        let day = 1;
         LocalDate { year, month, day }
     } else {
-        let (year, month, day) = (year + 1, 1, 1);
+        let year = year + 1;
+        let month = 1;
+        let day = 1;
         LocalDate { year, month, day }
     }
 }

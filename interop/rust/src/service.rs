@@ -439,7 +439,8 @@ impl Kitchen for KitchenService {
         price: BigDecimal,
     ) -> String {
         let text = text.as_deref().unwrap_or("null");
-        let (names, price) = (names.join("+"), to_plain_string(&price));
+        let names = names.join("+");
+        let price = to_plain_string(&price);
         format!(
             "{whole},{big},{real:?},{flag},{text},{},{names},{price}",
             when.0

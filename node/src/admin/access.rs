@@ -71,7 +71,8 @@ pub(crate) async fn authorize_request(
 }
 
 fn check_access(caller: &Principal, method: &Method, uri: &Uri) -> Result<(), Denied> {
-    let (role, path) = (required_role(method, uri), uri.path());
+    let role = required_role(method, uri);
+    let path = uri.path();
     let is_namespaced = NAMESPACED_ROUTES.contains(&path)
         || NAMESPACED_PREFIXES
             .iter()

@@ -17,7 +17,8 @@ pub(super) async fn list_access_keys(
     routes: RouteReaderState,
     call: ApiRequest,
 ) -> Reply<Rows<AccessKey>> {
-    let (reader, query) = (RouteReader::new(routes, &call)?, call.list_query()?);
+    let reader = RouteReader::new(routes, &call)?;
+    let query = call.list_query()?;
     // The routes of users exist even if the configuration role is off.
     let users: UserList = reader.request("config", "/config/v1/users?limit=0").await?;
     let registry = reader.get::<RegistryKeyList>("/registry/v1/keys").await;

@@ -34,7 +34,8 @@ pub(super) async fn list_changes(admin: Admin, call: ApiRequest) -> Reply<AuditL
     let query = call
         .list_query()?
         .with_limit_bounds(DEFAULT_LIMIT, usize::MAX);
-    let (AuditQuery { who, object }, period) = (call.query()?, call.query::<Period>()?);
+    let AuditQuery { who, object } = call.query()?;
+    let period = call.query::<Period>()?;
     let is_wanted = move |entry: &AuditEntry| {
         let time = || entry.time.parse::<Timestamp>().unwrap_or_default();
         (who.is_none() || entry.who == who)

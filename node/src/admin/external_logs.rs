@@ -16,7 +16,8 @@ fn require_external_logs(admin: &Admin) -> Result<&Logs, ApiError> {
 }
 
 pub(super) async fn list_external_logs(admin: Admin, call: ApiRequest) -> Reply<ExternalLogList> {
-    let (logs, query) = (require_external_logs(&admin)?, call.list_query()?);
+    let logs = require_external_logs(&admin)?;
+    let query = call.list_query()?;
     let statuses = logs.status().await.ok_or_else(node_stopped_error)?;
     let matches = statuses.into_iter().filter(|log| query.matches(&log.name));
     let page = query.page(matches.map(describe_log).collect());

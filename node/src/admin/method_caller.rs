@@ -91,7 +91,8 @@ async fn call_method(request: MethodRequest) -> Reply<CallResult> {
         allows_arity_mismatch: false,
     };
 
-    let (consumer, options) = (&consumer, &CallOptions::default());
+    let consumer = &consumer;
+    let options = &CallOptions::default();
     let attempt = |signature: Vec<String>, values: Vec<Value<'static>>| async move {
         let signature: Vec<&str> = signature.iter().map(String::as_str).collect();
         consumer.generic(method, &signature, &values, options).await

@@ -304,10 +304,8 @@ async fn change_membership(admin: Admin, call: ApiRequest) -> Result<Response, A
         )));
     }
 
-    let (change, query) = (
-        call.path_parameter("change"),
-        call.query::<MembershipQuery>()?,
-    );
+    let change = call.path_parameter("change");
+    let query = call.query::<MembershipQuery>()?;
     tracing::info!(
         change,
         ?query,

@@ -175,7 +175,8 @@ pub(super) async fn gather_node_details(admin: &Admin, mut names: Vec<String>) -
 }
 
 pub(super) async fn list_nodes(admin: Admin, call: ApiRequest) -> Reply<NodeList> {
-    let (query, cluster) = (call.list_query()?, admin.cluster_status().await);
+    let query = call.list_query()?;
+    let cluster = admin.cluster_status().await;
     let mut node_details = gather_node_details(
         &admin,
         cluster.nodes.into_iter().map(|node| node.node).collect(),

@@ -21,7 +21,8 @@ use crate::metrics::role_name;
 use crate::raft_operation::{MemberResponse, Operation};
 
 pub(super) async fn list_groups(admin: Admin, call: ApiRequest) -> Reply<RaftGroupList> {
-    let (metrics, query) = (admin.metrics().await?, call.list_query()?);
+    let metrics = admin.metrics().await?;
+    let query = call.list_query()?;
     let names = metrics.groups.into_iter().map(|group| group.name);
     let page = query.page(names.filter(|name| query.matches(name)).collect());
     Ok(Json(RaftGroupList {
@@ -33,7 +34,8 @@ pub(super) async fn list_groups(admin: Admin, call: ApiRequest) -> Reply<RaftGro
 }
 
 pub(super) async fn show_group(admin: Admin, call: ApiRequest) -> Reply<RaftGroup> {
-    let (metrics, name) = (admin.metrics().await?, call.path_parameter("group"));
+    let metrics = admin.metrics().await?;
+    let name = call.path_parameter("group");
     let group = metrics.groups.iter().find(|group| group.name == name);
     Ok(Json(describe_group(
         &metrics.id,
@@ -105,7 +107,8 @@ pub(super) async fn list_peers(admin: Admin, call: ApiRequest) -> Result<Respons
 pub(super) async fn run_operation(admin: Admin, call: ApiRequest) -> Result<Response, ApiError> {
     // The query is parsed into a map so that an operation can reject unknown parameters.
     let mut parameters: BTreeMap<String, String> = call.query()?;
-    let (group, member) = (call.path_parameter("group"), parameters.remove("at"));
+    let group = call.path_parameter("group");
+    let member = parameters.remove("at");
     let operation = Operation::parse(call.path_parameter("operation"), &parameters)
         .map_err(ApiError::invalid)?;
 

@@ -51,7 +51,8 @@ struct Search<'a> {
 impl Search<'_> {
     /// Requests the entries of a list whose name contains the text.
     async fn fetch_matching<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
-        let (text, limit) = (percent_encode(self.text), self.limit);
+        let text = percent_encode(self.text);
+        let limit = self.limit;
         let separator = if path.contains('?') { '&' } else { '?' };
         self.reader
             .get(&format!(
@@ -196,7 +197,8 @@ pub(super) async fn search_objects(
     routes: RouteReaderState,
     call: ApiRequest,
 ) -> Reply<SearchResults> {
-    let (SearchQuery { q, limit }, reader) = (call.query()?, RouteReader::new(routes, &call)?);
+    let SearchQuery { q, limit } = call.query()?;
+    let reader = RouteReader::new(routes, &call)?;
     let text = q.trim();
     if text.is_empty() || text.len() > TEXT_BYTES_MAX {
         return Err(ApiError::invalid_field(

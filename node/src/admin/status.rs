@@ -23,7 +23,8 @@ pub(super) async fn show_status(admin: Admin, call: ApiRequest) -> Reply<NodeSta
 
     let ports = Vec::from_iter(admin.transport.bound_ports());
     let roles = admin.roles.iter().map(|role| {
-        let (name, is_running) = (role.role.name, role.running.get().is_some());
+        let name = role.role.name;
+        let is_running = role.running.get().is_some();
         let role_ports = ports
             .iter()
             .filter(|port| port.key.split('.').next() == Some(name));

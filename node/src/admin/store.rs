@@ -53,7 +53,8 @@ pub(super) async fn write_key(admin: Admin, call: ApiRequest) -> Result<Response
 
 pub(super) async fn read_key(admin: Admin, call: ApiRequest) -> Result<Response, ApiError> {
     let (sender, result) = oneshot::channel();
-    let (group, registers) = (admin.meta_group.clone(), admin.registers.clone());
+    let group = admin.meta_group.clone();
+    let registers = admin.registers.clone();
     let key = call.path_parameter("key");
     let owned_key = key.to_owned();
 

@@ -108,7 +108,8 @@ pub(crate) async fn apply_membership_change(
 ) -> Result<MembershipResult, &'static str> {
     let mut last_progress = Instant::now();
     let wait = query.wait_ms.map_or(START_TIMEOUT, Duration::from_millis);
-    let (mut rows, mut done) = (Vec::new(), true);
+    let mut rows = Vec::new();
+    let mut done = true;
     let (groups, unknown) = voters_by_group(node).await;
     if groups.is_empty() {
         return Err(NO_MEMBER);
@@ -351,10 +352,8 @@ mod tests {
     fn applied_membership_change_needs_no_operation() {
         let peer = |text: &str| text.parse::<PeerId>().unwrap();
         let voters = ["a:1".to_owned(), "b:1".to_owned()];
-        let (add, remove) = (
-            MembershipChange::Add(peer("b:1")),
-            MembershipChange::Remove(peer("c:1")),
-        );
+        let add = MembershipChange::Add(peer("b:1"));
+        let remove = MembershipChange::Remove(peer("c:1"));
         assert_eq!(add.operation_for(&voters), None);
         assert_eq!(remove.operation_for(&voters), None);
 

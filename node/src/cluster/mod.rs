@@ -151,7 +151,8 @@ fn parse_response<T: serde::de::DeserializeOwned>(content: Value) -> Result<T, S
 
 impl LeaderResponse {
     fn rejected(code: ErrorCode, reason: impl ToString) -> Self {
-        let (code, answer) = (code.number(), reason.to_string().into());
+        let code = code.number();
+        let answer = reason.to_string().into();
         Self { code, answer }
     }
 }
@@ -186,7 +187,8 @@ pub(crate) async fn has_duplicate_node(settings: &Settings) -> bool {
         return false;
     }
 
-    let (node, security) = (&settings.node, &settings.security);
+    let node = &settings.node;
+    let security = &settings.security;
     let name = async {
         // Try a plain TCP connection first. Usually nothing listens there, and the RPC client would
         // log a warning.
@@ -428,7 +430,8 @@ async fn send_request(
 /// remaining groups.
 async fn voters_by_group(node: &NodeHandle) -> (Vec<(String, Vec<String>)>, Vec<String>) {
     let metrics = node.metrics().await;
-    let (mut known, mut unknown) = (Vec::new(), Vec::new());
+    let mut known = Vec::new();
+    let mut unknown = Vec::new();
     for group in metrics.into_iter().flat_map(|metrics| metrics.groups) {
         match &group.status.configuration.peers[..] {
             [] => unknown.push(group.name),

@@ -75,8 +75,10 @@ pub(crate) async fn collect_cluster_status(
     monitor: &Monitor,
     system_group: &str,
 ) -> ClusterStatus {
-    let (mut rows, mut problems) = (Vec::new(), Vec::new());
-    let (mut members, mut memberships) = (BTreeMap::<String, MemberHealth>::new(), BTreeSet::new());
+    let mut rows = Vec::new();
+    let mut problems = Vec::new();
+    let mut members = BTreeMap::<String, MemberHealth>::new();
+    let mut memberships = BTreeSet::new();
     for (group, known_voters, report) in query_leaders(node).await {
         match report {
             Ok(report) => {

@@ -39,7 +39,8 @@ impl ProviderClient {
     ) -> Result<T, LoginError> {
         let failed = |reason: String| LoginError::Provider(format!("{url}: {reason}"));
         let response = self.send(url, authorization, form).await.map_err(failed)?;
-        let (status, body) = (response.status(), response.into_body());
+        let status = response.status();
+        let body = response.into_body();
         if status == StatusCode::OK {
             return serde_json::from_slice(&body).map_err(|error| failed(error.to_string()));
         }

@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn a_flow_resumes_only_with_its_own_state() {
-        let (flow, other) = (LoginFlow::new(), LoginFlow::new());
+        let flow = LoginFlow::new();
+        let other = LoginFlow::new();
         let resumed = LoginFlow::resume(Some(&flow.secret), &flow.state()).unwrap();
         assert_eq!(resumed.code_verifier(), flow.code_verifier());
         assert!(LoginFlow::resume(Some(&flow.secret), &other.state()).is_none());

@@ -180,7 +180,8 @@ impl Provider {
         flow: &LoginFlow,
         code: &str,
     ) -> Result<TokenResponse, LoginError> {
-        let (redirect_url, verifier) = (settings.redirect_url(), flow.code_verifier());
+        let redirect_url = settings.redirect_url();
+        let verifier = flow.code_verifier();
         let mut fields = vec![
             ("grant_type", "authorization_code"),
             ("code", code),

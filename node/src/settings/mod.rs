@@ -321,7 +321,8 @@ impl Settings {
             ConfigError(format!("raft.jraft: {error}"))
         })?;
 
-        let (mut roles, mut disabled_by_external_store) = (Vec::new(), Vec::new());
+        let mut roles = Vec::new();
+        let mut disabled_by_external_store = Vec::new();
         for role in ROLES {
             let config = (role.read)(text)?;
             let mut is_enabled = config.is_enabled() && !arguments.off.contains(&role.name);

@@ -196,7 +196,8 @@ fn planned_address(
     node_ports: &NodePorts,
     roles: &[&str],
 ) -> Option<SocketAddr> {
-    let (key, table) = (port.kind.key, port.kind.table());
+    let key = port.kind.key;
+    let table = port.kind.table();
     match key {
         "node" => node_ports.listen.or_else(|| {
             // A host name may not resolve yet, so it counts as an address outside loopback.

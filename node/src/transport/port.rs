@@ -61,7 +61,8 @@ impl Port {
             Encryption::Required(_) => Tls::Required,
         };
 
-        let (mut authentication, mut missing_authentication) = (Vec::new(), Vec::new());
+        let mut authentication = Vec::new();
+        let mut missing_authentication = Vec::new();
         for alternatives in kind.authentication {
             match alternatives.iter().find(|key| is_set(file, key)) {
                 Some(key) => authentication.push(*key),

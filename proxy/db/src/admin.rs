@@ -37,7 +37,8 @@ async fn get_readiness(State(proxy): State<Proxy>) -> (StatusCode, String) {
 
 async fn get_status(proxy: Proxy, _: ApiRequest) -> Reply<ProxyStatus> {
     let databases = proxy.databases().into_iter().map(Database::from);
-    let (clients, transactions) = (proxy.totals(), proxy.transaction_totals());
+    let clients = proxy.totals();
+    let transactions = proxy.transaction_totals();
 
     Ok(Json(ProxyStatus {
         clients: ClientCounts {
@@ -98,7 +99,8 @@ async fn resolve_transaction(proxy: Proxy, call: ApiRequest) -> Reply<Resolved> 
 
 /// Returns the metrics in the Prometheus text format.
 async fn get_metrics(State(proxy): State<Proxy>) -> String {
-    let (readings, totals) = (Meter::global().readings(), proxy.totals());
+    let readings = Meter::global().readings();
+    let totals = proxy.totals();
     let client_metrics = [
         ("clients", "Number of connected clients", totals.open),
         (
@@ -232,10 +234,8 @@ fn add_transaction_metrics(proxy: &Proxy, readings: &Readings) {
         ("rolled_back", totals.rolled_back),
         ("unknown", totals.unknown),
     ] {
-        let (name, help) = (
-            "diwan_db_transactions_total",
-            "Number of transactions, by outcome",
-        );
+        let name = "diwan_db_transactions_total";
+        let help = "Number of transactions, by outcome";
         readings.add(name, help, &[("end", outcome)], count as f64);
     }
 

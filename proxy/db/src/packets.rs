@@ -240,10 +240,8 @@ mod tests {
     #[tokio::test]
     async fn payloads_round_trip_and_oversized_ones_are_skipped() {
         let (writer, reader) = tokio::io::duplex(1 << 16);
-        let (mut writer, mut reader) = (
-            PacketStream::new(Box::new(writer)),
-            PacketStream::new(Box::new(reader)),
-        );
+        let mut writer = PacketStream::new(Box::new(writer));
+        let mut reader = PacketStream::new(Box::new(reader));
         for length in [0, 1, 70_000, PAYLOAD_BYTES_MAX - 1, PAYLOAD_BYTES_MAX] {
             let payload = vec![7; length];
             writer.write_command(&payload);

@@ -41,10 +41,8 @@ impl RelayTraffic {
 
     /// Tracks packet boundaries in data received from the database.
     pub(crate) fn record_server_data(&self, mut bytes: &[u8]) {
-        let (mut packet_bytes_left, mut head) = (
-            self.packet_bytes_left.load(Relaxed),
-            self.head.load(Relaxed),
-        );
+        let mut packet_bytes_left = self.packet_bytes_left.load(Relaxed);
+        let mut head = self.head.load(Relaxed);
         loop {
             let consumed = packet_bytes_left.min(bytes.len());
             packet_bytes_left -= consumed;
@@ -55,7 +53,8 @@ impl RelayTraffic {
 
             // A header is a 3-byte little-endian length and a sequence number. The upper bits of
             // `head` count the header bytes received.
-            let (count, length) = (head >> 24, head & 0xff_ffff);
+            let count = head >> 24;
+            let length = head & 0xff_ffff;
             bytes = rest;
             (head, packet_bytes_left) = match count {
                 3 => (0, length),

@@ -200,7 +200,9 @@ impl Proxy {
         peer: SocketAddr,
         permit: Option<OwnedSemaphorePermit>,
     ) -> std::io::Result<()> {
-        let (proxy, client, workers) = (self.clone(), client.into_std()?, Workers::shared()?);
+        let proxy = self.clone();
+        let client = client.into_std()?;
+        let workers = Workers::shared()?;
         let counters = proxy.counters.clone();
         counters.open.fetch_add(1, Relaxed);
 

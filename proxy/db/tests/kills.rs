@@ -97,7 +97,9 @@ impl TransferClients {
         let next = Arc::new(AtomicU64::new(0));
         let is_stopped = Arc::new(AtomicBool::new(false));
         let client = |seed| {
-            let (address, next, is_stopped) = (address.clone(), next.clone(), is_stopped.clone());
+            let address = address.clone();
+            let next = next.clone();
+            let is_stopped = is_stopped.clone();
             thread::spawn(move || run_transfers(seed, &address, &next, &is_stopped))
         };
         let clients = (0..CLIENTS).map(client).collect();

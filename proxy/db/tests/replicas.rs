@@ -37,10 +37,8 @@ fn replicas_serve_only_plain_reads() {
         None,
     );
 
-    let (primary_port, replica_port) = (
-        primary.address().port().to_string(),
-        replica.address().port().to_string(),
-    );
+    let primary_port = primary.address().port().to_string();
+    let replica_port = replica.address().port().to_string();
 
     let mut client = running.client();
     client.query_ok("CREATE TABLE item (id BIGINT AUTO_INCREMENT PRIMARY KEY, name VARCHAR(20))");

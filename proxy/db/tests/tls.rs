@@ -76,11 +76,9 @@ fn query_with_mariadb_cli(
 #[ignore = "needs a database server"]
 fn client_and_database_connections_use_tls() {
     let certificates = Certificates::new();
-    let (certificate, key, ca) = (
-        certificates.file_path("own.pem"),
-        certificates.file_path("own.key"),
-        certificates.file_path("ca.pem"),
-    );
+    let certificate = certificates.file_path("own.pem");
+    let key = certificates.file_path("own.key");
+    let ca = certificates.file_path("ca.pem");
     let options = format!(
         "--ssl-cert={} --ssl-key={} --ssl-ca={}",
         certificate.display(),

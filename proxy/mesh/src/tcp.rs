@@ -72,7 +72,8 @@ pub(crate) fn serve_tcp(
 
         let upstream = host.connection().clone();
         let idle_timeout = proxy.idle_timeout.unwrap_or(listener.idle_timeout);
-        let (mut to_host, mut to_caller) = (Direction::default(), Direction::default());
+        let mut to_host = Direction::default();
+        let mut to_caller = Direction::default();
         let mut idle_timer = pin!(sleep_until(Instant::now() + idle_timeout));
 
         let reason = poll_fn(|cx| {
@@ -209,7 +210,8 @@ async fn connect_to_host(worker: &Worker, listener: &Listener, target: &Target) 
         };
         let members = cluster.members();
         let Some(host) = members.choose(cluster, target.group, &choice).cloned() else {
-            let (listener, cluster) = (&listener.name, &cluster.name);
+            let listener = &listener.name;
+            let cluster = &cluster.name;
             tracing::warn!(%listener, %cluster, "no upstream host is available; closing the connection");
             return None;
         };

@@ -216,7 +216,8 @@ impl HandoverChannel {
         } = moved;
 
         let head = format!("{address}\n{handover_id}\n{}\n", connection.unread.len());
-        let (mut fds, mut upstream_unread) = (vec![connection.stream.as_fd()], &[][..]);
+        let mut fds = vec![connection.stream.as_fd()];
+        let mut upstream_unread = &[][..];
         if let Some((other, unread)) = &connection.other {
             fds.push(other.as_fd());
             upstream_unread = unread;

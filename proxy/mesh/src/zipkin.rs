@@ -89,11 +89,9 @@ impl Reporter {
                 .unwrap_or(default)
         };
         let seconds = |key, default| Duration::from_secs(number(key, default).into());
-        let (timeout, batch_size, batch_interval) = (
-            seconds("timeout", 5),
-            number("batch_size", 100) as usize,
-            seconds("batch_interval", 1),
-        );
+        let timeout = seconds("timeout", 5);
+        let batch_size = number("batch_size", 100) as usize;
+        let batch_interval = seconds("batch_interval", 1);
 
         let [address] = section.strings("addresses")[..] else {
             section.error("addresses", "must have exactly one URL");

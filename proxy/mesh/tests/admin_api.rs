@@ -19,7 +19,8 @@ async fn admin_request(port: u16, request: &str, body: &str) -> (u16, String) {
 
 #[tokio::test]
 async fn admin_api_toggles_plugins_and_logging_as_in_mosn() {
-    let (port, admin) = (free_port(), free_port());
+    let port = free_port();
+    let admin = free_port();
     // The plugin prints its handshake line and then sleeps.
     let plugin = r#"{"type": "plugin", "config": {"command": "sh",
         "args": ["-c", "echo '1|1|tcp|127.0.0.1:1|grpc'; exec sleep 60"]}}"#;

@@ -162,8 +162,10 @@ async fn only_valid_tokens_are_admitted() {
 
 #[tokio::test]
 async fn remote_keys_are_cached_and_follow_a_rotation() {
-    let (seed, downloads) = (Arc::new(AtomicU8::new(1)), Arc::new(AtomicU8::new(0)));
-    let (current, counter) = (seed.clone(), downloads.clone());
+    let seed = Arc::new(AtomicU8::new(1));
+    let downloads = Arc::new(AtomicU8::new(0));
+    let current = seed.clone();
+    let counter = downloads.clone();
     let issuer = start_http1_host(move |_| {
         counter.fetch_add(1, Relaxed);
         Response::new(key_set(current.load(Relaxed)))
@@ -277,10 +279,8 @@ async fn a_compressed_stream_is_not_delayed() {
         .unwrap();
     events.send_data("first".into(), false).unwrap();
 
-    let (mut body, mut decoder) = (
-        with_timeout(response).await.unwrap().into_body(),
-        flate2::write::GzDecoder::new(Vec::new()),
-    );
+    let mut body = with_timeout(response).await.unwrap().into_body();
+    let mut decoder = flate2::write::GzDecoder::new(Vec::new());
     while decoder.get_ref() != b"first" {
         decoder
             .write_all(&read_at_least(&mut body, 1).await)
@@ -324,7 +324,8 @@ async fn a_host_with_many_errors_is_ejected() {
     let web = WebProxy::start(
         &json!({ "clusters": [cluster_config("app", &[echo_host().await, busy_host])], "filters": filters }),
     );
-    let (mut consumer, mut successes) = (DubboPeer::connect(web.addr).await, 0);
+    let mut consumer = DubboPeer::connect(web.addr).await;
+    let mut successes = 0;
     with_timeout(async {
         while successes < 20 {
             consumer.send(&dubbo_request(1, b"")).await;
@@ -365,10 +366,8 @@ async fn sampled_requests_are_reported_to_zipkin() {
     .await;
     web.get("/new", &[("x-b3-traceid", "nonsense")]).await;
 
-    let (joined_span, new_span) = (
-        with_timeout(received.recv()).await.unwrap(),
-        with_timeout(received.recv()).await.unwrap(),
-    );
+    let joined_span = with_timeout(received.recv()).await.unwrap();
+    let new_span = with_timeout(received.recv()).await.unwrap();
     assert_eq!(
         [
             &joined_span["name"],

@@ -20,7 +20,8 @@ pub async fn edit_config_and_restart(proxy: &mut Proxy, from: &str, to: &str) {
 #[tokio::test]
 async fn listeners_and_hosts_can_be_unix_sockets() {
     let directory = tempfile::tempdir().unwrap();
-    let (host, proxy_socket) = (directory.path().join("host"), directory.path().join("own"));
+    let host = directory.path().join("host");
+    let proxy_socket = directory.path().join("own");
     let listener = UnixListener::bind(&host).unwrap();
 
     tokio::spawn(async move {

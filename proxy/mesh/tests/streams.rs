@@ -19,10 +19,8 @@ fn retrying_route() -> Value {
 }
 
 async fn start_with_mirror(filters: Value) -> (WebProxy, ScriptedHost, ScriptedHost) {
-    let (primary, mirror) = (
-        ScriptedHost::start(100).await,
-        ScriptedHost::start(100).await,
-    );
+    let primary = ScriptedHost::start(100).await;
+    let mirror = ScriptedHost::start(100).await;
     let clusters = [
         cluster_config("app", &[primary.addr]),
         cluster_config("copy", &[mirror.addr]),
@@ -47,7 +45,8 @@ async fn bidirectional_stream_is_retried_mirrored_and_size_limited() {
     assert_eq!(read_at_least(failing.request.body_mut(), 3).await, b"one");
     failing.respond_with_status(503);
 
-    let (mut second, mut mirrored) = (primary.next_stream().await, mirror.next_stream().await);
+    let mut second = primary.next_stream().await;
+    let mut mirrored = mirror.next_stream().await;
     assert_eq!(read_at_least(second.request.body_mut(), 3).await, b"one");
     let mut download = second.start_grpc_response();
     download.send_data("reply".into(), false).unwrap();
@@ -84,7 +83,8 @@ async fn a_large_body_is_not_retried_and_a_stalled_mirror_does_not_block_it() {
     upload.send_data(vec![7; BYTES].into(), false).unwrap();
     upload.send_trailers(grpc_trailers(0)).unwrap();
 
-    let (mut attempt, _stalled) = (primary.next_stream().await, mirror.next_stream().await);
+    let mut attempt = primary.next_stream().await;
+    let _stalled = mirror.next_stream().await;
     assert_eq!(
         read_at_least(attempt.request.body_mut(), usize::MAX)
             .await
@@ -102,8 +102,8 @@ async fn a_large_body_is_not_retried_and_a_stalled_mirror_does_not_block_it() {
 
 #[tokio::test]
 async fn a_broadcast_reaches_every_host_and_not_the_route() {
-    let (mut first_host, mut second_host) =
-        (ScriptedHost::start(1).await, ScriptedHost::start(1).await);
+    let mut first_host = ScriptedHost::start(1).await;
+    let mut second_host = ScriptedHost::start(1).await;
     let clusters = [
         cluster_config("app", &[]),
         cluster_config("copy", &[first_host.addr, second_host.addr]),
@@ -181,7 +181,8 @@ async fn streams_beyond_the_limit_of_a_host_get_more_connections() {
     let mut primary = ScriptedHost::start(2).await;
     let web = WebProxy::start(&json!({ "clusters": [cluster_config("app", &[primary.addr])] }));
 
-    let (mut calls, mut accepted) = (Vec::new(), Vec::new());
+    let mut calls = Vec::new();
+    let mut accepted = Vec::new();
     for _ in 0..5 {
         calls.push(start_grpc_call(web.addr).await);
     }
@@ -253,16 +254,18 @@ async fn callers_that_do_not_read_leave_a_shared_connection_usable() {
     let mut primary = ScriptedHost::start(100).await;
     let web = WebProxy::start(&json!({ "clusters": [cluster_config("app", &[primary.addr])] }));
 
-    let (mut stalled, large) = (Vec::new(), Bytes::from(vec![0; 8 << 20]));
+    let mut stalled = Vec::new();
+    let large = Bytes::from(vec![0; 8 << 20]);
     for _ in 0..8 {
-        let (caller, mut accepted) = (start_grpc_call(web.addr).await, primary.next_stream().await);
+        let caller = start_grpc_call(web.addr).await;
+        let mut accepted = primary.next_stream().await;
         let mut download = accepted.start_grpc_response();
         download.send_data(large.clone(), false).unwrap();
         stalled.push((caller, accepted, download));
     }
 
-    let ((response, _upload), mut accepted) =
-        (start_grpc_call(web.addr).await, primary.next_stream().await);
+    let (response, _upload) = start_grpc_call(web.addr).await;
+    let mut accepted = primary.next_stream().await;
     assert_eq!(accepted.connection, 0);
     accepted
         .start_grpc_response()

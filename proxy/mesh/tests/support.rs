@@ -22,7 +22,8 @@ impl Proxy {
         let file = self.file();
         let port = free_port();
         let text = std::fs::read_to_string(&file).unwrap();
-        let (old, new) = (self.addr.to_string(), format!("127.0.0.1:{port}"));
+        let old = self.addr.to_string();
+        let new = format!("127.0.0.1:{port}");
         std::fs::write(&file, text.replace(&old, &new)).unwrap();
         self.addr = new.parse().unwrap();
         self.mesh = Mesh::start(file.to_str().unwrap()).unwrap().0;

@@ -36,7 +36,8 @@ impl BackgroundLoad {
         let mut callers = Vec::new();
         for _ in 0..20 {
             let mut peer = DubboPeer::connect(proxy.addr).await;
-            let (stop, calls) = (load.stop.clone(), load.calls.clone());
+            let stop = load.stop.clone();
+            let calls = load.calls.clone();
             callers.push(tokio::spawn(async move {
                 for round in 0.. {
                     if stop.load(Relaxed) {
@@ -261,7 +262,8 @@ async fn tcp_connections_are_handed_over_with_their_buffered_data() {
         });
 
         let reading = tokio::spawn(async move {
-            let (mut received, mut chunk) = (0u64, vec![0; 1 << 16]);
+            let mut received = 0u64;
+            let mut chunk = vec![0; 1 << 16];
             loop {
                 let count = reader.read(&mut chunk).await.unwrap();
                 if count == 0 {
@@ -428,12 +430,15 @@ async fn http2_clients_reconnect_without_losing_requests() {
     let file = enable_hot_upgrade(&proxy);
     proxy.restart().await;
 
-    let (stop, addr) = (Arc::new(AtomicBool::new(false)), proxy.addr);
+    let stop = Arc::new(AtomicBool::new(false));
+    let addr = proxy.addr;
     let mut callers = Vec::new();
     for _ in 0..5 {
         let stop = stop.clone();
         callers.push(tokio::spawn(async move {
-            let (mut sender, mut count, mut connections) = (connect_http2(addr).await, 0, 1);
+            let mut sender = connect_http2(addr).await;
+            let mut count = 0;
+            let mut connections = 1;
             while !stop.load(Relaxed) || count <= 10 {
                 if sender.ready().await.is_err() {
                     (sender, connections) = (connect_http2(addr).await, connections + 1);

@@ -62,7 +62,8 @@ async fn a_filter_changes_pauses_and_responds_to_requests() {
 
 #[tokio::test]
 async fn a_failing_filter_fails_only_its_own_request() {
-    let (module, mut host) = (compile_module(MODULE), ScriptedHost::start(10).await);
+    let module = compile_module(MODULE);
+    let mut host = ScriptedHost::start(10).await;
     let web = WebProxy::start(&setup_with_host(&host, &module));
 
     let mut in_flight = Vec::new();
@@ -103,7 +104,8 @@ async fn a_failing_filter_fails_only_its_own_request() {
 
 #[tokio::test]
 async fn a_reload_replaces_the_module_for_new_requests_only() {
-    let (module, mut host) = (compile_module(MODULE), ScriptedHost::start(10).await);
+    let module = compile_module(MODULE);
+    let mut host = ScriptedHost::start(10).await;
     let web = WebProxy::start(&setup_with_host(&host, &module));
     let mut connection = connect_h2(web.addr).await;
     let mut start = || {
@@ -113,7 +115,8 @@ async fn a_reload_replaces_the_module_for_new_requests_only() {
             .0
     };
 
-    let (old_response, held_stream) = (start(), host.next_stream().await);
+    let old_response = start();
+    let held_stream = host.next_stream().await;
     std::fs::write(&module, b"broken").unwrap();
     assert!(web.mesh.reload().is_err());
     web.expect_metric("config_reload_failed_total", 1).await;
@@ -146,7 +149,8 @@ async fn a_reload_replaces_the_module_for_new_requests_only() {
 
 #[tokio::test]
 async fn a_filter_sees_and_changes_the_attachments_of_dubbo() {
-    let (module, (listener, addr)) = (compile_module(MODULE), bind_host().await);
+    let module = compile_module(MODULE);
+    let (listener, addr) = bind_host().await;
     let web = WebProxy::start(
         &json!({ "clusters": [cluster_config("app", &[addr])], "filters": wasm_filters(&module) }),
     );

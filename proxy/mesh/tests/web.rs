@@ -75,7 +75,8 @@ fn write_configuration(
 
 /// Returns the messages of `diwan mesh check`, as an error if one is fatal.
 pub fn check_setup(setup: &Value) -> Result<String, String> {
-    let (directory, addr) = (tempfile::tempdir().unwrap(), ([127, 0, 0, 1], 1).into());
+    let directory = tempfile::tempdir().unwrap();
+    let addr = ([127, 0, 0, 1], 1).into();
     let join = |diagnostics: Vec<Diagnostic>| {
         diagnostics
             .iter()
@@ -286,11 +287,13 @@ pub struct ScriptedHost {
 
 impl ScriptedHost {
     pub async fn start(streams_max: u32) -> Self {
-        let ((listener, addr), (accepted, streams)) = (bind_host().await, unbounded_channel());
+        let (listener, addr) = bind_host().await;
+        let (accepted, streams) = unbounded_channel();
 
         tokio::spawn(async move {
             for connection in 0.. {
-                let (stream, accepted) = (listener.accept().await.unwrap().0, accepted.clone());
+                let stream = listener.accept().await.unwrap().0;
+                let accepted = accepted.clone();
                 stream.set_nodelay(true).unwrap();
                 tokio::spawn(async move {
                     let mut server = h2::server::Builder::new()

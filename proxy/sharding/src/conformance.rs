@@ -311,10 +311,8 @@ fn rewritten_statements_match_shardingsphere() {
 
     for case in parse_json_lines(include_str!("../tests/data/rewrite.jsonl")) {
         count += 1;
-        let (id, sql) = (
-            scalar_text(case.get("id").unwrap()),
-            scalar_text(case.get("sql").unwrap()),
-        );
+        let id = scalar_text(case.get("id").unwrap());
+        let sql = scalar_text(case.get("sql").unwrap());
         let parameters = case.get("parameters").map(Node::items).unwrap_or_default();
         let parameters: Vec<Value> = parameters.iter().map(parameter_value).collect();
 

@@ -66,7 +66,8 @@ impl Constants<'_> {
     /// Returns the value of a constant, of `LAST_INSERT_ID()`, or of a user variable that holds an
     /// integer.
     pub(crate) fn known_value(&self, expression: &Expression) -> Option<Literal> {
-        let (lexed, index) = (self.lexed, expression.span.from);
+        let lexed = self.lexed;
+        let index = expression.span.from;
         match &expression.kind {
             ExpressionKind::Call(call)
                 if lexed.token_is(call.name, "LAST_INSERT_ID") && !sets_last_insert_id(lexed) =>

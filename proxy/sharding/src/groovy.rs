@@ -160,7 +160,8 @@ pub(crate) fn expand_names(text: &str) -> Result<Vec<String>, String> {
 /// Splits a list at the commas outside of braces.
 fn split_top_level_commas(text: &str) -> Vec<&str> {
     let mut parts = Vec::new();
-    let (mut depth, mut from) = (0u32, 0);
+    let mut depth = 0u32;
+    let mut from = 0;
     for (offset, byte) in text.bytes().enumerate() {
         match byte {
             b'{' => depth += 1,
@@ -221,7 +222,8 @@ mod tests {
     #[test]
     fn templates_are_equivalent_up_to_table_and_column_names() {
         let read = |text| Template::read(text).unwrap();
-        let (order, item) = (read("t_order_${order_id % 2}"), read("t_item_${ id%2 }"));
+        let order = read("t_order_${order_id % 2}");
+        let item = read("t_item_${ id%2 }");
         assert!(order.is_equivalent(&item, [("t_order_", "order_id"), ("t_item_", "id")]));
         assert!(!order.is_equivalent(
             &read("t_item_${id % 3}"),

@@ -167,7 +167,8 @@ impl LogicalNames {
         let mut out = Vec::with_capacity(text.len());
         // The first physical table in the text is the one that owns the constraints.
         let mut owner: Option<&[u8]> = None;
-        let (mut rest, mut is_in_string) = (text, false);
+        let mut rest = text;
+        let mut is_in_string = false;
 
         while let Some(first) = rest.first() {
             let length = rest.iter().take_while(|byte| is_name(byte)).count();

@@ -76,10 +76,8 @@ impl TableRouter<'_, '_> {
                 .map(|name| self.constraints(name, limits(name), wants_text))
                 .collect()
         };
-        let (sources, tables) = (
-            constraints_of(&table.by_source),
-            constraints_of(&table.by_table),
-        );
+        let sources = constraints_of(&table.by_source);
+        let tables = constraints_of(&table.by_table);
 
         let by_source = match table.by_source {
             Strategy::None => vec![true; table.layout.len()],

@@ -206,7 +206,8 @@ impl Schema {
             String::from_utf8_lossy(value).into_owned()
         };
 
-        let (table, name) = (text(0), text(1));
+        let table = text(0);
+        let name = text(1);
         if table.is_empty() || name.is_empty() {
             return;
         }

@@ -94,7 +94,9 @@ fn run_merge(
     )?;
 
     let mut parts: Vec<_> = parts.iter().map(|rows| rows.iter()).collect();
-    let (mut out, mut consumed, mut held_max) = (Vec::new(), 0usize, 0);
+    let mut out = Vec::new();
+    let mut consumed = 0usize;
+    let mut held_max = 0;
     loop {
         match merger.step()? {
             Step::Need(part) => match parts[part].next() {

@@ -28,7 +28,8 @@ async fn start_cluster_with_admin() -> Cluster {
     for (is_allowed, status) in [(false, 400), (true, 200)] {
         let user =
             json!({ "password": "nacos", "admin": true, "allow_short_password": is_allowed });
-        let (path, user) = ("/config/v1/users/nacos", user.to_string());
+        let path = "/config/v1/users/nacos";
+        let user = user.to_string();
         assert_eq!(
             node.request_text("10.0.0.1", "PUT", path, &[], &user)
                 .await
@@ -48,7 +49,8 @@ async fn log_in(node: &Node, name: &str, password: &str) -> String {
 
 async fn send_with_token(node: &Node, token: &str, request: &str) -> (u16, Value) {
     let (method, route) = request.split_once(' ').unwrap();
-    let (path, headers) = (format!("/nacos/{route}"), [("accessToken", token)]);
+    let path = format!("/nacos/{route}");
+    let headers = [("accessToken", token)];
     let (status, body) = node
         .request_text("10.0.0.1", method, &path, &headers, "")
         .await;
@@ -250,7 +252,8 @@ async fn the_history_lists_a_deletion_with_the_deleted_value() {
     }
 
     cluster.restart(0);
-    let (node, history) = (&cluster.nodes[0], "GET v1/cs/history?dataId=x&group=g");
+    let node = &cluster.nodes[0];
+    let history = "GET v1/cs/history?dataId=x&group=g";
 
     let mut records = Vec::new();
     for record in send_with_token(node, &admin, history).await.1["pageItems"]

@@ -406,10 +406,8 @@ async fn an_unknown_method_is_rejected_and_the_connection_stays_usable() {
     let (mut client, _stream) = server.listening_client("10.0.0.1", "").await;
     client.grpc.ready().await.unwrap();
     let path = http::uri::PathAndQuery::from_static("/Request/other");
-    let (request, codec) = (
-        Request::new(setup_request("")),
-        ProstCodec::<Payload, Payload>::default(),
-    );
+    let request = Request::new(setup_request(""));
+    let codec = ProstCodec::<Payload, Payload>::default();
     let status = client.grpc.unary(request, path, codec).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::Unimplemented);
     assert_eq!(client.listen("").await["resultCode"], 200);

@@ -16,7 +16,8 @@ async fn each_route_has_the_fields_of_its_version() {
     let publish =
         format!("/nacos/v1/cs/configs?{KEY_QUERY}&appName=shop&config_tags=a,b&desc=text");
     for (content, beta_ips) in [("old", ""), ("new", ""), ("beta", "10.0.0.7")] {
-        let (headers, body) = ([("betaIps", beta_ips)], format!("content={content}"));
+        let headers = [("betaIps", beta_ips)];
+        let body = format!("content={content}");
         node.request_text("10.0.0.1", "POST", &publish, &headers, &body)
             .await;
     }

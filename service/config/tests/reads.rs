@@ -19,7 +19,8 @@ const READ_PATHS: [&str; 9] = [
 #[tokio::test(start_paused = true)]
 async fn only_a_node_with_a_leader_reports_a_miss() {
     let cluster = Cluster::new(2);
-    let (leader, node) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let leader = &cluster.nodes[0];
+    let node = &cluster.nodes[1];
 
     let expect_status = async |status: u16| {
         for path in READ_PATHS {
@@ -66,7 +67,8 @@ async fn only_a_node_with_a_leader_reports_a_miss() {
 #[tokio::test(start_paused = true)]
 async fn a_long_poll_reports_a_deletion_only_with_a_leader() {
     let cluster = Cluster::new(2);
-    let (leader, node) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let leader = &cluster.nodes[0];
+    let node = &cluster.nodes[1];
     leader.publish("a=1", None).await;
     leader
         .request_text("10.0.0.1", "DELETE", READ_PATHS[0], &[], "")

@@ -199,10 +199,8 @@ async fn publishing_an_unchanged_value_notifies_no_listener() {
 async fn a_stalled_listener_does_not_delay_other_listeners() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
-    let (slow, fast) = (
-        add_listener(node, "10.0.0.1", ""),
-        add_listener(node, "10.0.0.2", ""),
-    );
+    let slow = add_listener(node, "10.0.0.1", "");
+    let fast = add_listener(node, "10.0.0.2", "");
 
     for value in 0..1_000 {
         node.publish(&format!("a={value}"), None).await;

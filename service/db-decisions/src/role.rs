@@ -62,15 +62,17 @@ impl Role for Config {
 /// Starts serving requests from proxies. A proxy that receives no response retries, possibly on
 /// another node.
 fn serve_proxy_requests(node: &Node, logs: &NodeLogs) {
-    let (logs, runtime) = (logs.clone(), Handle::current());
+    let logs = logs.clone();
+    let runtime = Handle::current();
     let proposer = node.cluster.proposer(GROUP);
     let read_barrier = node.cluster.barrier(GROUP);
 
     node.cluster.serve(
         NODE_CLASS,
         Box::new(move |request: Bytes, reply| {
-            let (proposer, logs, read_barrier) =
-                (proposer.clone(), logs.clone(), read_barrier.clone());
+            let proposer = proposer.clone();
+            let logs = logs.clone();
+            let read_barrier = read_barrier.clone();
             runtime.spawn(async move {
                 if NodeLogs::is_change(&request) {
                     if let Ok(response) = submit_entry(&*proposer, request).await {

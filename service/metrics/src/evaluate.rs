@@ -98,7 +98,8 @@ impl Storage for QueryContext<'_> {
         last_ms: i64,
         visit: &mut Visitor<'_>,
     ) -> Result<(), QueryError> {
-        let (mut labels, mut samples) = (Labels::default(), Vec::new());
+        let mut labels = Labels::default();
+        let mut samples = Vec::new();
 
         self.scan(
             &Selection::new(matchers, first_ms..=last_ms),
@@ -125,8 +126,9 @@ impl Metrics {
         timeout: Duration,
         read: impl FnOnce(&QueryContext<'_>) -> Result<T, QueryError> + Send + 'static,
     ) -> Result<T, QueryError> {
-        let (metrics, deadline, caller_alive) =
-            (self.clone(), Instant::now() + timeout, Arc::new(()));
+        let metrics = self.clone();
+        let deadline = Instant::now() + timeout;
+        let caller_alive = Arc::new(());
 
         // The blocking task detects cancellation by this weak reference, because the strong one is
         // dropped together with this future.
@@ -135,7 +137,8 @@ impl Metrics {
         let run = async {
             let permit = slots.clone().acquire_owned().await.ok()?;
             let task = tokio::task::spawn_blocking(move || {
-                let (_permit, is_cancelled) = (permit, || caller.strong_count() == 0);
+                let _permit = permit;
+                let is_cancelled = || caller.strong_count() == 0;
                 read(&QueryContext {
                     metrics: &metrics,
                     is_cancelled: &is_cancelled,

@@ -204,8 +204,9 @@ impl Metrics {
     }
 
     fn encode_series_page(&self, selection: &Selection, with_samples: bool) -> Option<Vec<u8>> {
-        let (mut cursor, mut series, mut samples) =
-            (self.store.select(selection), Vec::new(), Vec::new());
+        let mut cursor = self.store.select(selection);
+        let mut series = Vec::new();
+        let mut samples = Vec::new();
 
         while cursor.key().is_some() && series.len() < PAGE_BYTES {
             samples.clear();
@@ -247,7 +248,8 @@ impl Metrics {
             results.push((node, await_response(call).await));
         }
 
-        let (mut responses, mut warnings) = (Vec::new(), Vec::new());
+        let mut responses = Vec::new();
+        let mut warnings = Vec::new();
         for (node, result) in results {
             match result.and_then(|it| serde_json::from_slice(&it).map_err(|it| it.to_string())) {
                 Ok(response) => responses.push((node, response)),

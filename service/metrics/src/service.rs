@@ -145,7 +145,8 @@ impl Metrics {
 
     /// Returns the status of this node. It blocks while a batch is being added.
     pub(crate) fn status(&self) -> NodeMetricsStatus {
-        let (size, counters) = (self.store.size(), self.store.counters());
+        let size = self.store.size();
+        let counters = self.store.counters();
         let count = |counter: &std::sync::atomic::AtomicU64| {
             counter.load(std::sync::atomic::Ordering::Relaxed)
         };

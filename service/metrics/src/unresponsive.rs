@@ -22,18 +22,14 @@ impl Peers {
     /// After a request to a node has timed out, makes further ones fail immediately until the node
     /// responds to `probe`.
     pub(crate) fn with_fail_fast(self, probe: Bytes) -> Self {
-        let (direct, unresponsive) = (
-            self.clone(),
-            Arc::new(Mutex::new(BTreeSet::<String>::new())),
-        );
+        let direct = self.clone();
+        let unresponsive = Arc::new(Mutex::new(BTreeSet::<String>::new()));
 
         let caller = caller_fn(move |node, request| {
-            let (direct, unresponsive, probe, node) = (
-                direct.clone(),
-                unresponsive.clone(),
-                probe.clone(),
-                node.to_owned(),
-            );
+            let direct = direct.clone();
+            let unresponsive = unresponsive.clone();
+            let probe = probe.clone();
+            let node = node.to_owned();
             async move {
                 if lock_ignoring_poison(&unresponsive).contains(&node) {
                     return Err(CallError::NotSent(
@@ -72,10 +68,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_the_first_request_waits_for_an_unresponsive_node() {
-        let (timeout, recovery) = (
-            Duration::from_secs(5),
-            Instant::now() + Duration::from_secs(60),
-        );
+        let timeout = Duration::from_secs(5);
+        let recovery = Instant::now() + Duration::from_secs(60);
 
         let caller = caller_fn(move |_, request| async move {
             if Instant::now() >= recovery {

@@ -4,7 +4,9 @@ use crate::harness::{TestNetwork, now_ms};
 
 #[tokio::test]
 async fn queries_merge_all_nodes_and_warn_about_a_missing_node() {
-    let (network, node_names, start) = (TestNetwork::default(), ["a", "b", "c"], now_ms() - 60_000);
+    let network = TestNetwork::default();
+    let node_names = ["a", "b", "c"];
+    let start = now_ms() - 60_000;
     let mut nodes = Vec::new();
     for (index, name) in (0..).zip(node_names) {
         let node = network.start_node(name, &node_names, |_| {}).await;

@@ -103,10 +103,8 @@ async fn malformed_requests_and_bombs_are_rejected_and_counted() {
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(&zeros).unwrap();
     let snappy = |plain: &[u8]| snap::raw::Encoder::new().compress_vec(plain).unwrap();
-    let (write, otlp) = (
-        || Request::post("/api/v1/write"),
-        || Request::post("/api/v1/otlp/v1/metrics"),
-    );
+    let write = || Request::post("/api/v1/write");
+    let otlp = || Request::post("/api/v1/otlp/v1/metrics");
 
     for (request, body, expected, expected_message) in [
         (write(), b"not snappy".to_vec(), 400, "malformed snappy"),

@@ -23,10 +23,8 @@ async fn write_two_series(node: &TestNode) -> i64 {
 }
 
 async fn assert_prometheus_response_shapes(node: &TestNode, start: i64) {
-    let (labels, [first, last]) = (
-        json!({ "__name__": "a", "b.c": "<\"&" }),
-        [start, start + 15].map(|second| second.to_string()),
-    );
+    let labels = json!({ "__name__": "a", "b.c": "<\"&" });
+    let [first, last] = [start, start + 15].map(|second| second.to_string());
 
     let range = node
         .get_data(

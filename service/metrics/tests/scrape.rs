@@ -52,10 +52,8 @@ async fn series_end_when_a_target_drops_them_or_fails() {
         *served_page.lock().unwrap()
     };
 
-    let (node, address) = (
-        start_single_node(|_| {}).await,
-        serve_on_loopback(Router::new().route("/shop", get(respond))).await,
-    );
+    let node = start_single_node(|_| {}).await;
+    let address = serve_on_loopback(Router::new().route("/shop", get(respond))).await;
     spawn_scraping(&node, &address, &["shop"]);
 
     let query = format!("{{__name__=~'a|b|up', job='shop', instance='{address}'}}");
@@ -112,7 +110,8 @@ async fn bad_targets_are_reported_and_do_not_affect_a_good_one() {
 
 #[tokio::test]
 async fn nodes_share_the_targets_and_take_over_those_of_a_failed_node() {
-    let (network, all) = (TestNetwork::default(), ["a", "b"]);
+    let network = TestNetwork::default();
+    let all = ["a", "b"];
     let address = serve_on_loopback(Router::new().fallback("a 1")).await;
     let paths = Vec::from_iter((0..40).map(|index| format!("job{index}")));
 

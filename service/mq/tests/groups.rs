@@ -533,7 +533,8 @@ fn receipt_can_identify_a_delivery_by_its_invisibility_deadline() {
         until_ms: Some(until_ms),
         ..log.receipt_for("g", &deliveries[0])
     };
-    let (stale, current) = (receipt(1), receipt(deliveries[0].until_ms));
+    let stale = receipt(1);
+    let current = receipt(deliveries[0].until_ms);
     assert_eq!(log.ack(stale), Err(Rejection::OldReceipt));
 
     let result = log.apply(Command::Hide {

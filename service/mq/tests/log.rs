@@ -144,7 +144,8 @@ impl TestLog {
 
     /// Returns a queue's records from offset `from` on, wherever they are stored.
     pub fn records(&self, topic: &str, queue: u32, mut from: u64) -> Vec<(u64, IndexRecord)> {
-        let (state, mut collected) = (self.state.lock().frozen_view(), Vec::new());
+        let state = self.state.lock().frozen_view();
+        let mut collected = Vec::new();
         loop {
             let records = self
                 .segments

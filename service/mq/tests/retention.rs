@@ -54,7 +54,8 @@ pub fn run_expiry_with_limit(log: &mut TestLog, keep_ms: u64, keep_ms_max: Optio
         even_unconsumed: false,
         keeps_unread: false,
     };
-    let (mut from, mut count) = (None, 1);
+    let mut from = None;
+    let mut count = 1;
 
     let batch = |from| Command::ExpireBatch {
         rule,
@@ -236,8 +237,10 @@ fn removing_selected_dead_letters_loses_no_other_message() {
             (state >> 33) as usize % bound
         };
 
-        let (mut log, mut sent) = (TestLog::default(), 0);
-        let (mut dead, mut resent) = (Vec::<String>::new(), Vec::<String>::new());
+        let mut log = TestLog::default();
+        let mut sent = 0;
+        let mut dead = Vec::<String>::new();
+        let mut resent = Vec::<String>::new();
         for round in 0..12 {
             for _ in 0..if round == 0 { 520 } else { random_below(20) } {
                 sent += 1;
@@ -256,10 +259,8 @@ fn removing_selected_dead_letters_loses_no_other_message() {
             let records = log.records("%DLQ%g", 0, 0);
             let chosen =
                 BTreeSet::from_iter((0..random_below(30)).map(|_| random_below(dead.len())));
-            let (positions, resends) = (
-                chosen.iter().map(|index| records[*index].1.place).collect(),
-                random_below(2) == 0,
-            );
+            let positions = chosen.iter().map(|index| records[*index].1.place).collect();
+            let resends = random_below(2) == 0;
 
             let remove = Command::RemoveDead {
                 group: "g".into(),

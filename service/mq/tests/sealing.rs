@@ -135,7 +135,8 @@ fn a_segment_that_would_lack_a_message_is_not_written() {
     log.apply(Command::Seal { through: 2 });
 
     let state = log.state.lock().frozen_view();
-    let (segment, retained) = (state.first_unwritten().unwrap(), state.retained_in(2));
+    let segment = state.first_unwritten().unwrap();
+    let retained = state.retained_in(2);
     let content = (&state.unwritten_runs(2).unwrap()[..], &retained);
 
     assert!(
@@ -150,7 +151,8 @@ fn a_segment_that_would_lack_a_message_is_not_written() {
 /// Reads everything that a segment with the messages `a` and `b` in queue 0 contains.
 fn read_all_bodies(log: &TestLog, segment: &Segment) -> Result<Vec<Vec<u8>>, SegmentError> {
     let state = log.state.lock().frozen_view();
-    let (reader, topic) = (log.segments.reader(&state), state.topic("t").unwrap());
+    let reader = log.segments.reader(&state);
+    let topic = state.topic("t").unwrap();
     let found = reader.search(
         Some(&topic.config.name),
         &[checksum("b")].into(),
@@ -246,7 +248,8 @@ struct SealingSimulation {
 
 impl SealingSimulation {
     fn send_random_message(&mut self) {
-        let (number, queue) = (self.sent.len(), self.random.below(2) as u32);
+        let number = self.sent.len();
+        let queue = self.random.below(2) as u32;
         let body = format!("{number}:{}", "x".repeat(self.random.below(9_000) as usize));
         let is_half = self.random.chance(1, 4);
         let stored = self.log.put(Put {
@@ -276,7 +279,8 @@ impl SealingSimulation {
             TierFault::Truncated,
         ];
 
-        let (fault, tier) = (*self.random.pick(&faults), self.log.segments.tier.clone());
+        let fault = *self.random.pick(&faults);
+        let tier = self.log.segments.tier.clone();
         *tier.fault.lock().unwrap() = fault;
 
         let state = self.log.state.lock().frozen_view();
@@ -319,7 +323,8 @@ impl SealingSimulation {
             chosen.map(|(offset, position)| (*offset, *position)),
         ) {
             (0, _) if !self.halves.is_empty() => {
-                let ((position, queue), commit) = (self.halves.remove(0), self.random.chance(3, 4));
+                let (position, queue) = self.halves.remove(0);
+                let commit = self.random.chance(3, 4);
                 if let CommandResult::Stored(stored) = self.log.apply(Command::End {
                     place: position,
                     commit,
@@ -358,8 +363,10 @@ impl SealingSimulation {
     }
 
     fn assert_matches_model(&self) {
-        let (log, state) = (&self.log, self.log.state.lock().frozen_view());
-        let (reader, topic) = (log.segments.reader(&state), state.topic("t").unwrap());
+        let log = &self.log;
+        let state = self.log.state.lock().frozen_view();
+        let reader = log.segments.reader(&state);
+        let topic = state.topic("t").unwrap();
 
         for (queue, expected) in (0..).zip(&self.queues) {
             let records = log.records("t", queue, 0).into_iter();

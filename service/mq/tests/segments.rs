@@ -111,7 +111,8 @@ pub struct TestSegmentStore {
 
 impl Default for TestSegmentStore {
     fn default() -> Self {
-        let (tier, directory) = (Arc::<MemoryTier>::default(), tempfile::tempdir().unwrap());
+        let tier = Arc::<MemoryTier>::default();
+        let directory = tempfile::tempdir().unwrap();
         Self {
             store: SegmentStore::new(directory.path().to_owned(), Some(tier.clone())),
             tier,
@@ -164,10 +165,8 @@ impl TestLog {
             })
         });
 
-        let (runs, retained) = (
-            state.unwritten_runs(segment.last),
-            state.retained_in(segment.last),
-        );
+        let runs = state.unwritten_runs(segment.last);
+        let retained = state.retained_in(segment.last);
         let content = (&runs.unwrap()[..], &retained);
         self.segments
             .store

@@ -75,8 +75,8 @@ impl QueueScript {
 
     /// Returns the records that have entered a queue since the last observation.
     fn new_records(&self, state: &Broker, queue: u32) -> Vec<IndexRecord> {
-        let (known_count, mut new_entries) =
-            (self.records.get(&queue).map_or(0, Vec::len), Vec::new());
+        let known_count = self.records.get(&queue).map_or(0, Vec::len);
+        let mut new_entries = Vec::new();
         while let RecordLookup::InMemory(page) =
             state.look_up_records("t", queue, (known_count + new_entries.len()) as u64, 100)
             && !page.is_empty()

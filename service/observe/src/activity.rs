@@ -44,7 +44,8 @@ struct ServiceWindows {
 
 impl ServiceWindows {
     fn new(name: &str) -> Self {
-        let (meter, labels) = (Meter::global(), [("service", name)]);
+        let meter = Meter::global();
+        let labels = [("service", name)];
         Self {
             windows: VecDeque::new(),
             latency: meter.timer(
@@ -120,7 +121,8 @@ impl SenderStatistics {
             ..Self::default()
         };
 
-        let (now, mut times) = (now_ns(), Times::default());
+        let now = now_ns();
+        let mut times = Times::default();
         let recent = now.saturating_sub(60_000_000_000)..now + anomalies::CLOCK_SKEW_NS_MAX;
         for span in spans {
             if span.duration_ns > anomalies::LONG_SPAN_NS {

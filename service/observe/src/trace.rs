@@ -107,7 +107,8 @@ fn infer_missing_start_times(entries: &mut [SpanEntry]) {
         return;
     }
 
-    let (mut starts, mut kinds) = (HashMap::new(), HashMap::new());
+    let mut starts = HashMap::new();
+    let mut kinds = HashMap::new();
     for SpanEntry { span, resource, .. } in entries.iter().filter(|entry| is_dated(entry)) {
         starts.insert(span.span_id.clone(), span.start_time_unix_nano);
         let span_key = (span.span_id.clone(), resource.service().to_owned());
@@ -133,12 +134,11 @@ fn infer_missing_start_times(entries: &mut [SpanEntry]) {
 
 /// Merges duplicates and partial reports of the same span.
 fn merge_duplicate_spans(entries: Vec<SpanEntry>) -> Vec<SpanEntry> {
-    let (mut indexes, mut merged) = (
-        HashMap::new(),
-        Vec::<SpanEntry>::with_capacity(entries.len()),
-    );
+    let mut indexes = HashMap::new();
+    let mut merged = Vec::<SpanEntry>::with_capacity(entries.len());
     for entry in entries {
-        let (span, service) = (&entry.span, entry.resource.service().to_owned());
+        let span = &entry.span;
+        let service = entry.resource.service().to_owned();
         // Include the start time in the key, because a retried call may have two server spans.
         let key = (
             span.span_id.clone(),

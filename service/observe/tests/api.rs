@@ -231,7 +231,8 @@ async fn every_api_returns_a_trace_of_100_000_spans() {
     }
 
     let trace = "07".repeat(16);
-    let (jaeger, admin) = (observe.jaeger_routes(), observe.admin_routes());
+    let jaeger = observe.jaeger_routes();
+    let admin = observe.admin_routes();
     // The admin API also returns the name of the root span in the summary.
     for (router, path, names) in [
         (&jaeger, "/api/traces/", SPANS),

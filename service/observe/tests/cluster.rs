@@ -77,7 +77,8 @@ async fn any_node_serves_queries_for_the_whole_cluster() {
     .await;
 
     for node in &nodes {
-        let (admin, jaeger) = (node.admin_routes(), node.jaeger_routes());
+        let admin = node.admin_routes();
+        let jaeger = node.jaeger_routes();
         let get = async |path: &str| request_json(&admin, "GET", path, "").await.1;
         let found = get("/observe/v1/traces").await;
         let spans: Vec<&Value> = found
@@ -127,7 +128,8 @@ async fn trace_lookup_requests_buffered_spans_via_other_nodes() {
     let directory = tempfile::tempdir().unwrap();
     let live_nodes = LiveNodes::default();
     let [near, far] = [0, 1].map(|number| start_node(directory.path(), number, &live_nodes));
-    let (id, admin) = ("01".repeat(16), near.admin_routes());
+    let id = "01".repeat(16);
+    let admin = near.admin_routes();
 
     // The application sends its span once it learns that the trace was requested.
     let application = async || {
@@ -331,7 +333,8 @@ fn generate_trace(
         spans: HashMap::new(),
     };
 
-    let (mut context, mut caller) = (root, random.below(4) as usize);
+    let mut context = root;
+    let mut caller = random.below(4) as usize;
     for step in 0..=random.below(3) {
         let called = random.below(4) as usize;
         let has_failed = fails_at == Some(step);
@@ -349,7 +352,8 @@ fn generate_trace(
 
 async fn run_simulation(seed: u64) {
     let directory = tempfile::tempdir().unwrap();
-    let (live_nodes, mut random) = (LiveNodes::default(), Random(seed.wrapping_mul(0x9e37_79b9)));
+    let live_nodes = LiveNodes::default();
+    let mut random = Random(seed.wrapping_mul(0x9e37_79b9));
     for number in 0..2 {
         start_node(directory.path(), number, &live_nodes);
     }

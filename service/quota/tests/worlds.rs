@@ -393,10 +393,8 @@ impl Simulation {
 
                 if healthy.len() > NODES / 2 {
                     self.epoch += 1;
-                    let (epoch, leader) = (
-                        self.epoch,
-                        healthy[self.random.below(healthy.len() as u64) as usize],
-                    );
+                    let epoch = self.epoch;
+                    let leader = healthy[self.random.below(healthy.len() as u64) as usize];
                     // The other nodes, including an old leader, learn of the election after a
                     // delay.
                     let voters = healthy
@@ -435,15 +433,11 @@ impl Simulation {
             }
             Event::Trouble if now >= FAULTS_END_MS => {}
             Event::Trouble => {
-                let (victim, ms) = (
-                    self.random.below(NODES as u64) as usize,
-                    self.random.below(4_000),
-                );
+                let victim = self.random.below(NODES as u64) as usize;
+                let ms = self.random.below(4_000);
 
-                let (drift, new_reading) = (
-                    random_drift(&mut self.random),
-                    self.random.below(2 * HOUR_MS),
-                );
+                let drift = random_drift(&mut self.random);
+                let new_reading = self.random.below(2 * HOUR_MS);
                 let node = &mut self.nodes[victim];
                 let mut fault_end_ms = now;
 
@@ -486,7 +480,8 @@ fn random_drift(random: &mut Random) -> i64 {
 
 fn max_count_in_interval(times: &mut [u64], span: u64) -> usize {
     times.sort_unstable();
-    let (mut first, mut peak) = (0, 0);
+    let mut first = 0;
+    let mut peak = 0;
     for last in 0..times.len() {
         while times[last] - times[first] >= span {
             first += 1;

@@ -41,7 +41,8 @@ pub fn fuzz_nodes(data: &[u8]) {
     let mut registry = start_node(NODES[0]);
     registry.add_connection(ConnectionId(1));
 
-    let (mut rest, mut ms) = (data, 0);
+    let mut rest = data;
+    let mut ms = 0;
     while let [pause, response, high, low, after @ ..] = rest {
         let length = usize::from(u16::from_be_bytes([*high, *low]));
         let (content, after) = after.split_at(length.min(after.len()));
@@ -72,7 +73,8 @@ pub fn fuzz_journal(data: &[u8]) {
 /// Returns seeds for [`fuzz_nodes`]: the messages from a node that has instances, as one
 /// conversation and individually.
 pub fn nodes_seeds() -> Vec<Vec<u8>> {
-    let (mut sender, mut receiver) = (start_node(NODES[1]), start_node(NODES[0]));
+    let mut sender = start_node(NODES[1]);
+    let mut receiver = start_node(NODES[0]);
     sender.add_connection(ConnectionId(1));
 
     let mut seeds = vec![Vec::new()];

@@ -337,7 +337,8 @@ fn clients_that_never_acknowledge_do_not_block_other_clients() {
         }
     }
 
-    let (mut push_counts, mut unacknowledged_max) = (vec![0; 10], 0);
+    let mut push_counts = vec![0; 10];
+    let mut unacknowledged_max = 0;
     for _ in 0..2_000 {
         harness.registry.advance(harness.now);
         let mut unacknowledged = 0;

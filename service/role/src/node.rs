@@ -171,7 +171,8 @@ impl Node {
 
     /// Returns a channel with the members of all logs except this node.
     pub fn watch_other_nodes(&self) -> watch::Receiver<Vec<String>> {
-        let (node, (sender, receiver)) = (self.clone(), watch::channel(Vec::new()));
+        let node = self.clone();
+        let (sender, receiver) = watch::channel(Vec::new());
         tokio::spawn(async move {
             while !sender.is_closed() {
                 let mut others = node.cluster.all_members().await;

@@ -70,7 +70,8 @@ fn run_definition(text: &str) {
         if let Effect::Call(call) = effect {
             let value = call.args.first().cloned().unwrap_or_default();
             let value: std::sync::Arc<Value> = value;
-            let (call, outcome) = (call.id, Outcome::Value(value));
+            let call = call.id;
+            let outcome = Outcome::Value(value);
             let _ = sagas.apply(now_ms, Command::Returned { call, outcome }, &mut effects);
         }
     }

@@ -331,7 +331,8 @@ fn checker_evaluates_cel_status_rules() {
     };
 
     let rules = |machine: &Value| {
-        let (file, text) = ("m.json", machine.to_string());
+        let file = "m.json";
+        let text = machine.to_string();
         let rules = check(&[Source { file, text: &text }], false);
         rules
             .iter()

@@ -331,7 +331,8 @@ fn child_definitions_are_resolved_among_the_checked_files() {
             json!({"A": {"Type": "SubStateMachine", "StateMachineName": child}}),
         )
     };
-    let (first, second) = (start("one", "other"), start("other", "one"));
+    let first = start("one", "other");
+    let second = start("other", "one");
 
     let rules = |machines: &[&Value]| -> Vec<(Rule, Vec<String>)> {
         let findings = check_definitions(machines, false);
@@ -415,7 +416,8 @@ fn a_definition_without_a_successful_path_is_an_error() {
         let catch = json!([{"Exceptions": ["java.lang.Throwable"], "Next": "Undo"}]);
         service_task("step", json!({"Next": next, "Catch": catch}))
     };
-    let (error, warning) = ("error unreachable /A", "warning unreachable /Done");
+    let error = "error unreachable /A";
+    let warning = "warning unreachable /Done";
 
     let cases = [
         (json!("A"), json!("Failed"), vec![error, warning]),

@@ -31,7 +31,8 @@ fn loop_runs_elements_up_to_its_concurrency_limit() {
     );
     assert_eq!(harness.calls, ["0 a [0,\"x\"]", "0 a [1,\"y\"]"]);
 
-    let (first, second) = (harness.unanswered[0], harness.unanswered[1]);
+    let first = harness.unanswered[0];
+    let second = harness.unanswered[1];
     harness.deliver_outcome(second, succeeds_with(json!("R1")).unwrap());
     assert_eq!(harness.calls[2..], ["0 a [2,\"z\"]"]);
 
@@ -346,18 +347,16 @@ fn retried_child_saga_resumes_at_its_failed_state() {
 
 #[test]
 fn recursive_or_missing_child_sagas_stop_the_parent() {
-    let (first, second) = (
-        build_definition(
+    let first = build_definition(
             "one",
             json!(null),
             json!({"A": {"Type": "SubStateMachine", "StateMachineName": "other"}}),
-        ),
-        build_definition(
+        );
+    let second = build_definition(
             "other",
             json!(null),
             json!({"A": {"Type": "SubStateMachine", "StateMachineName": "one"}}),
-        ),
-    );
+        );
 
     let mut harness = SagaHarness::with_definition(&first, echo_method_name);
     harness.define(&second);

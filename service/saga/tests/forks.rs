@@ -57,7 +57,8 @@ fn branches_run_concurrently_and_the_join_waits_for_all() {
         );
     assert_eq!(called_methods(&harness), ["a", "b", "c"]);
 
-    let (b, c) = (harness.unanswered[0], harness.unanswered[1]);
+    let b = harness.unanswered[0];
+    let c = harness.unanswered[1];
     harness.deliver_outcome(b, succeeds_with(json!(1)).unwrap());
     harness.assert_history("RU", &["A SU", "B SU", "C RU"]);
 
@@ -232,11 +233,9 @@ fn loop_in_a_branch_runs_concurrently_with_other_branches() {
     harness.deliver_outcome(a, succeeds_with(json!(1)).unwrap());
     assert_eq!(called_methods(&harness)[1..], ["b", "b", "c"]);
 
-    let (first, second, c) = (
-        harness.unanswered[1],
-        harness.unanswered[2],
-        harness.unanswered[3],
-    );
+    let first = harness.unanswered[1];
+    let second = harness.unanswered[2];
+    let c = harness.unanswered[3];
     harness.deliver_outcome(c, succeeds_with(json!(1)).unwrap());
     let e = harness.unanswered[4];
     harness.deliver_outcome(e, succeeds_with(json!(1)).unwrap());

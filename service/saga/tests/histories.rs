@@ -71,7 +71,8 @@ impl ComparisonHarness {
     }
 
     fn define(&mut self, text: &str) {
-        let (tenant, text) = ("000001".into(), text.into());
+        let tenant = "000001".into();
+        let text = text.into();
         self.apply(Command::Define { tenant, text }).unwrap();
     }
 }
@@ -109,7 +110,8 @@ fn replayed_java_responses_produce_the_recorded_histories() {
     assert_eq!(records.len(), 34);
 
     for record in &records {
-        let (mut responses, mut misses) = (record["answers"].as_array().unwrap().clone(), 0);
+        let mut responses = record["answers"].as_array().unwrap().clone();
+        let mut misses = 0;
         let all_responses = responses.clone();
 
         let respond = move |call: &Call| {
@@ -147,7 +149,8 @@ fn replayed_java_responses_produce_the_recorded_histories() {
 
         let mut harness = harness::SagaHarness::new(config.clone(), respond);
         for (_, text) in files.iter().filter(|(_, text)| load(text).is_ok()) {
-            let (tenant, text) = (harness::TENANT.into(), text.clone());
+            let tenant = harness::TENANT.into();
+            let text = text.clone();
             harness.apply(Command::Define { tenant, text }).unwrap();
         }
 

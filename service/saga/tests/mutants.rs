@@ -138,7 +138,8 @@ fn unsafe_mutants_are_rejected() {
         .flat_map(|machines| single_mistake_mutants(machines))
         .collect();
 
-    let (next, judged) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let next = AtomicUsize::new(0);
+    let judged = Mutex::new(Vec::new());
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..threads {

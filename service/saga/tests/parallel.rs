@@ -235,7 +235,8 @@ fn branch_errors_are_reported_at_their_source_location() {
 #[test]
 fn checker_covers_the_branches_of_a_parallel_state() {
     let findings = |machine: &Value| {
-        let (file, text) = ("m.json", serde_json::to_string_pretty(machine).unwrap());
+        let file = "m.json";
+        let text = serde_json::to_string_pretty(machine).unwrap();
         let findings = check(&[Source { file, text: &text }], true);
         let messages = findings.iter().map(ToString::to_string);
         messages.collect::<Vec<_>>()

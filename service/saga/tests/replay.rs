@@ -209,7 +209,9 @@ fn the_same_commands_give_the_same_state_with_or_without_a_snapshot() {
     let mut ends = BTreeMap::new();
     for seed in seed_range(diwan_sim::sample_size(300)) {
         let mut random = Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
-        let (mut now_ms, mut pending, mut started) = (0, Vec::new(), 0);
+        let mut now_ms = 0;
+        let mut pending = Vec::new();
+        let mut started = 0;
         let mut sagas = new_engine();
         let mut log = Vec::new();
         let mut results = Vec::new();
@@ -366,7 +368,9 @@ fn snapshot_is_consistent_while_sagas_keep_running() {
 fn every_saga_finishes_once_participants_respond() {
     for seed in seed_range(diwan_sim::sample_size(200)) {
         let mut random = Random(seed.wrapping_mul(0xD134_2543_DE82_EF95) | 1);
-        let (mut now_ms, mut pending, mut started) = (0, Vec::new(), 0);
+        let mut now_ms = 0;
+        let mut pending = Vec::new();
+        let mut started = 0;
         let mut sagas = new_engine();
         let mut effects = Vec::new();
 
@@ -480,7 +484,8 @@ fn no_money_is_lost_under_random_call_failures() {
         sagas.apply(0, start, &mut effects).unwrap();
 
         let mut bank = Bank::default();
-        let (mut now_ms, mut faults_left) = (0, random.below(30));
+        let mut now_ms = 0;
+        let mut faults_left = random.below(30);
         loop {
             let mut calls: Vec<Call> = effects
                 .drain(..)
@@ -540,10 +545,8 @@ fn no_money_is_lost_under_random_call_failures() {
         }
 
         let saga = sagas.get("s").unwrap();
-        let (debit, credit) = (
-            bank.has_executed("s", "debit"),
-            bank.has_executed("s", "credit"),
-        );
+        let debit = bank.has_executed("s", "debit");
+        let credit = bank.has_executed("s", "credit");
         let is_done = saga.status == Status::Succeeded && saga.compensation.is_none();
         assert!(
             is_done

@@ -124,7 +124,8 @@ impl SeataHarness {
         };
 
         for text in machines {
-            let (tenant, text) = (TENANT.into(), text.clone());
+            let tenant = TENANT.into();
+            let text = text.clone();
             harness.apply(Command::Define { tenant, text }).unwrap();
         }
         harness
@@ -414,7 +415,9 @@ fn seata_engine_tests_pass() {
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
 
-    let (mut passed, mut mismatches, mut not_applicable) = (0, Vec::new(), Vec::new());
+    let mut passed = 0;
+    let mut mismatches = Vec::new();
+    let mut not_applicable = Vec::new();
     for row in &rows {
         if let Some(reason) = &row.not {
             not_applicable.push(format!("{}.{}: {reason}", row.class, row.test));

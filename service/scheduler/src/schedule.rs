@@ -170,7 +170,8 @@ impl PlanRequest {
     /// Computes the due times. Only the first missed time is reported, unless the misfire policy
     /// runs all of them.
     pub fn compute_plan(&self) -> Command {
-        let (mut missed_ms, mut times) = (None, Vec::new());
+        let mut missed_ms = None;
+        let mut times = Vec::new();
         match self.schedule.timing() {
             Ok(timing) => {
                 let mut next = timing.next(self.after_ms);

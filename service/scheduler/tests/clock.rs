@@ -136,7 +136,8 @@ fn many_jobs_are_corrected_in_batches_with_the_same_result() {
         let mut harness = SchedulerHarness::new(Misfire::FireAll);
         harness.apply(Command::Remove("poll".into())).unwrap();
         for number in 0..other_jobs {
-            let (name, spec) = (format!("other-{number}"), Box::default());
+            let name = format!("other-{number}");
+            let spec = Box::default();
             harness
                 .apply(Command::Put {
                     name,

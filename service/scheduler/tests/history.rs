@@ -48,7 +48,8 @@ fn sharded_harness_at_version(version: u32) -> SchedulerHarness {
     let mut harness = SchedulerHarness::new(Misfire::DoNothing);
     harness.version = version;
     for address in ["http://a", "http://b"] {
-        let (app, address) = (String::new(), address.into());
+        let app = String::new();
+        let address = address.into();
         harness.apply(Command::Register { app, address }).unwrap();
     }
 

@@ -52,7 +52,8 @@ fn undelivered_shard_is_retried_elsewhere_and_reports_the_overlap() {
     let mut harness = SchedulerHarness::new(Misfire::DoNothing);
     harness.register("http://a/");
     harness.register("http://b/");
-    let (route, block) = (Route::ShardingBroadcast, Block::CoverEarly);
+    let route = Route::ShardingBroadcast;
+    let block = Block::CoverEarly;
     harness.put_poll_job(Spec {
         app: "bank".into(),
         route,

@@ -12,7 +12,8 @@ fn main() {
             .and_then(|argument| argument.parse::<u64>().ok())
             .unwrap_or(0)
     };
-    let (first, count) = (next_number(), next_number());
+    let first = next_number();
+    let count = next_number();
     let only_bug = arguments.next();
     let violation_filter = arguments.next().unwrap_or_default();
 

@@ -407,10 +407,8 @@ impl SimDisk {
         };
 
         state.counts.sectors_corrupted += 1;
-        let (sector_index, position) = (
-            offset as usize / SECTOR_BYTES,
-            offset as usize % SECTOR_BYTES,
-        );
+        let sector_index = offset as usize / SECTOR_BYTES;
+        let position = offset as usize % SECTOR_BYTES;
         if let Some(file) = state.files.get_mut(&id) {
             if let Some(byte) = file.durable.get_mut(offset as usize) {
                 *byte ^= mask;

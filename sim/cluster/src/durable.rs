@@ -66,7 +66,8 @@ impl DurabilityChecker {
         };
 
         let reported = std::mem::replace(self, recovered);
-        let (before, after) = (&reported.hard_state, &self.hard_state);
+        let before = &reported.hard_state;
+        let after = &self.hard_state;
         let is_preserved = after.term > before.term
             || after.term == before.term && (before.vote.is_none() || after.vote == before.vote);
         if !is_preserved {

@@ -93,7 +93,8 @@ impl Simulation {
     }
 
     fn raft_config(&self, node: usize, group: usize) -> Config {
-        let (host, options) = (&self.nodes[node], &self.options);
+        let host = &self.nodes[node];
+        let options = &self.options;
         let initial_count = self.faults.first_members;
         let second_cluster = match &self.faults.disk_loss {
             Some(DiskLoss::Majority { intact, peers }) if *intact != node => Some(peers),

@@ -45,7 +45,8 @@ impl Simulation {
         }
 
         let host = &self.nodes[node];
-        let (incarnation, factor) = (host.incarnation, host.disk_factor);
+        let incarnation = host.incarnation;
+        let factor = host.disk_factor;
         match (was_full, is_full) {
             (false, true) => {
                 self.counts.add("writes rejected by a full disk");

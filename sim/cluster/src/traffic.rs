@@ -78,7 +78,8 @@ impl Simulation {
                 .random
                 .permille(self.faults.rates.crash_after_message_permille)
         {
-            let (delay, incarnation) = (self.random.below(4_000), self.nodes[node].incarnation);
+            let delay = self.random.below(4_000);
+            let incarnation = self.nodes[node].incarnation;
             self.schedule_after(delay, Event::Crash { node, incarnation });
         }
 
@@ -208,7 +209,8 @@ impl Simulation {
 
     pub(crate) fn receive_packet(&mut self, packet: Packet) {
         let Packet { to, from, content } = packet;
-        let (node, sender) = (self.node_index(&to), self.node_index(&from));
+        let node = self.node_index(&to);
+        let sender = self.node_index(&from);
         let endpoints = [node as u64, sender as u64];
         match &content {
             PacketContent::One { token, message, .. } => {
@@ -294,7 +296,8 @@ impl Simulation {
         sender: &PeerId,
         mut item: BatchItem,
     ) -> Result<(usize, Token), String> {
-        let (token, group) = (item.token, group::index_of_wal_id(item.group));
+        let token = item.token;
+        let group = group::index_of_wal_id(item.group);
         let identity = identity::take(&mut item.message);
         let body = if item.is_request {
             let request = wire::decode_request(item.message).map_err(|value| value.to_string())?;

@@ -36,7 +36,8 @@ fn a_crash_keeps_any_version_of_each_sector() {
     for seed in 0..300 {
         let disk = disk_with_unsynced_writes(seed);
         assert_eq!(sector_fill_bytes(&disk), [1, 2, 3, 1]);
-        let (same_seed_disk, disk) = (disk_with_unsynced_writes(seed).crash(), disk.crash());
+        let same_seed_disk = disk_with_unsynced_writes(seed).crash();
+        let disk = disk.crash();
         assert_eq!(
             sector_fill_bytes(&disk),
             sector_fill_bytes(&same_seed_disk),
@@ -74,7 +75,8 @@ fn synced_data_survives_a_crash_and_all_data_survives_a_kill() {
 
 #[test]
 fn rename_may_be_lost_until_the_directory_is_synced() {
-    let (mut kept, mut lost) = (0, 0);
+    let mut kept = 0;
+    let mut lost = 0;
     for seed in 0..50 {
         let disk = SimDisk::new(seed);
         disk.create("a").unwrap().sync().unwrap();

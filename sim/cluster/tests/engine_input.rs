@@ -49,7 +49,8 @@ fn log_config(node: &str) -> Config {
 
 /// Returns a store with a log of ten blocks whose owner has resigned.
 fn store_with_ten_blocks(snapshot_log_bytes: u64) -> LogStoreModel {
-    let (mut model, mut now) = (LogStoreModel::default(), Duration::ZERO);
+    let mut model = LogStoreModel::default();
+    let mut now = Duration::ZERO;
     let mut config = log_config("writer");
     config.snapshot_log_bytes = snapshot_log_bytes;
     let mut log = Log::new(config, now);
@@ -209,7 +210,8 @@ fn corrupt_or_oversized_snapshot_is_reported() {
 
 #[test]
 fn command_larger_than_a_block_is_rejected() {
-    let (mut model, mut now) = (LogStoreModel::default(), Duration::ZERO);
+    let mut model = LogStoreModel::default();
+    let mut now = Duration::ZERO;
     let mut log = Log::new(log_config("writer"), now);
     run_until_idle(&mut log, &mut model, &mut now);
 

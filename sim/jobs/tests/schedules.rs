@@ -17,7 +17,8 @@ fn each_due_time_triggers_once_while_leaders_crash() {
 
 #[test]
 fn each_step_of_a_workflow_is_decided_once_while_leaders_crash() {
-    let (mut crashes, mut effects) = (0, 0);
+    let mut crashes = 0;
+    let mut effects = 0;
     for seed in diwan_sim::seed_range(0..diwan_sim::sample_size(200)) {
         let report = run_workflows(seed);
         assert!(report.violation.is_none(), "{report}");

@@ -85,10 +85,8 @@ impl Simulation {
         let payers = transfer.payers(machine).into_iter();
         let debited = payers.filter(|payer| fence_status(*payer) == Some(FenceStatus::Tried));
         let debited = debited.count();
-        let (is_fully_applied, is_not_applied) = (
-            debited == transfer.payers(machine).len() && is_credited,
-            debited == 0 && !is_credited,
-        );
+        let is_fully_applied = debited == transfer.payers(machine).len() && is_credited;
+        let is_not_applied = debited == 0 && !is_credited;
 
         let Some(sagas) = self.sagas.leader_state() else {
             return Err("the saga group has no leader".into());

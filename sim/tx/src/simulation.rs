@@ -254,7 +254,8 @@ impl Simulation {
         self.coordinator.elect(0);
 
         for machine in saga_definitions() {
-            let (tenant, text) = (String::new(), machine.to_string());
+            let tenant = String::new();
+            let text = machine.to_string();
             let data = host::batch(&[Command::Define { tenant, text }]);
             self.sagas
                 .propose(self.now_us, data, ProposalOutcome::Answered);
@@ -458,10 +459,8 @@ impl Simulation {
     /// Performs the calls and effects that the leaders requested.
     fn on_signals(&mut self) {
         loop {
-            let (sagas, transactions) = (
-                self.sagas.drain_leader_signals(),
-                self.coordinator.drain_leader_signals(),
-            );
+            let sagas = self.sagas.drain_leader_signals();
+            let transactions = self.coordinator.drain_leader_signals();
             if sagas.is_empty() && transactions.is_empty() {
                 return;
             }
@@ -660,7 +659,9 @@ fn random_transfer(random: &mut Random, number: u64) -> Transfer {
         let index = random.below(accounts.len() as u64) as usize;
         accounts.swap_remove(index)
     };
-    let (from, second_payer, to) = (draw(), draw(), draw());
+    let from = draw();
+    let second_payer = draw();
+    let to = draw();
 
     Transfer {
         id: format!("T{number}"),

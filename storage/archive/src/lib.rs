@@ -239,7 +239,8 @@ impl Archive {
     ///
     /// Fails if the database cannot be read.
     pub fn count(&self, matches: &dyn Fn(Record) -> bool) -> Result<usize, ArchiveError> {
-        let (mut count, mut before) = (0, None);
+        let mut count = 0;
+        let mut before = None;
         loop {
             let page = self.list(before, usize::MAX, |record| matches(record).then_some(()))?;
             count += page.entries.len();

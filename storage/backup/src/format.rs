@@ -212,7 +212,8 @@ impl Part {
             LOG => Self::Log(decode_json(&content)?),
             STATE => Self::State(content),
             ENTRIES => Self::Entries(decode_list(content, |rest| {
-                let (index, term) = (rest.try_get_u64().ok()?, rest.try_get_u64().ok()?);
+                let index = rest.try_get_u64().ok()?;
+                let term = rest.try_get_u64().ok()?;
                 let has_command = rest.try_get_u8().ok()? != 0;
                 let command = take_with_length(rest)?;
                 Some(Entry {

@@ -298,7 +298,8 @@ fn write_archive_records(
     archive: &Archive,
     total: &mut Total,
 ) -> Result<(), WriteError> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     let mut flush = |batch: &mut Vec<Record>| {
         if batch.is_empty() {
             Ok(())

@@ -151,7 +151,8 @@ fn put_chunk_request(term: u64, snapshot: u64, piece: u32, data: &[u8]) -> Reque
 }
 
 fn seal_request(term: u64, over: Option<&str>, snapshot: &str) -> Request {
-    let (over, snapshot) = (over.map(str::to_owned), snapshot.to_owned());
+    let over = over.map(str::to_owned);
+    let snapshot = snapshot.to_owned();
     Request::Seal {
         term,
         over,
@@ -164,8 +165,10 @@ async fn run_concurrently<T>(
     left: impl Future<Output = T>,
     right: impl Future<Output = T>,
 ) -> (T, T) {
-    let (mut left, mut right) = (pin!(left), pin!(right));
-    let (mut first, mut second) = (None, None);
+    let mut left = pin!(left);
+    let mut right = pin!(right);
+    let mut first = None;
+    let mut second = None;
 
     poll_fn(|context| {
         if first.is_none()
@@ -423,7 +426,8 @@ where
     // append after the take.
     for _ in 0..10 {
         let head = log.read_head().await;
-        let (term, next) = (head.seen.term, head.seen.next);
+        let term = head.seen.term;
+        let next = head.seen.next;
         let new_term = RefCell::new(None);
         let take = async {
             *new_term.borrow_mut() = log.try_take(head.seen, "c").await;

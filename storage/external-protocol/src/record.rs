@@ -88,15 +88,18 @@ impl Position {
             return Err(ChainError::Number(block.number));
         }
         if block.chain != self.chain {
-            let (found, expected) = (block.chain, self.chain);
+            let found = block.chain;
+            let expected = self.chain;
             return Err(ChainError::Checksum { found, expected });
         }
         if block.first != self.index + 1 {
-            let (found, expected) = (block.first, self.index + 1);
+            let found = block.first;
+            let expected = self.index + 1;
             return Err(ChainError::FirstCommand { found, expected });
         }
         if block.term < self.epoch {
-            let (found, previous) = (block.term, self.epoch);
+            let found = block.term;
+            let previous = self.epoch;
             return Err(ChainError::Term { found, previous });
         }
         Ok(())

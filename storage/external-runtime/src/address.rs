@@ -177,7 +177,9 @@ impl EtcdAddress {
             Some((user, hosts)) => (Some(self::parse_user(user)?), hosts),
         };
 
-        let (mut ca, mut cert, mut key) = (None, None, None);
+        let mut ca = None;
+        let mut cert = None;
+        let mut key = None;
         for (name, value) in query_parameters(query) {
             let file = match name {
                 "ca" => &mut ca,
@@ -246,8 +248,11 @@ impl PostgresAddress {
     fn parse(rest: &str) -> Result<Self, AddressError> {
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
 
-        let (mut schema, mut sslmode) = (None, None);
-        let (mut ca, mut cert, mut key) = (None, None, None);
+        let mut schema = None;
+        let mut sslmode = None;
+        let mut ca = None;
+        let mut cert = None;
+        let mut key = None;
         let mut driver_query = String::new();
         for (name, value) in query_parameters(query) {
             match name {
@@ -339,7 +344,8 @@ impl fmt::Display for PostgresAddress {
             write!(f, "{user}@")?;
         }
 
-        let (hosts, ports) = (self.config.get_hosts(), self.config.get_ports());
+        let hosts = self.config.get_hosts();
+        let ports = self.config.get_ports();
         for (index, host) in hosts.iter().enumerate() {
             f.write_str(if index == 0 { "" } else { "," })?;
             match host {

@@ -434,7 +434,8 @@ impl HostedLog {
                 return;
             }
 
-            let (requests, steps) = (inner.log.take_requests(), inner.log.take_steps());
+            let requests = inner.log.take_requests();
+            let steps = inner.log.take_steps();
             inner.steps.extend(steps);
             if requests.is_empty() && inner.steps.is_empty() {
                 return;

@@ -41,7 +41,8 @@ impl Logs {
             }),
         );
 
-        let (logs, node) = (self.clone(), node.clone());
+        let logs = self.clone();
+        let node = node.clone();
         tokio::spawn(async move {
             loop {
                 tokio::time::sleep(REBALANCE_INTERVAL).await;

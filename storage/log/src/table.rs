@@ -131,7 +131,8 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
         // The bucket to split has the new bucket's index without its highest bit.
         let split_index = (count - 1) ^ (1 << (count - 1).ilog2());
         let old_bucket = std::mem::take(&mut self.buckets[split_index]);
-        let (mut kept, mut moved) = (Bucket::new(), Bucket::new());
+        let mut kept = Bucket::new();
+        let mut moved = Bucket::new();
         let entries = Arc::unwrap_or_clone(old_bucket);
 
         for (key, value) in entries {

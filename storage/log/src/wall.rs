@@ -102,7 +102,8 @@ mod tests {
     #[test]
     fn a_clock_far_behind_the_log_is_ignored_until_the_log_is_repaired() {
         let mut timeline = WallTimeline::default();
-        let (log_ms, wall_ms) = (NOON_MS + YEAR_MS, NOON_MS);
+        let log_ms = NOON_MS + YEAR_MS;
+        let wall_ms = NOON_MS;
         timeline.advance(log_time_at(log_ms), log_ms + 500, false);
 
         assert_eq!(

@@ -107,7 +107,9 @@ fn any_log() -> impl Strategy<Value = Vec<Bytes>> {
     prop::collection::vec(step, 1..200).prop_map(|steps| {
         let mut log = Vec::new();
         let mut sessions: Vec<(Sequences, Vec<u64>)> = Vec::new();
-        let (mut clock, mut monotonic, mut offset) = (LeaderClock::begin(LogTime(0), 0), 0, 0);
+        let mut clock = LeaderClock::begin(LogTime(0), 0);
+        let mut monotonic = 0;
+        let mut offset = 0;
 
         for (action, client, wait, skew) in steps {
             monotonic += wait;

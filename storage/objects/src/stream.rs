@@ -82,7 +82,8 @@ impl Upload {
     }
 
     fn send_part(&mut self) -> io::Result<()> {
-        let (bucket, name) = (&self.bucket, &self.name);
+        let bucket = &self.bucket;
+        let name = &self.name;
         let multipart = match &mut self.multipart {
             Some(multipart) => multipart,
             none => {
@@ -105,7 +106,8 @@ impl Upload {
             self.send_part()?;
         }
 
-        let (bucket, name) = (&self.bucket, &self.name);
+        let bucket = &self.bucket;
+        let name = &self.name;
         if let Some(multipart) = &mut self.multipart {
             bucket.run_blocking(name, multipart.complete())?;
             self.multipart = None;

@@ -149,11 +149,10 @@ impl Raft {
     /// Enters joint consensus once the new voters have caught up, or aborts the change if one of
     /// them is unresponsive.
     pub(crate) fn advance_change(&mut self) {
-        let (last, now) = (self.log.last_index(), self.now);
-        let (margin, timeout) = (
-            self.config.catch_up_margin,
-            self.config.election_timeout * 2,
-        );
+        let last = self.log.last_index();
+        let now = self.now;
+        let margin = self.config.catch_up_margin;
+        let timeout = self.config.election_timeout * 2;
 
         let Some(leader) = &self.leader else { return };
         let Some(MembershipChange {

@@ -211,7 +211,8 @@ impl Raft {
             return Err(StepError::Blank(from.clone()));
         }
 
-        let (term, last) = (self.hard_state.term, self.last_id());
+        let term = self.hard_state.term;
+        let last = self.last_id();
         // Election restriction: every committed entry is on a majority, so a candidate whose log is
         // at least as up to date as a majority's has all of them.
         let is_log_up_to_date =

@@ -280,7 +280,8 @@ impl Raft {
 
         // The snapshot is not needed if this member has already committed all of its entries.
         if !accepted || meta.last.index <= self.commit {
-            let (term, success) = (self.hard_state.term, accepted);
+            let term = self.hard_state.term;
+            let success = accepted;
             self.out
                 .respond(from, token, Body::InstallResponse { term, success });
             return Ok(());
@@ -323,7 +324,8 @@ impl Raft {
         let Some((_, from, last)) = &self.fetch else {
             return false;
         };
-        let (from, last) = (from.clone(), *last);
+        let from = from.clone();
+        let last = *last;
         if self
             .fetch
             .as_ref()

@@ -89,7 +89,8 @@ impl FuzzInput<'_> {
             0..0x80 => 0,
             byte @ 0x80..0xe0 => u64::from(byte) % 8,
             _ => {
-                let (term, index) = (self.next_number(), self.next_number());
+                let term = self.next_number();
+                let index = self.next_number();
                 return LogId { term, index };
             }
         };
@@ -188,7 +189,8 @@ impl SimulatedMember {
                     last: input.next_log_id(&self.raft),
                     configuration: input.next_configuration(),
                 };
-                let (term, uri) = (input.next_term(&self.raft), "remote://m:2/1".to_owned());
+                let term = input.next_term(&self.raft);
+                let uri = "remote://m:2/1".to_owned();
                 self.deliver_request(
                     input,
                     Body::InstallRequest(InstallRequest { term, meta, uri }),
@@ -220,7 +222,8 @@ impl SimulatedMember {
                 let _ = self.raft.change_members(input.next_configuration());
             }
             12 => {
-                let (index, keep) = (self.raft.applied_index(), input.next_number());
+                let index = self.raft.applied_index();
+                let keep = input.next_number();
                 self.raft.compact(index, keep);
             }
             13 => self.finish_fetch(input.next_byte() & 3 != 0),
@@ -251,7 +254,8 @@ impl SimulatedMember {
     }
 
     fn deliver_append_request(&mut self, input: &mut FuzzInput<'_>) {
-        let (term, prev) = (input.next_term(&self.raft), input.next_log_id(&self.raft));
+        let term = input.next_term(&self.raft);
+        let prev = input.next_log_id(&self.raft);
         let count = input.next_byte() % 8;
 
         let mut index = prev.index;
@@ -295,7 +299,8 @@ impl SimulatedMember {
 
         let sent = self.sent[position].clone();
         let flag = input.next_byte() & 7 != 0;
-        let (term, index) = (input.next_term(&self.raft), input.next_number());
+        let term = input.next_term(&self.raft);
+        let index = input.next_number();
 
         let body = match input.next_byte() % 16 {
             0 => Body::Error {

@@ -166,10 +166,8 @@ impl Raft {
             return false;
         }
 
-        let (own_is_final, sender_is_final) = (
-            own_identity.final_id().is_some(),
-            sender.final_id().is_some(),
-        );
+        let own_is_final = own_identity.final_id().is_some();
+        let sender_is_final = sender.final_id().is_some();
         match body {
             Body::VoteRequest(_) => own_is_final || sender_is_final,
             _ if body.is_request() => own_is_final,

@@ -210,7 +210,8 @@ impl Raft {
             return Err(ProposeError::DiskFull);
         }
 
-        let (bytes, limit) = (data.len(), self.config.entry_bytes_max);
+        let bytes = data.len();
+        let limit = self.config.entry_bytes_max;
         if bytes > limit {
             return Err(ProposeError::TooLarge { bytes, limit });
         }
@@ -271,7 +272,8 @@ impl Raft {
     }
 
     pub(crate) fn advance_leader(&mut self) {
-        let (now, configuration) = (self.now, self.log.configuration().clone());
+        let now = self.now;
+        let configuration = self.log.configuration().clone();
         let own_id = self.config.id.clone();
 
         self.assign_identity();
@@ -483,11 +485,9 @@ impl Raft {
     /// Adds and removes progress trackers to match the current and joining members.
     pub(crate) fn sync_progress(&mut self) {
         let configuration = self.log.configuration().clone();
-        let (own_id, now, next) = (
-            self.config.id.clone(),
-            self.now,
-            self.log.last_index().max(1),
-        );
+        let own_id = self.config.id.clone();
+        let now = self.now;
+        let next = self.log.last_index().max(1);
 
         let Some(leader) = &mut self.leader else {
             return;
@@ -527,7 +527,8 @@ impl Raft {
 
     /// Offers `peer` the snapshot that it needs, to be fetched from `uri`.
     pub fn offer_snapshot(&mut self, peer: &PeerId, meta: SnapshotMeta, uri: String) {
-        let (term, now) = (self.hard_state.term, self.now);
+        let term = self.hard_state.term;
+        let now = self.now;
         let Some(progress) = self
             .leader
             .as_mut()
@@ -696,7 +697,8 @@ impl Raft {
     /// shuts down or has been removed.
     pub fn hand_over(&mut self) {
         self.wake();
-        let (term, successor) = (self.hard_state.term, self.best_successor());
+        let term = self.hard_state.term;
+        let successor = self.best_successor();
         let Some(leader) = &mut self.leader else {
             return;
         };

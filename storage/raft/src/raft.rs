@@ -515,10 +515,8 @@ impl Raft {
             return Vec::new();
         }
 
-        let (low, high) = (
-            self.apply.delivered + 1,
-            self.commit.min(self.log.last_index()),
-        );
+        let low = self.apply.delivered + 1;
+        let high = self.commit.min(self.log.last_index());
         let mut entries = std::mem::take(&mut self.apply.entries);
         if entries.is_empty()
             && low <= high
@@ -676,7 +674,9 @@ impl Raft {
     }
 
     pub(crate) fn emit_role_change(&mut self) {
-        let (role, term, leader) = (self.role, self.hard_state.term, self.leader_id.clone());
+        let role = self.role;
+        let term = self.hard_state.term;
+        let leader = self.leader_id.clone();
         self.out.events.push(Event::Role { role, term, leader });
     }
 

@@ -227,7 +227,8 @@ impl Raft {
             return;
         };
 
-        let (own_id, first_token) = (&self.config.id, round.first_token);
+        let own_id = &self.config.id;
+        let first_token = round.first_token;
         if self
             .log
             .configuration()
@@ -288,7 +289,8 @@ impl Raft {
     }
 
     pub(crate) fn advance_reads(&mut self) {
-        let (now, timeout) = (self.now, read_timeout(&self.config));
+        let now = self.now;
+        let timeout = read_timeout(&self.config);
         let is_expired = |read: &mut PendingRead| now.since(read.started_at) >= timeout;
         let mut expired: Vec<PendingRead> = self.reads.waiting.extract_if(.., is_expired).collect();
 

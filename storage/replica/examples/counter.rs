@@ -165,7 +165,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             post(
                 move |Path((session, sequence, delta)): Path<(u64, u64, i64)>| {
                     // The client sends commands sequentially, so all earlier ones are settled.
-                    let (session, settled) = (SessionId(session), sequence);
+                    let session = SessionId(session);
+                    let settled = sequence;
                     let numbered = Once {
                         session,
                         sequence,

@@ -111,10 +111,12 @@ impl Budget {
 
         // Small caches are left alone, and the remaining space is divided equally among the larger
         // ones.
-        let (mut bytes_left, mut groups_left) = (limit - limit / 8, self.groups.len());
+        let mut bytes_left = limit - limit / 8;
+        let mut groups_left = self.groups.len();
         let mut share = 0;
         loop {
-            let (previous_share, level) = (share, bytes_left / groups_left.max(1));
+            let previous_share = share;
+            let level = bytes_left / groups_left.max(1);
             let smaller = self.groups.iter().map(|usage| usage.cache_bytes);
             let smaller = smaller.filter(|bytes| (previous_share..level).contains(bytes));
             let (count, bytes) =

@@ -75,7 +75,8 @@ pub fn fuzz_hello(data: &[u8]) {
 
 /// Returns one handshake message of each kind as fuzz seeds.
 pub fn hello_seeds() -> Vec<Vec<u8>> {
-    let (nonce, to) = ([3; 32], "10.0.0.1:8701".to_owned());
+    let nonce = [3; 32];
+    let to = "10.0.0.1:8701".to_owned();
     [
         hello::Message::Hello { nonce, to },
         hello::Message::Challenge { nonce },

@@ -63,7 +63,8 @@ pub(crate) fn read_hard_state(
     };
 
     for [tag, data @ ..] in companion_record.vote.as_chunks::<17>().0 {
-        let (id, number) = (ClusterId::from_bytes(*data), u128::from_be_bytes(*data));
+        let id = ClusterId::from_bytes(*data);
+        let number = u128::from_be_bytes(*data);
         match *tag {
             // If an earlier release advanced the term, it may have followed another first leader.
             PROVISIONAL_ID if companion_record.term == state.term => {

@@ -226,7 +226,8 @@ impl Message {
     ///
     /// Fails unless the content is exactly one valid message.
     pub fn decode(content: &[u8]) -> Result<Self, HelloError> {
-        let (version, kind) = (content.first().copied(), content.get(1).copied());
+        let version = content.first().copied();
+        let kind = content.get(1).copied();
         if version != Some(VERSION) {
             return Err(HelloError::Version(version));
         }

@@ -68,8 +68,10 @@ impl<K: Ord + Clone> Liveness<K> {
     /// Advances the clock to `now`. Returns the nodes to ping and the nodes that have just become
     /// unresponsive.
     pub fn advance(&mut self, now: Time) -> (Vec<K>, Vec<K>) {
-        let (interval, timeout) = (self.interval(), self.timeout);
-        let (mut to_ping, mut unresponsive) = (Vec::new(), Vec::new());
+        let interval = self.interval();
+        let timeout = self.timeout;
+        let mut to_ping = Vec::new();
+        let mut unresponsive = Vec::new();
 
         for (node, watched) in &mut self.nodes {
             if watched.is_responsive && now.since(watched.last_response_at) >= timeout {

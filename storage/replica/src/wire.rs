@@ -137,7 +137,9 @@ fn parse_peers(names: &[String]) -> Result<Vec<PeerId>, WireError> {
 
 /// Encodes an outgoing request. Returns `None` if `body` is a response.
 pub fn encode_request(group: &str, from: &PeerId, to: &PeerId, body: Body) -> Option<Message> {
-    let (group_id, server_id, peer_id) = (group.to_owned(), from.to_string(), to.to_string());
+    let group_id = group.to_owned();
+    let server_id = from.to_string();
+    let peer_id = to.to_string();
     Some(match body {
         Body::VoteRequest(vote) => Message::RequestVoteRequest(jraft::RequestVoteRequest {
             group_id,
@@ -570,10 +572,8 @@ fn decode_entries(
         // Always verify a checksum that is present. JRaft does so only if configured:
         // sofa-jraft:jraft-core/.../core/NodeImpl.java, handleAppendEntriesRequest.
         if let Some(wanted) = meta.checksum {
-            let (term, found) = (
-                meta.term,
-                jraft::entry_checksum(to_signed(index), &meta, &entry_bytes),
-            );
+            let term = meta.term;
+            let found = jraft::entry_checksum(to_signed(index), &meta, &entry_bytes);
             if wanted != found {
                 return Err(WireError::Checksum {
                     index,

@@ -78,7 +78,8 @@ fn run_simulation(seed: u64) -> (u64, u64) {
     let (mut wal, _) = Wal::open(disk.clone(), OPTIONS).unwrap();
     let mut queue = WriteQueue::new(16 << 10);
     let mut groups = vec![GroupModel::default(); 3];
-    let (mut full_steps, mut early_hard_states) = (0, 0);
+    let mut full_steps = 0;
+    let mut early_hard_states = 0;
 
     for step in 0..600 {
         match random.below(60) {
@@ -163,7 +164,8 @@ fn run_simulation(seed: u64) -> (u64, u64) {
 
 #[test]
 fn durable_writes_survive_full_disks_and_crashes() {
-    let (mut full_steps, mut early_hard_states) = (0, 0);
+    let mut full_steps = 0;
+    let mut early_hard_states = 0;
     for seed in 0..diwan_sim::sample_size(60) {
         let counts = run_simulation(seed);
         full_steps += counts.0;

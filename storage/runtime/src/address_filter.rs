@@ -107,7 +107,8 @@ impl Node {
         }
 
         let members = self.member_nodes();
-        let (resolved, reported) = (filter.resolved.borrow(), filter.reported.borrow());
+        let resolved = filter.resolved.borrow();
+        let reported = filter.reported.borrow();
         let has_address = |node: &PeerId| match peers::literal_address(node) {
             Some(address) => address.ip().to_canonical() == ip,
             None => resolved

@@ -233,7 +233,8 @@ impl Node {
             .run_file_io(move || DataFile::create_at(&path))
             .await??;
 
-        let (request, from) = (format!("{FILE_PREFIX}{size}/{name}"), transfer.from);
+        let request = format!("{FILE_PREFIX}{size}/{name}");
+        let from = transfer.from;
         let download = self.download_file(
             transfer.group_index,
             from,
@@ -248,14 +249,13 @@ impl Node {
         let intact = crc32c::crc32c(&0u32.to_le_bytes());
         if checksum != intact {
             tracing::error!(%from, name, "the member's copy of this file is corrupt");
-            let (wanted, found) = (
-                snapshot::format_checksum(intact),
-                snapshot::format_checksum(checksum),
-            );
+            let wanted = snapshot::format_checksum(intact);
+            let found = snapshot::format_checksum(checksum);
             return Err(FetchError::Checksum { wanted, found });
         }
 
-        let (directory, name) = (transfer.directory.join(DIRECTORY), name.to_owned());
+        let directory = transfer.directory.join(DIRECTORY);
+        let name = name.to_owned();
         let move_into_place = move || {
             create_durably(&directory)?;
             fs::rename(partial_path, directory.join(name))?;

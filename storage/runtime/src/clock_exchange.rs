@@ -69,7 +69,8 @@ fn store_hold(path: &Path, reading: ClockReading) -> io::Result<()> {
 
 /// Polls the other voters and acts on the result, until the node stops.
 pub(crate) async fn run_clock_exchange(weak_node: Weak<Node>) {
-    let (mut last_state, mut outvoted_rounds) = (ClockState::Unchecked, 0);
+    let mut last_state = ClockState::Unchecked;
+    let mut outvoted_rounds = 0;
     while let Some(node) = weak_node.upgrade() {
         for peer in node.update_clock_peers() {
             tokio::task::spawn_local(node.poll_clock(peer));
@@ -181,7 +182,8 @@ impl Node {
     }
 
     fn poll_clock(&self, peer: PeerId) -> impl Future<Output = ()> + use<> {
-        let (node_clock, sent_at) = (self.clock.clone(), clock::now());
+        let node_clock = self.clock.clone();
+        let sent_at = clock::now();
         let response = self.call(&peer, CLOCK_CLASS, &[], REQUEST_TIMEOUT);
 
         async move {

@@ -191,7 +191,8 @@ impl NodeHandle {
     /// Fails if this node is not a member, no leader is known within `timeout`, or the snapshot
     /// cannot be opened.
     pub fn copy_log(&self, group: &str, timeout: Duration) -> Result<Option<LogCopy>, CopyError> {
-        let (host, started) = (self.of(group), Instant::now());
+        let host = self.of(group);
+        let started = Instant::now();
 
         loop {
             let (sender, receiver) = mpsc::channel();
@@ -237,7 +238,8 @@ impl Node {
             return Ok(None);
         };
 
-        let (reader, tasks) = (self.wal_reader_of(group_index), self.task_sender());
+        let reader = self.wal_reader_of(group_index);
+        let tasks = self.task_sender();
         self.with_group(group_index, |hosted| {
             let raft = hosted.group.raft();
             let applied = raft.snapshot_meta(raft.applied_index());

@@ -225,10 +225,8 @@ impl DataDirectory {
         if has_identity {
             let text = read_identity(&identity_path)?;
             let mut lines = text.lines();
-            let (version, found) = (
-                lines.next().unwrap_or_default(),
-                lines.next().unwrap_or_default(),
-            );
+            let version = lines.next().unwrap_or_default();
+            let found = lines.next().unwrap_or_default();
 
             if version != format!("diwan {LAYOUT_VERSION}") {
                 return Err(DirectoryError::Version {
@@ -237,7 +235,9 @@ impl DataDirectory {
                 });
             }
             if found != node {
-                let (path, found, wanted) = (path.to_owned(), found.to_owned(), node.to_owned());
+                let path = path.to_owned();
+                let found = found.to_owned();
+                let wanted = node.to_owned();
                 return Err(DirectoryError::OtherNode {
                     path,
                     found,

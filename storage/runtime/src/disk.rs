@@ -155,7 +155,8 @@ fn run_disk_thread(
         // Under load, this pause lets more writes accumulate, so that one sync covers them all.
         thread::sleep(next_batch_at.saturating_duration_since(Instant::now()));
         let batch_started = Instant::now();
-        let (mut jobs, mut writes) = (0, 0);
+        let mut jobs = 0;
+        let mut writes = 0;
         for job in first_job.into_iter().chain(job_receiver.try_iter()) {
             jobs += 1;
             for (group, write) in job {

@@ -178,9 +178,11 @@ impl Node {
             })
             .await??;
 
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for file in files.files {
-            let (target_directory, name) = (temporary.clone(), file.name.clone());
+            let target_directory = temporary.clone();
+            let name = file.name.clone();
             let data = self.run_file_io(move || {
                 if has_files {
                     DataFile::create_named(&target_directory, &name)

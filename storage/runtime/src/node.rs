@@ -261,7 +261,8 @@ impl Node {
         };
         let mut wal_writers = Vec::new();
         for (wal_index, wal) in wals.into_iter().enumerate() {
-            let (reader, counts) = (wal.reader(), DiskHistograms::new(wal.stats()));
+            let reader = wal.reader();
+            let counts = DiskHistograms::new(wal.stats());
             let event_tasks = tasks.clone();
             let directories = shared.directory().wal_directories();
             let marker = TailMarker::read(&directories[wal_index + usize::from(main.is_some())]);
@@ -460,7 +461,8 @@ impl Node {
 
     /// Marks the groups whose timers have expired as having pending work.
     fn mark_expired_timers(&self, now: Time) {
-        let (mut timers, mut groups) = (self.timers.borrow_mut(), self.hosted.borrow_mut());
+        let mut timers = self.timers.borrow_mut();
+        let mut groups = self.hosted.borrow_mut();
         while let Some(&Reverse((timer, group_index))) =
             timers.peek().filter(|timer| timer.0.0 <= now)
         {
@@ -509,10 +511,8 @@ impl Node {
         self.complete_proposals_and_reads(hosted, ready.outcomes, ready.reads, callbacks);
 
         for read in ready.read_back {
-            let (reader, wal_id) = (
-                self.wal_writers[hosted.wal_index].reader.clone(),
-                hosted.wal_id,
-            );
+            let reader = self.wal_writers[hosted.wal_index].reader.clone();
+            let wal_id = hosted.wal_id;
             self.run_on_worker(
                 &self.file_worker,
                 move || {
@@ -579,8 +579,8 @@ impl Node {
                 self.watch.borrow_mut().schedule_refresh();
                 if !configuration.is_joint() {
                     let names = |peers: &[PeerId]| peers.iter().map(PeerId::to_string).collect();
-                    let (voters, learners) =
-                        (names(&configuration.peers), names(&configuration.learners));
+                    let voters = names(&configuration.peers);
+                    let learners = names(&configuration.learners);
                     hosted
                         .machine
                         .event(&LogEvent::Members { voters, learners });
@@ -792,7 +792,8 @@ impl Node {
 
     /// Returns the metrics of the node and its groups.
     pub fn metrics(&self) -> NodeMetrics {
-        let (hosted, now) = (self.hosted.borrow(), self.clock.trusted_clocks());
+        let hosted = self.hosted.borrow();
+        let now = self.clock.trusted_clocks();
         let mut groups: Vec<GroupMetrics> = hosted.iter().map(|group| group.metrics(now)).collect();
         groups.sort_by(|left, right| left.name.cmp(&right.name));
 

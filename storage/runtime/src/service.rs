@@ -121,7 +121,8 @@ impl Node {
 
         if class == VERSION_CLASS.as_bytes() {
             let log = String::from_utf8_lossy(content);
-            let (name, reply) = (log.to_string(), self.deferred_reply(responder));
+            let name = log.to_string();
+            let reply = self.deferred_reply(responder);
             return self.on_thread_of(&log, move |node| node.respond_with_version(&name, reply));
         }
 
@@ -188,7 +189,8 @@ impl Node {
             self.count_malformed_message("invalid forwarded proposal");
             return responder.send_status(Status::ServerDeserialException);
         };
-        let (name, reply) = (group.to_owned(), self.deferred_reply(responder));
+        let name = group.to_owned();
+        let reply = self.deferred_reply(responder);
         self.on_thread_of(group, move |node| {
             node.propose(&name, command, |result| reply.send(encode_outcome(result)));
         });
@@ -336,7 +338,8 @@ impl NodeHandle {
         taken: Option<Box<dyn FnOnce() + Send>>,
     ) -> Result<Committed, ProposeError> {
         let (sender, receiver) = oneshot::channel();
-        let (host, proposed) = (self.of(group), command.clone());
+        let host = self.of(group);
+        let proposed = command.clone();
         host.run(move |node| {
             let done = Box::new(move |result| drop(sender.send(result)));
             let is_appended = node.propose_entry(group, Kind::Command, proposed, done);

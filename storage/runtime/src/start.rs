@@ -178,7 +178,8 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
         move |error| StartError::Io { what, error }
     };
 
-    let (path, wal) = (directory.path().join("wal"), options.wal);
+    let path = directory.path().join("wal");
+    let wal = options.wal;
     let keeps_entries = groups.iter().any(|group| group.keeps_entries);
     let entries = keeps_entries
         .then(|| directory.entries_directory())

@@ -95,7 +95,8 @@ impl Stopped {
             directory.mark_copy_started()?;
         }
 
-        let (wal, groups) = (path.join("wal"), path.join("groups"));
+        let wal = path.join("wal");
+        let groups = path.join("groups");
         if directory.is_half_copied() {
             directory.rename(&node.to_string())?;
             let clear = || {

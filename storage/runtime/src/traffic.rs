@@ -158,7 +158,8 @@ mod tests {
     #[test]
     fn request_ends_on_response_timeout_or_connection_loss() {
         let mut open = OpenRequests::default();
-        let (a, b) = (PeerId::new("a", 1), PeerId::new("b", 1));
+        let a = PeerId::new("a", 1);
+        let b = PeerId::new("b", 1);
         let request = |token, to: &PeerId| OpenRequest {
             group_index: 3,
             token: Token(token),

@@ -134,7 +134,8 @@ impl Handler for BatchCollector {
 #[tokio::test]
 async fn corrupt_entry_is_rejected_and_its_intact_retry_is_accepted() {
     let root = tempfile::tempdir().unwrap();
-    let (own_id, leader) = (free_peer(), free_peer());
+    let own_id = free_peer();
+    let leader = free_peer();
     let node = start_node(&own_id, root.path(), group_options(&[&own_id, &leader]));
     let client = Client::connect(socket_address(&own_id), ClientOptions::default()).unwrap();
 
@@ -243,7 +244,8 @@ async fn cache_limit_holds_across_groups_and_late_member_catches_up() {
         start(options, groups.into()).unwrap()
     };
 
-    let (first, second) = (start_member(&peers[0]), start_member(&peers[1]));
+    let first = start_member(&peers[0]);
+    let second = start_member(&peers[1]);
     for group in GROUPS {
         let leader = wait_for_leader(&[&first, &second], group).await;
         for number in 0..60 {
@@ -383,7 +385,8 @@ async fn corrupt_snapshot_is_discarded_and_fetched_again() {
         start(options, vec![group]).unwrap()
     };
 
-    let (first, second) = (start_member(&peers[0]), start_member(&peers[1]));
+    let first = start_member(&peers[0]);
+    let second = start_member(&peers[1]);
     let leader = wait_for_leader(&[&first, &second], GROUP).await;
     for number in 0..60 {
         let data = Bytes::from(vec![number; 8 << 10]);

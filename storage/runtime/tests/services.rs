@@ -23,7 +23,8 @@ async fn service_responds_to_members_and_rejects_unauthenticated_callers() {
             options.token = cluster_token(SECRET);
         })
     };
-    let (caller, server) = (start(&ids[0]), start(&ids[1]));
+    let caller = start(&ids[0]);
+    let server = start(&ids[1]);
 
     let call = |content: &'static str| {
         let content = Bytes::from_static(content.as_bytes());

@@ -111,7 +111,8 @@ async fn retried_commands_are_applied_once_across_leader_restarts() {
         .collect();
 
     let mut sequences = Sequences::new(open_client_session(&nodes).await);
-    let (mut sum, mut attempts) = (0, 0);
+    let mut sum = 0;
+    let mut attempts = 0;
     for round in 0..120u64 {
         let number = (round % 7) as u8;
         sum += u64::from(number);

@@ -29,8 +29,9 @@ fn get_leader_request(group: &str) -> Message {
 
 /// Returns sample Raft and CLI requests for a group.
 fn sample_requests(group: &str, to: &PeerId) -> Vec<Message> {
-    let (group_id, server_id, peer_id) =
-        (group.to_owned(), "127.0.0.1:9".to_owned(), to.to_string());
+    let group_id = group.to_owned();
+    let server_id = "127.0.0.1:9".to_owned();
+    let peer_id = to.to_string();
     vec![
         Message::RequestVoteRequest(RequestVoteRequest {
             group_id: group_id.clone(),

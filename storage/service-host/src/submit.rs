@@ -81,7 +81,8 @@ impl<S: Service> Submitter<S> {
     pub(crate) fn start(proposer: Arc<dyn Proposer>) -> Self {
         let (sender, mut requests) = mpsc::unbounded_channel();
         tokio::spawn(async move {
-            let (mut received, mut batcher) = (Vec::new(), Batcher::<S, _>::default());
+            let mut received = Vec::new();
+            let mut batcher = Batcher::<S, _>::default();
             while requests.recv_many(&mut received, S::BATCH_MAX).await > 0 {
                 for (commands, waiter) in received.drain(..) {
                     batcher.push(commands, waiter);

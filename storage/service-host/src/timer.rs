@@ -21,7 +21,8 @@ pub(crate) async fn run_leader_timer<S: Service>(host: Host<S>, epoch: u64) {
 
     loop {
         timer.tick().await;
-        let (now, wall_ms) = (Instant::now(), state.wall_ms());
+        let now = Instant::now();
+        let wall_ms = state.wall_ms();
         let is_current = last_written.is_some_and(|(written_at, written_ms)| {
             let expected_ms = written_ms + (now - written_at).as_millis() as u64;
             wall_ms.abs_diff(expected_ms) <= CLOCK_STEP_MS_MAX
@@ -33,7 +34,8 @@ pub(crate) async fn run_leader_timer<S: Service>(host: Host<S>, epoch: u64) {
             last_written = host.submit(command).await.ok().map(|_| (now, wall_ms));
         }
 
-        let (clock, due) = (state.clock(), state.lock().due());
+        let clock = state.clock();
+        let due = state.lock().due();
         if due.is_some_and(|due| clock.is_due(due)) {
             let _ = host.submit(S::tick()).await;
         }

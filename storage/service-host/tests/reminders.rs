@@ -374,7 +374,8 @@ async fn submissions_retry_only_safe_failures_until_their_deadline() {
             diwan_service_host::start(host_options(state, signals, propose), |_, _| {}, |()| {});
 
         for (kind, expected_ms) in expected_ms.into_iter().enumerate() {
-            let (started, command) = (tokio::time::Instant::now(), Command::Heard("tea".into()));
+            let started = tokio::time::Instant::now();
+            let command = Command::Heard("tea".into());
             let result = match kind {
                 0 => host.submit(command).await,
                 1 => host.submit_once(command, timeout).await,

@@ -133,7 +133,8 @@ impl Forwarder {
 
     /// Adds the forwarder's metrics to `readings`.
     pub fn read_metrics(&self, readings: &Readings) {
-        let (status, signal) = (self.status(), ("signal", self.0.protocol.signal));
+        let status = self.status();
+        let signal = ("signal", self.0.protocol.signal);
 
         let help = "Size of the data that waits to be forwarded, in bytes";
         readings.add(
@@ -168,7 +169,8 @@ impl Forwarder {
 
     /// Records the result of a request, and logs when forwarding starts or stops failing.
     fn record_result(&self, error: Option<String>, counter: fn(&mut Status) -> &mut u64) {
-        let (mut status, signal) = (lock_ignoring_poison(&self.0.status), self.0.protocol.signal);
+        let mut status = lock_ignoring_poison(&self.0.status);
+        let signal = self.0.protocol.signal;
         match (&status.error, &error) {
             (None, Some(error)) => tracing::warn!(%error, "cannot forward {signal}"),
             (Some(_), None) => tracing::info!("forwarding {signal} again"),
@@ -201,7 +203,8 @@ impl Forwarder {
                 Duration::ZERO
             })?;
 
-        let (status, text) = (response.status(), String::from_utf8_lossy(response.body()));
+        let status = response.status();
+        let text = String::from_utf8_lossy(response.body());
         let error = Some(format!(
             "{address}: {status}: {:?}",
             format!("{:.200}", text.trim())
@@ -223,10 +226,12 @@ impl Forwarder {
             idle_timeout: Duration::from_secs(30),
             needs_keep_alive_header: false,
         });
-        let (mut backoff, mut delivered) = (BACKOFF_MIN, None);
+        let mut backoff = BACKOFF_MIN;
+        let mut delivered = None;
 
         loop {
-            let (shared, end) = (self.0.clone(), delivered.take());
+            let shared = self.0.clone();
+            let end = delivered.take();
             let next_request = spawn_blocking(move || {
                 let mut queue = lock_ignoring_poison(&shared.queue);
                 end.into_iter().for_each(|end| queue.mark_delivered(end));

@@ -99,7 +99,8 @@ fn a_corrupt_byte_loses_only_its_record() {
 
 #[tokio::test]
 async fn temporary_errors_are_retried_and_others_are_not() {
-    let (directory, target) = (tempfile::tempdir().unwrap(), MockTarget::default());
+    let directory = tempfile::tempdir().unwrap();
+    let target = MockTarget::default();
     target.0.lock().unwrap().0 = vec![StatusCode::SERVICE_UNAVAILABLE, StatusCode::BAD_REQUEST];
     let forwarder = Forwarder::start(
         directory.path().into(),
@@ -135,7 +136,8 @@ async fn temporary_errors_are_retried_and_others_are_not() {
 
 #[test]
 fn the_buffer_is_bounded_and_survives_a_restart() {
-    let (directory, target) = (tempfile::tempdir().unwrap(), MockTarget::default());
+    let directory = tempfile::tempdir().unwrap();
+    let target = MockTarget::default();
     let start = async || {
         Forwarder::start(directory.path().into(), 8_000, target.start().await, &LINES).unwrap()
     };

@@ -136,7 +136,9 @@ pub(crate) struct TableOfContents {
 
 impl TableOfContents {
     fn parse(mut input: Decoder<'_>) -> Option<Self> {
-        let (mut contents, mut end, mut id) = (Self::default(), 0, 0_u32);
+        let mut contents = Self::default();
+        let mut end = 0;
+        let mut id = 0_u32;
         let mut section = |input: &mut Decoder<'_>| {
             let start = end;
             end = input.read_varint()?.checked_add(start)?;
@@ -227,7 +229,8 @@ impl OpenBlock {
 
         while !input.is_empty() {
             let mut next = || {
-                let (key, labels) = (input.read_text()?, input.read_text()?.to_owned());
+                let key = input.read_text()?;
+                let labels = input.read_text()?.to_owned();
                 let sample = Sample {
                     time_ms: input.read_signed()?,
                     value: input.read_float()?,
@@ -271,7 +274,8 @@ impl Page {
     fn parse_from(&mut self, bytes: Vec<u8>) -> Option<()> {
         let mut input = Decoder(&bytes);
         self.keys = String::from_utf8(decompress_section(input.read_bytes()?).ok()?).ok()?;
-        let (mut series, mut key_start) = (Vec::new(), 0_usize);
+        let mut series = Vec::new();
+        let mut key_start = 0_usize;
         for _ in self.ids.clone() {
             let key = key_start..key_start.checked_add(input.read_varint()? as usize)?;
             key_start = self.keys.get(key.clone()).map(|_| key.end)?;

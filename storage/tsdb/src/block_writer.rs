@@ -123,7 +123,8 @@ impl BlockWriter {
 
         contents.put_varint(self.postings.0.len() as u64);
         for (name, values) in std::mem::take(&mut self.postings).0 {
-            let (mut section, mut gaps) = (Vec::new(), Vec::new());
+            let mut section = Vec::new();
+            let mut gaps = Vec::new();
             for (value, ids) in values {
                 gaps.clear();
                 for (previous, id) in [&0].into_iter().chain(&ids).zip(&ids) {

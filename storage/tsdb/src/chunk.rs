@@ -239,10 +239,8 @@ impl<'a> Chunk<'a> {
     }
 
     pub(crate) fn read(input: &mut Decoder<'a>) -> Option<Self> {
-        let (count, bytes) = (
-            u32::try_from(input.read_varint()?).ok()?,
-            input.read_bytes()?,
-        );
+        let count = u32::try_from(input.read_varint()?).ok()?;
+        let bytes = input.read_bytes()?;
         (count as usize <= bytes.len() * 8).then_some(Self { count, bytes })
     }
 
@@ -253,17 +251,16 @@ impl<'a> Chunk<'a> {
             zigzag_decode(bits.take_bits(length))
         };
 
-        let (mut model, mut bits) = (
-            Predictor::default(),
-            BitReader {
+        let mut model = Predictor::default();
+        let mut bits = BitReader {
                 bytes: self.bytes,
                 position: 0,
-            },
-        );
+            };
 
         for index in 0..self.count {
-            let (mut time_ms, mut scale, mut is_escaped) =
-                (model.next_time_ms(), model.scale, false);
+            let mut time_ms = model.next_time_ms();
+            let mut scale = model.scale;
+            let mut is_escaped = false;
             let (mut integer, order) = model.next_integer();
             if !(model.is_steady && bits.take_bits(1) == 1) {
                 time_ms = time_ms.wrapping_add(

@@ -88,7 +88,8 @@ impl Cursor for MergedCursor {
     }
 
     fn read(&mut self, samples: &mut Vec<Sample>) {
-        let (start, mut is_sorted) = (samples.len(), true);
+        let start = samples.len();
+        let mut is_sorted = true;
         for index in &self.current {
             let end = samples.len();
             self.sources[*index].read(samples);

@@ -40,7 +40,8 @@ pub(crate) fn recover_files(directory: &Path) -> io::Result<StoreFiles> {
     diwan_directories::create_durably(directory)?;
     diwan_spool::record_losses(directory);
 
-    let (mut listing, mut blocks) = (StoreFiles::default(), Vec::new());
+    let mut listing = StoreFiles::default();
+    let mut blocks = Vec::new();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();

@@ -142,7 +142,8 @@ impl StoreState {
             sources.push(Box::new(block.select(&select_everything())));
         }
 
-        let (mut series, mut samples) = (MergedCursor::new(sources), Vec::new());
+        let mut series = MergedCursor::new(sources);
+        let mut samples = Vec::new();
         while series.key().is_some() {
             if self.is_stopping.load(Relaxed) {
                 return Ok(());

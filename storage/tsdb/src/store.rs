@@ -116,7 +116,8 @@ impl StoreState {
             .blocks
             .iter()
             .filter(|block| selection.overlaps(block.first_ms, block.last_ms));
-        let (blocks, mut heads) = (blocks.map(Self::open_block).collect(), parts.heads());
+        let blocks = blocks.map(Self::open_block).collect();
+        let mut heads = parts.heads();
         drop(parts);
 
         heads.retain(|head| {
@@ -144,17 +145,16 @@ impl Store {
     /// A file cannot be read or written, or has a newer format. Corruption is not an error.
     pub fn open(options: Options, tap: Option<SampleTap>) -> io::Result<Self> {
         let listing = directory::recover_files(&options.directory)?;
-        let (mut parts, mut corrupt) = (
-            SampleStorage {
+        let mut parts = SampleStorage {
                 blocks: listing.blocks,
                 ..SampleStorage::default()
-            },
-            listing.corrupt,
-        );
+            };
+        let mut corrupt = listing.corrupt;
 
         let mut last_log = None;
         for number in listing.logs {
-            let (head, path) = (SharedHead::default(), wal_path(&options.directory, number));
+            let head = SharedHead::default();
+            let path = wal_path(&options.directory, number);
             let (log, lost_records) = match wal::replay_log(&path, &mut head.write()) {
                 Err(error) if diwan_spool::is_corruption(&error) => {
                     diwan_spool::quarantine_file(&path)?;
@@ -195,7 +195,8 @@ impl Store {
             is_stopping: AtomicBool::new(false),
         });
 
-        let ((queue, appends), (maintenance, times)) = (mpsc::channel(), mpsc::sync_channel(1));
+        let (queue, appends) = mpsc::channel();
+        let (maintenance, times) = mpsc::sync_channel(1);
         let writer = SampleWriter {
             shared: shared.clone(),
             head,
@@ -208,9 +209,10 @@ impl Store {
             failure: None,
         };
 
-        let (maintenance_state, named_thread) = (shared.clone(), |name: &str| {
+        let maintenance_state = shared.clone();
+        let named_thread = |name: &str| {
             thread::Builder::new().name(name.to_owned())
-        });
+        };
         let threads = vec![
             named_thread("metrics-log").spawn(move || writer.run(&appends))?,
             named_thread("metrics-blocks")
@@ -273,7 +275,8 @@ impl Store {
         name: Option<&str>,
         limit: usize,
     ) -> (BTreeSet<String>, Vec<String>) {
-        let (mut labels, mut warnings) = (BTreeSet::<String>::new(), Vec::new());
+        let mut labels = BTreeSet::<String>::new();
+        let mut warnings = Vec::new();
         let mut add = |text: &str| {
             if labels.len() < limit && !text.is_empty() && !labels.contains(text) {
                 labels.insert(text.to_owned());
@@ -328,7 +331,8 @@ impl Store {
         selection: &Selection,
         limit: usize,
     ) -> (Vec<(String, Exemplar)>, Vec<String>) {
-        let (mut exemplars, mut warnings) = (Vec::new(), Vec::new());
+        let mut exemplars = Vec::new();
+        let mut warnings = Vec::new();
         let mut add = |key: &str, exemplar: &Exemplar| {
             if exemplars.len() < limit
                 && selection.range_ms.contains(&exemplar.sample.time_ms)
@@ -374,7 +378,8 @@ impl Store {
 
     pub fn size(&self) -> StoreSize {
         let parts = self.shared.lock_storage();
-        let (blocks, heads) = (parts.blocks.clone(), parts.heads());
+        let blocks = parts.blocks.clone();
+        let heads = parts.heads();
         drop(parts);
 
         let sum = |part: fn(&Block) -> u64| blocks.iter().map(|block| part(block)).sum::<u64>();

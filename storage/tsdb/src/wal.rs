@@ -69,7 +69,8 @@ impl RecordBuilder {
 }
 
 fn apply_record(mut record: Decoder<'_>, head: &mut Head) -> Option<()> {
-    let (mut id, mut time_ms) = (0_i64, record.read_signed()?);
+    let mut id = 0_i64;
+    let mut time_ms = record.read_signed()?;
     head.started_ms.get_or_insert(time_ms);
 
     while !record.is_empty() {
@@ -110,7 +111,8 @@ fn apply_record(mut record: Decoder<'_>, head: &mut Head) -> Option<()> {
 
 /// Reads a log into `head`. Returns the log for appending, and the number of corrupt records.
 pub(crate) fn replay_log(path: &Path, head: &mut Head) -> io::Result<(RecordWriter, u64)> {
-    let (mut records, mut malformed) = (RecordReader::open(path, 0)?, 0);
+    let mut records = RecordReader::open(path, 0)?;
+    let mut malformed = 0;
     while let Some(record) = records.next_record()? {
         let mut record = Decoder(&record);
         if record.read_varint() != Some(VERSION) {

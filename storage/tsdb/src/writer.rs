@@ -166,8 +166,9 @@ impl SampleWriter {
         };
         let shared_head = self.head.clone();
         for AppendRequest { batch, now_ms, .. } in appends {
-            let (mut head, mut drops, mut likely_id) =
-                (shared_head.write(), std::mem::take(&mut batch.drops), 0);
+            let mut head = shared_head.write();
+            let mut drops = std::mem::take(&mut batch.drops);
+            let mut likely_id = 0;
             head.started_ms.get_or_insert(*now_ms);
             for series in batch.series() {
                 let id = head.find_series(series.key, likely_id);

@@ -11,7 +11,8 @@ fn assert_round_trip(samples: impl IntoIterator<Item = (i64, f64)>) -> f64 {
             .map(|(time_ms, value)| Sample { time_ms, value }),
     );
 
-    let (mut bytes, mut decoded) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut decoded = Vec::new();
     write_series("key", &samples, &mut bytes);
     assert_eq!(read_series(&mut &bytes[..], &mut decoded), Some("key"));
 

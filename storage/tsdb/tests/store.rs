@@ -81,8 +81,9 @@ fn read_series_values(
     store: &Store,
     selection: &Selection,
 ) -> (BTreeMap<String, Vec<f64>>, Vec<String>) {
-    let (mut cursor, mut series, mut previous) =
-        (store.select(selection), BTreeMap::new(), String::new());
+    let mut cursor = store.select(selection);
+    let mut series = BTreeMap::new();
+    let mut previous = String::new();
     while let Some(key) = cursor.key().map(str::to_owned) {
         let mut samples = Vec::new();
         cursor.read(&mut samples);
@@ -272,7 +273,8 @@ async fn wal_survives_a_torn_end_and_a_corrupt_record() {
 
 #[tokio::test]
 async fn a_crash_before_old_files_are_deleted_duplicates_nothing() {
-    let (directory, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
     let copy_all = |from: &Path, to: &Path| {
         for path in [
             files_with_extension(from, "wal"),

@@ -114,8 +114,8 @@ impl<D: Directory> SegmentFiles<D> {
                 return unfinished.file.sync();
             }
 
-            let (bytes_left, offset) =
-                (segment_bytes - unfinished.filled, unfinished.filled.into());
+            let bytes_left = segment_bytes - unfinished.filled;
+            let offset = unfinished.filled.into();
             let bytes = if budget_bytes == u64::MAX && bytes_left >= FILL_AT_ONCE_BYTES {
                 unfinished.file.write_zeros_at(FILL_AT_ONCE_BYTES, offset)?;
                 FILL_AT_ONCE_BYTES

@@ -83,7 +83,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let mut batch = Batch::new();
     for index in 1..6 {
         let data = Bytes::from_static(b"some data");
-        let (term, kind) = (1, 0);
+        let term = 1;
+        let kind = 0;
         batch.set_hard_state(GroupId(2), index, b"me");
         batch.append(
             GroupId(1),
@@ -251,7 +252,10 @@ fn build_described_segments(mut data: &[u8]) -> Vec<Vec<u8>> {
                 };
             }
             _ => {
-                let (group, index, term, bytes) = (number(), number(), number(), number());
+                let group = number();
+                let index = number();
+                let term = number();
+                let bytes = number();
                 let bytes = usize::try_from(bytes).unwrap_or_default().min(data.len());
                 let (content, rest) = data.split_at(bytes);
                 data = rest;

@@ -238,7 +238,8 @@ impl<F> LogIndex<F> {
         }
 
         let group = groups.entry(record.group).or_default();
-        let (index, term) = (record.index, record.term);
+        let index = record.index;
+        let term = record.term;
         match record.tag {
             RecordTag::Entry => {
                 if index <= group.base.index || index == u64::MAX {

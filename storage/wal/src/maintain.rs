@@ -140,7 +140,8 @@ impl<D: Directory> Wal<D> {
 
         // Before a segment is freed, the log grows by twice its live bytes: once for rewriting and
         // once for concurrent writes.
-        let (mut growth, mut growth_max) = (0, 0);
+        let mut growth = 0;
+        let mut growth_max = 0;
         for segment in segments.iter().take(segments.len() - 1) {
             growth += 2 * i128::from(segment.live_bytes);
             growth_max = growth_max.max(growth);
@@ -317,7 +318,8 @@ impl<D: Directory> Wal<D> {
         }
 
         self.ensure_space(batch.bytes(), self.rewrite_allowance())?;
-        let (records, bytes) = (batch.records, batch.bytes());
+        let records = batch.records;
+        let bytes = batch.bytes();
         self.write_to_tail(&mut batch)?;
 
         self.counts.rewrites += u64::from(records);
@@ -423,7 +425,9 @@ impl<D: Directory> Wal<D> {
             }
         }
 
-        let (file, name, seed) = (oldest.file.clone(), oldest.name.clone(), oldest.seed);
+        let file = oldest.file.clone();
+        let name = oldest.name.clone();
+        let seed = oldest.seed;
         drop(index);
         if live_records.is_empty() {
             // The search hit its visit limit or the end. Save where to continue.

@@ -62,10 +62,12 @@ impl<F: File> Reader<F> {
         /// Number of entries after which the lock is released, so that the writer is not blocked.
         const ENTRIES_PER_LOCK: usize = 4_096;
 
-        let (mut blocks, mut previous) = (0, None);
+        let mut blocks = 0;
+        let mut previous = None;
         loop {
             let shared = self.shared.read();
-            let (start, end) = (range.start, range.end);
+            let start = range.start;
+            let end = range.end;
             let entries = shared.groups.get(&group).into_iter();
             let entries = entries.flat_map(|group| group.locations(start));
 
@@ -73,10 +75,8 @@ impl<F: File> Reader<F> {
                 .take_while(|(index, _)| *index < end)
                 .take(ENTRIES_PER_LOCK)
             {
-                let (first, last) = (
-                    location.offset / BLOCK_BYTES,
-                    (location.offset + location.bytes - 1) / BLOCK_BYTES,
-                );
+                let first = location.offset / BLOCK_BYTES;
+                let last = (location.offset + location.bytes - 1) / BLOCK_BYTES;
                 let is_shared =
                     previous.replace((location.segment, last)) == Some((location.segment, first));
                 blocks += u64::from(last - first) + u64::from(!is_shared);

@@ -174,7 +174,8 @@ pub(crate) fn load_segments<D: Directory>(
         })?;
 
         let header = read_segment_header(&file, &name, recovery)?;
-        let (sequence, bytes) = (header.sequence, header.segment_bytes);
+        let sequence = header.sequence;
+        let bytes = header.segment_bytes;
         let file = Arc::new(file);
         if sequence == 0 {
             files.spares.push(SpareFile { name, file, bytes });
@@ -517,7 +518,8 @@ fn apply_batch_chain<F: File>(
 
     for segment_position in 0..index.segments.0.len() {
         let segment = &index.segments.0[segment_position];
-        let (sequence, name) = (segment.sequence, segment.name.clone());
+        let sequence = segment.sequence;
+        let name = segment.name.clone();
         let mut scan = SegmentScanner::new(segment);
         let mut offset = u64::from(BATCHES_BEGIN);
         let mut batches = 0;

@@ -71,7 +71,9 @@ impl<F: File> SegmentScanner<F> {
         let end = BATCH_HEADER_BYTES + header.body_bytes as usize;
         let body = &extent[BATCH_HEADER_BYTES..end];
 
-        let (mut position, mut batch_digest, mut count) = (0, 0, 0_u32);
+        let mut position = 0;
+        let mut batch_digest = 0;
+        let mut count = 0_u32;
         while let Some((_, bytes)) = Record::decode(&body[position..]) {
             let record_offset = offset as u32 + (BATCH_HEADER_BYTES + position) as u32;
             let Some(checksum) =

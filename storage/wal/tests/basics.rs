@@ -221,7 +221,8 @@ fn concurrent_readers_get_intact_entries_or_a_compacted_error() {
     batch.append(GROUP, 1, &[test_entry(1, 1, &text(1))]);
     wal.write(&mut batch).unwrap();
 
-    let (reader, done) = (wal.reader(), std::sync::atomic::AtomicBool::new(false));
+    let reader = wal.reader();
+    let done = std::sync::atomic::AtomicBool::new(false);
     std::thread::scope(|scope| {
         let reading = || {
             let mut read = 0;

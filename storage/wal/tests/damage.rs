@@ -90,7 +90,10 @@ fn check_random_corruption(seed: u64) {
     .apply(&mut model, batch);
     model.get_mut(&99).unwrap().hard_state = Some((1, b"the last batch".to_vec()));
 
-    let (mut rejected, mut unharmed, mut repaired_headers, mut last_batch_lost) = (0, 0, 0, 0);
+    let mut rejected = 0;
+    let mut unharmed = 0;
+    let mut repaired_headers = 0;
+    let mut last_batch_lost = 0;
     let names = disk.names();
     for attempt in 0..2000 {
         let disk = copy_disk(&disk);
@@ -204,7 +207,8 @@ fn corruption_in_a_segment_before_the_head_is_ignored() {
     let (mut wal, _) = Wal::open(disk.current_handle(), options).unwrap();
 
     // Track the last entry of each segment.
-    let (mut index, mut last_indexes) = (0, [0; 4]);
+    let mut index = 0;
+    let mut last_indexes = [0; 4];
     while last_indexes[3] == 0 {
         index += 1;
         wal.write(&mut entry_batch(index, 2_000)).unwrap();
@@ -308,7 +312,8 @@ fn check_missing_truncated_and_duplicate_files(seed: u64) {
     let used = wal.stats().segments - (wal.durable_position().segment - end.segment);
     assert!(used >= 2);
 
-    let (mut rejected, mut unharmed) = (0, 0);
+    let mut rejected = 0;
+    let mut unharmed = 0;
     for name in disk.names() {
         let damaged = copy_disk(&disk);
         damaged.delete(&name);
@@ -438,7 +443,8 @@ fn a_failed_sync_or_write_stops_the_log() {
 /// A misdirected batch is missing at its own offset and invalid at any other.
 #[test]
 fn misdirected_write_is_detected() {
-    let (mut rejected, mut failed_reads) = (0, 0);
+    let mut rejected = 0;
+    let mut failed_reads = 0;
     for seed in 0..60 {
         let disk = SimDisk::new(seed);
         let (mut wal, _) = open_wal(&disk).unwrap();

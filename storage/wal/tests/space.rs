@@ -66,7 +66,8 @@ fn disk_usage_stays_bounded_with_many_idle_groups() {
     assert!(idle_stats.live_bytes > 1_500_000, "{idle_stats:?}");
 
     let mut busy_last_index = 0;
-    let (mut rewritten, mut freed) = (0, 0);
+    let mut rewritten = 0;
+    let mut freed = 0;
     for round in 0..3 {
         for _ in 0..600 {
             let entries: Vec<Entry> = (busy_last_index + 1..=busy_last_index + 20)

@@ -185,7 +185,8 @@ impl NewOffsets {
         self.offsets
             .iter()
             .fold((0, 0), |(skipped, repeated), queue| {
-                let (old, new) = (queue.previous.unwrap_or(0), queue.offset);
+                let old = queue.previous.unwrap_or(0);
+                let new = queue.offset;
                 (
                     skipped + new.saturating_sub(old),
                     repeated + old.saturating_sub(new),

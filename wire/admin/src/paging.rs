@@ -122,7 +122,8 @@ impl ListQuery {
 
     /// Selects the page from a long sequence. It stops after the page unless `count` is set.
     pub fn scan<T>(&self, matches: &mut dyn Iterator<Item = T>) -> Page<T> {
-        let (mut items, mut match_count) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut match_count = 0;
         for item in matches.take(self.scan_limit()) {
             if self.includes(match_count) {
                 items.push(item);

@@ -174,7 +174,8 @@ pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, Decod
     }
 
     // Bounded by `frame_bytes_max`, a usize.
-    let (bytes, crc_offset) = (bytes as usize, crc_offset as usize);
+    let bytes = bytes as usize;
+    let crc_offset = crc_offset as usize;
     let Some(frame_bytes) = input.get(..bytes) else {
         return Ok(Decoded::Incomplete { bytes });
     };

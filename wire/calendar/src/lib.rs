@@ -68,8 +68,11 @@ impl DateTime {
 
     /// Formats the time of day as `12:26:40.123`.
     pub fn time(self) -> impl std::fmt::Display {
-        let (seconds, ms) = (self.ms_of_day / 1_000, self.ms_of_day % 1_000);
-        let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
+        let seconds = self.ms_of_day / 1_000;
+        let ms = self.ms_of_day % 1_000;
+        let hour = seconds / 3_600;
+        let minute = seconds / 60 % 60;
+        let second = seconds % 60;
         std::fmt::from_fn(move |f| write!(f, "{hour:02}:{minute:02}:{second:02}.{ms:03}"))
     }
 }

@@ -108,7 +108,8 @@ fn set_id_changes_only_the_request_id() {
     let Ok(Decoded::Frame { frame, .. }) = decode(&request, FRAME_BYTES_MAX) else {
         panic!("not read");
     };
-    let (kind, body) = (frame.head.kind, frame.body.to_vec());
+    let kind = frame.head.kind;
+    let body = frame.body.to_vec();
 
     set_id(&mut request, u64::MAX - 1);
     let Ok(Decoded::Frame { frame, .. }) = decode(&request, FRAME_BYTES_MAX) else {

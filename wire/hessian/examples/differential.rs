@@ -30,7 +30,8 @@ fn main() -> io::Result<()> {
         }
         ["generate", dialect, seed, count, ref rest @ ..] => {
             let parse_number = |text: &str| text.parse::<u64>().map_err(io::Error::other);
-            let (seed, count) = (parse_number(seed)?, parse_number(count)?);
+            let seed = parse_number(seed)?;
+            let count = parse_number(count)?;
 
             for index in 0..count {
                 let seed = seed.wrapping_add(index);

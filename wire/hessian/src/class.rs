@@ -72,7 +72,8 @@ pub const fn definition<const N: usize>(draft: bool, name: &str, fields: &[&str]
 #[doc(hidden)]
 pub const fn concat_names<const N: usize>(parts: &[&[&'static str]]) -> [&'static str; N] {
     let mut out = [""; N];
-    let (mut position, mut part_index) = (0, 0);
+    let mut position = 0;
+    let mut part_index = 0;
 
     while part_index < parts.len() {
         let mut i = 0;

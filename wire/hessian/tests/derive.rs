@@ -628,7 +628,8 @@ fn back_references_into_skipped_fields_are_resolved() {
 
     for dialect in BOTH_DIALECTS {
         let mut b = diwan_hessian::Builder::new();
-        let (key, value) = (b.str("k"), b.int(1));
+        let key = b.str("k");
+        let value = b.int(1);
         let map = b.map(Some("java.util.TreeMap"), &[(key, value)]);
         let list = b.list(Some("java.util.LinkedList"), &[map, map]);
         // `Pair` has no field `first`, so it is skipped, but `second` and `third` refer into it.
@@ -665,8 +666,8 @@ fn values_read_one_by_one_keep_their_identity() {
             .for_each(|item| pair.at(item).expect("an item").encode(&mut e));
 
         let mut d = Decoder::with(&bytes, Some(dialect), Limits::default());
-        let (first, second): (Value<'_>, Value<'_>) =
-            (d.get().expect("a tag"), d.get().expect("a list"));
+        let first: Value<'_> = d.get().expect("a tag");
+        let second: Value<'_> = d.get().expect("a list");
         assert!(second.items().next().expect("an item").ptr_eq(first.root()));
         let mut reencoded = Vec::new();
         let mut e = Encoder::new(dialect, &mut reencoded);
@@ -829,7 +830,8 @@ fn subclasses_decode_as_the_declared_type() {
 
     for (seconds, id) in [(0, "Z"), (28_800, "+08:00"), (-12_615, "-03:30:15")] {
         for dialect in BOTH_DIALECTS {
-            let (offset, zone) = (ZoneOffset { seconds }, ZoneId { id: id.into() });
+            let offset = ZoneOffset { seconds };
+            let zone = ZoneId { id: id.into() };
             assert_eq!(
                 decode_exact(dialect, &encode_to_bytes(dialect, &offset)),
                 Ok(zone.clone())

@@ -45,10 +45,8 @@ fn dynamic_values_round_trip_the_java_bytes() {
         // Decoding one value at a time gives the same result, including for classes defined by an
         // earlier value.
         let mut d = Decoder::new(content);
-        let (request, argument) = (
-            Value::decode(&mut d).unwrap(),
-            Value::decode(&mut d).unwrap(),
-        );
+        let request = Value::decode(&mut d).unwrap();
+        let argument = Value::decode(&mut d).unwrap();
         assert_eq!([request, argument], [values[0].clone(), values[1].clone()]);
     }
 }

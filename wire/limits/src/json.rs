@@ -29,7 +29,9 @@ const TYPED_COSTS: MemoryCosts = MemoryCosts {
 };
 
 fn estimate_json_bytes(text: &[u8], costs: &MemoryCosts) -> usize {
-    let (mut total, mut in_string, mut is_escaped) = (0_usize, false, false);
+    let mut total = 0_usize;
+    let mut in_string = false;
+    let mut is_escaped = false;
     for &byte in text {
         if in_string {
             in_string = is_escaped || byte != b'"';

@@ -134,7 +134,8 @@ impl FetchRequest {
 
     /// Writes the payload.
     pub fn write(&self) -> Vec<u8> {
-        let (statement, rows) = (self.statement.to_le_bytes(), self.rows.to_le_bytes());
+        let statement = self.statement.to_le_bytes();
+        let rows = self.rows.to_le_bytes();
         [&[Command::STMT_FETCH][..], &statement, &rows].concat()
     }
 }

@@ -181,7 +181,9 @@ impl ElementBudget {
         span_depth: usize,
         keys_count: bool,
     ) -> Result<(), Error> {
-        let (mut depth, mut in_string, mut is_escaped) = (0_usize, false, false);
+        let mut depth = 0_usize;
+        let mut in_string = false;
+        let mut is_escaped = false;
         let mut list_levels = 0_u128;
 
         for &byte in text {

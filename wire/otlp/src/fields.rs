@@ -18,7 +18,8 @@ pub struct Fields<'b>(pub &'b [u8]);
 impl<'b> Fields<'b> {
     #[inline]
     fn read_varint(&mut self) -> Option<u64> {
-        let (mut value, mut shift) = (0, 0);
+        let mut value = 0;
+        let mut shift = 0;
         loop {
             let (byte, rest) = self.0.split_first()?;
             self.0 = rest;

@@ -74,7 +74,8 @@ fn repair_message(
     depth: usize,
     repaired_count: &mut u64,
 ) -> Option<Vec<u8>> {
-    let (mut out, mut copied_end) = (Vec::new(), 0);
+    let mut out = Vec::new();
+    let mut copied_end = 0;
     let mut fields = Fields(message);
     while let (rest, Some(Some((number, field)))) = (fields.0, fields.next()) {
         let Field::Bytes(content) = field else {
@@ -120,7 +121,8 @@ pub fn repair_json(json: &[u8]) -> Option<RepairedRequest> {
     let mut rest = json.strip_prefix(BYTE_ORDER_MARK).unwrap_or(json);
     let has_byte_order_mark = rest.len() < json.len();
 
-    let (mut repaired, mut is_changed) = (RepairedRequest::default(), false);
+    let mut repaired = RepairedRequest::default();
+    let mut is_changed = false;
     while let Some(&first) = rest.first() {
         let out = &mut repaired.bytes;
         let length = match (first, parse_unicode_escape(rest)) {

@@ -70,7 +70,9 @@ pub struct Fields {
 impl Fields {
     /// Returns the value of a field.
     pub fn get(&self, name: &str) -> Option<&str> {
-        let (text, name, mut start) = (self.text.as_bytes(), name.as_bytes(), 0);
+        let text = self.text.as_bytes();
+        let name = name.as_bytes();
+        let mut start = 0;
         let (name_end, end) = self.ends.iter().find(|(name_end, end)| {
             let field_name = &text[std::mem::replace(&mut start, *end)..*name_end];
             // The names in a send request are single letters, so the first byte usually decides.

@@ -141,14 +141,17 @@ impl<'a> Message<'a> {
 
         // The checksum of the body is skipped.
         cursor.read_i32()?;
-        let (queue_id, flag) = (cursor.read_i32()?, cursor.read_i32()?);
-        let (queue_offset, physical_offset) = (cursor.read_i64()?, cursor.read_i64()?);
+        let queue_id = cursor.read_i32()?;
+        let flag = cursor.read_i32()?;
+        let queue_offset = cursor.read_i64()?;
+        let physical_offset = cursor.read_i64()?;
         let flags = cursor.read_i32()?;
         let born_ms = cursor.read_i64()?;
         let born_host = cursor.read_host(flags & sys_flag::BORN_HOST_V6 != 0)?;
         let stored_ms = cursor.read_i64()?;
         let store_host = cursor.read_host(flags & sys_flag::STORE_HOST_V6 != 0)?;
-        let (reconsume_times, prepared_offset) = (cursor.read_i32()?, cursor.read_i64()?);
+        let reconsume_times = cursor.read_i32()?;
+        let prepared_offset = cursor.read_i64()?;
 
         let body = cursor.read_i32()? as u32 as usize;
         let body = cursor.take(body)?;
@@ -254,7 +257,8 @@ pub fn split_batch(bytes: &[u8]) -> Result<Vec<BatchedMessage<'_>>, BatchError> 
     const PROPERTY_COST: usize = 128;
 
     let mut cursor = MessageCursor { bytes, position: 0 };
-    let (mut messages, mut cost) = (Vec::new(), 0);
+    let mut messages = Vec::new();
+    let mut cost = 0;
     while cursor.position < bytes.len() {
         // Skip the length, magic number and checksum. Clients set only the length.
         cursor.take(12)?;

@@ -250,7 +250,9 @@ impl<'a> RecordReader<'a> {
         let mut words = std::str::from_utf8(self.read_record()?).ok()?.split(' ');
         let name = words.next()?;
         let mut number = || words.next()?.parse().ok();
-        let (read, write, perm) = (number()?, number()?, number()?);
+        let read = number()?;
+        let write = number()?;
+        let perm = number()?;
         Some((name, Queues { read, write, perm }))
     }
 }
@@ -277,7 +279,8 @@ pub fn write_brokers(brokers: &[Broker]) -> String {
         let names = clusters.entry(&broker.cluster).or_default();
         names.push(&broker.name);
     }
-    let (table, clusters) = (table.join(","), serde_json::json!(clusters));
+    let table = table.join(",");
+    let clusters = serde_json::json!(clusters);
     format!("{{\"brokerAddrTable\":{{{table}}},\"clusterAddrTable\":{clusters}}}")
 }
 

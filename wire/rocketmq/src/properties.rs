@@ -116,7 +116,8 @@ impl Properties {
 
     /// Removes a property and returns its value.
     pub fn remove(&mut self, name: &str) -> Option<String> {
-        let (target_index, value) = (self.position(name)?, self.get(name)?.to_owned());
+        let target_index = self.position(name)?;
+        let value = self.get(name)?.to_owned();
         let remaining = self
             .iter()
             .take(target_index)

@@ -64,7 +64,8 @@ impl Broker {
             let _ = write!(out, "{comma}{quote}{number}{quote}:{address}");
         }
 
-        let (name, cluster) = (Value::from(&*self.name), Value::from(&*self.cluster));
+        let name = Value::from(&*self.name);
+        let cluster = Value::from(&*self.cluster);
         let _ = write!(
             out,
             "}},\"brokerName\":{name},\"cluster\":{cluster},\"enableActingMaster\":false}}"

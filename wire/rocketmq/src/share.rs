@@ -13,7 +13,8 @@ pub fn assigned_queues<S: AsRef<str>>(members: &[S], member: &str, count: usize)
     let Some(index) = index else {
         return 0..0;
     };
-    let (per_member, remainder) = (count / members.len(), count % members.len());
+    let per_member = count / members.len();
+    let remainder = count % members.len();
     let first = index * per_member + index.min(remainder);
     first..first + per_member + usize::from(index < remainder)
 }

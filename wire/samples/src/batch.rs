@@ -154,7 +154,9 @@ impl Batch {
     /// Adds the description of a metric. Long strings are truncated.
     pub fn describe(&mut self, name: &str, kind: &'static str, help: &str, unit: &str) {
         let truncate = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
-        let (name, help, unit) = (truncate(name), truncate(help), truncate(unit));
+        let name = truncate(name);
+        let help = truncate(help);
+        let unit = truncate(unit);
         self.other_bytes += size_of::<Metadata>() + name.len() + help.len() + unit.len();
         self.metadata.push(Metadata {
             name,

@@ -49,7 +49,8 @@ impl Drops {
 
     /// Returns a message for the sender, or `None` if nothing was dropped.
     pub fn message(&self) -> Option<String> {
-        let (total, first_reason) = (self.total(), &self.first_reason);
+        let total = self.total();
+        let first_reason = &self.first_reason;
         match total {
             0 => None,
             1 => Some(format!("1 sample was dropped: {first_reason}")),

@@ -35,7 +35,8 @@ fn unescape_text(text: &str) -> Cow<'_, str> {
         return text.into();
     }
 
-    let (mut unescaped, mut characters) = (String::new(), text.chars());
+    let mut unescaped = String::new();
+    let mut characters = text.chars();
     while let Some(character) = characters.next() {
         match (character == '\\').then(|| characters.next()) {
             None | Some(None) => unescaped.push(character),
@@ -235,8 +236,9 @@ fn read_series<'a>(
 /// A line is invalid, or the result is too large.
 pub fn decode(body: &[u8], scrape: Scrape<'_>) -> Result<Batch, Error> {
     let text = String::from_utf8_lossy(body);
-    let (mut batch, mut labels, mut family) =
-        (Batch::default(), Vec::new(), MetricFamily::default());
+    let mut batch = Batch::default();
+    let mut labels = Vec::new();
+    let mut family = MetricFamily::default();
     let mut last_line = (0, "");
 
     for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {

@@ -31,7 +31,8 @@ pub fn encode<T: AsRef<[u8]>>(labels: &mut [(T, T)], out: &mut String) -> Result
         return Err("its labels exceed 16 KiB");
     }
 
-    let (start, mut previous) = (out.len(), &b""[..]);
+    let start = out.len();
+    let mut previous = &b""[..];
     for pair @ [name, value] in pairs() {
         let text = std::str::from_utf8(name).ok();
         let Some(text) = text.filter(|_| name != previous && !name.contains(&0)) else {

@@ -156,7 +156,8 @@ impl ResourceConverter<'_> {
 
         let mut exemplars = Vec::from_iter(&data.exemplars);
         exemplars.sort_by(|left, right| left.value().total_cmp(&right.value()));
-        let (mut exemplars, mut total) = (exemplars.into_iter().peekable(), 0.0);
+        let mut exemplars = exemplars.into_iter().peekable();
+        let mut total = 0.0;
         // Micrometer lists the last bound, although OTLP implies it.
         let finite_buckets = data
             .explicit_bounds
@@ -307,7 +308,8 @@ impl ResourceConverter<'_> {
 ///
 /// The result is too large.
 pub fn from_otlp(request: &ExportMetricsServiceRequest) -> Result<Batch, Error> {
-    let (mut batch, empty_resource) = (Batch::default(), Resource::default());
+    let mut batch = Batch::default();
+    let empty_resource = Resource::default();
     for resource_metrics in &request.resource_metrics {
         let resource = resource_metrics
             .resource

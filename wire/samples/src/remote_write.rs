@@ -50,7 +50,8 @@ fn read_label(message: &[u8]) -> Result<(&[u8], &[u8]), Error> {
 
 /// Reads the value from the field `value_field`, and the time from the next field.
 fn read_sample(message: &[u8], value_field: u64) -> Result<Sample, Error> {
-    let (mut time_ms, mut value) = (0, 0.0);
+    let mut time_ms = 0;
+    let mut value = 0.0;
     for field in checked_fields(message) {
         match field? {
             (number, Field::Fixed64(bits)) if number == value_field => value = f64::from_bits(bits),
@@ -136,7 +137,8 @@ impl<'a> StringEncoding<'a> {
         name: &'a [u8],
         batch: &mut Batch,
     ) -> Result<(), Error> {
-        let (mut kind, mut texts) = (0, [name, &[], &[]]);
+        let mut kind = 0;
+        let mut texts = [name, &[], &[]];
         for field in checked_fields(message) {
             match (field?, self) {
                 ((1, Field::Varint(number)), _) => kind = number as usize,
@@ -171,7 +173,8 @@ impl<'a> StringEncoding<'a> {
 ///
 /// The request is malformed or too large.
 pub fn decode_v1(request: &[u8]) -> Result<Batch, Error> {
-    let (mut batch, mut labels) = (Batch::default(), Vec::new());
+    let mut batch = Batch::default();
+    let mut labels = Vec::new();
     for field in checked_fields(request) {
         match field? {
             (1, Field::Bytes(series)) => {
@@ -192,7 +195,9 @@ pub fn decode_v1(request: &[u8]) -> Result<Batch, Error> {
 ///
 /// The request is malformed or too large.
 pub fn decode_v2(request: &[u8]) -> Result<Batch, Error> {
-    let (mut batch, mut labels, mut symbols) = (Batch::default(), Vec::new(), Vec::new());
+    let mut batch = Batch::default();
+    let mut labels = Vec::new();
+    let mut symbols = Vec::new();
     for field in checked_fields(request) {
         match field? {
             (4, Field::Bytes(_)) if symbols.len() == SYMBOLS_MAX => return Err(Error::TooLarge),
@@ -239,7 +244,9 @@ fn put_sample(sample: Sample, value_field: u32, out: &mut Vec<u8>) {
 /// Encodes a batch as `prometheus.WriteRequest`s of about 1 MiB, and passes each to `emit`. A
 /// concatenation of requests is also a request.
 pub fn encode_v1(batch: &Batch, mut emit: impl FnMut(&[u8])) {
-    let (mut request, mut message, mut part) = (Vec::new(), Vec::new(), Vec::new());
+    let mut request = Vec::new();
+    let mut message = Vec::new();
+    let mut part = Vec::new();
     for series in batch.series().filter(|series| !series.samples.is_empty()) {
         message.clear();
         put_labels(series.key, &mut message);

@@ -127,10 +127,8 @@ fn an_invalid_series_loses_only_its_own_samples() {
 #[test]
 fn otlp_names_follow_prometheus() {
     let point = r#""dataPoints":[{"asInt":"1"}]"#;
-    let (gauge, counter) = (
-        format!(r#""gauge":{{{point}}}"#),
-        format!(r#""sum":{{"isMonotonic":true,{point}}}"#),
-    );
+    let gauge = format!(r#""gauge":{{{point}}}"#);
+    let counter = format!(r#""sum":{{"isMonotonic":true,{point}}}"#);
 
     for (name, unit, data, expected) in [
         (

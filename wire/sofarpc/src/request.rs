@@ -170,8 +170,10 @@ struct DispatchHeaders<'a> {
 
 impl<'a> DispatchHeaders<'a> {
     fn read(block: &'a [u8]) -> Result<Self> {
-        let (mut service, mut target_service, mut method, mut deadline_remain_ms) =
-            (None, None, None, None);
+        let mut service = None;
+        let mut target_service = None;
+        let mut method = None;
+        let mut deadline_remain_ms = None;
         let mut has_trace = false;
 
         // Compare raw bytes. Most entries are irrelevant here, and strings would need UTF-8

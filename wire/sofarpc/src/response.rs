@@ -73,7 +73,8 @@ pub fn read_response<'a, T, X>(
     let mut is_error = false;
     let mut error_message = None;
     let mut result = None;
-    let (mut value, mut exception) = (Some(value), Some(exception));
+    let mut value = Some(value);
+    let mut exception = Some(exception);
 
     for index in 0..decoder.field_count(object) {
         match decoder.field_bytes(object, index) {

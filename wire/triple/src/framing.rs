@@ -125,7 +125,8 @@ impl Deframer {
             return Ok(None);
         };
 
-        let (bytes, limit) = (u32::from_be_bytes(length) as usize, self.bytes_max);
+        let bytes = u32::from_be_bytes(length) as usize;
+        let limit = self.bytes_max;
         if flag > u8::from(self.accepts_gzip) {
             return Err(FramingError::Compressed(flag));
         }

@@ -7,7 +7,8 @@ use crate::{Deframer, RequestWrapper, ResponseWrapper, Status, frame_message, pa
 
 /// Returns the messages of a stream that arrives in chunks of `size` bytes.
 fn split_messages(stream: &[u8], size: usize) -> Vec<Bytes> {
-    let (mut deframer, mut messages) = (Deframer::new(1 << 20), Vec::new());
+    let mut deframer = Deframer::new(1 << 20);
+    let mut messages = Vec::new();
     deframer.accept_gzip();
     for chunk in stream.chunks(size) {
         deframer.push(Bytes::copy_from_slice(chunk));

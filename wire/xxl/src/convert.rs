@@ -113,10 +113,8 @@ impl Database {
             import: JobImport::default(),
         };
 
-        let (groups, jobs) = (
-            self.rows_by_id(Table::Groups)?,
-            self.rows_by_id(Table::Jobs)?,
-        );
+        let groups = self.rows_by_id(Table::Groups)?;
+        let jobs = self.rows_by_id(Table::Jobs)?;
         if jobs.is_empty() {
             return Err(ImportError::NoJobs);
         }
@@ -199,10 +197,8 @@ impl Conversion<'_> {
         groups.sort_by_key(|group| !group.addresses.is_empty());
         let mut owners = BTreeMap::new();
         for mut group in groups {
-            let (id, owner) = (
-                group.id,
-                *owners.entry(group.app.clone()).or_insert(group.id),
-            );
+            let id = group.id;
+            let owner = *owners.entry(group.app.clone()).or_insert(group.id);
             if owner != id && group.addresses.is_empty() {
                 self.add_note(format!("Group {id} is left out. Its jobs join group {owner}, which has the same executors."));
                 self.apps.insert(id, group.app);
@@ -372,7 +368,8 @@ impl Conversion<'_> {
 }
 
 fn is_reachable(edges: &BTreeMap<i32, Vec<i32>>, from: i32, to: i32) -> bool {
-    let (mut pending, mut seen) = (vec![from], BTreeSet::new());
+    let mut pending = vec![from];
+    let mut seen = BTreeSet::new();
     while let Some(id) = pending.pop() {
         if id == to {
             return true;

@@ -73,8 +73,9 @@ impl Database {
     /// # Errors
     /// The file is truncated, is not UTF-8, or has an invalid statement for one of those tables.
     pub fn from_dump(input: impl BufRead) -> Result<Self, ImportError> {
-        let (mut chunks, mut reader, mut current) =
-            (ChunkReader::new(input)?, DumpReader::default(), None);
+        let mut chunks = ChunkReader::new(input)?;
+        let mut reader = DumpReader::default();
+        let mut current = None;
         let is_wanted =
             |start: &[u8]| classify_statement(start).is_some_and(|(_, table)| table.is_imported());
 

@@ -150,10 +150,8 @@ pub fn read_request(bytes: &[u8]) -> Option<Request> {
             .unwrap_or_default()
             .to_owned()
     };
-    let (method, argument) = (
-        text("methodName"),
-        request.get("parameters")?.items().next()?,
-    );
+    let method = text("methodName");
+    let argument = request.get("parameters")?.items().next()?;
 
     let argument = if method == "callback" {
         let results = argument.items().map(|callback| {

@@ -96,7 +96,8 @@ impl<R: BufRead> ChunkReader<R> {
         out: &mut Vec<u8>,
         bytes_max: usize,
     ) -> Result<(), ImportError> {
-        let (line, mut is_escaped) = (self.line, false);
+        let line = self.line;
+        let mut is_escaped = false;
         while let Some(byte) = self.read_byte()? {
             out.extend((out.len() <= bytes_max).then_some(byte));
             if byte == quote && !is_escaped {
@@ -121,7 +122,8 @@ impl<R: BufRead> ChunkReader<R> {
             self.is_wanted = None;
         }
 
-        let (mut depth, mut syntax_bytes) = (0_usize, 0);
+        let mut depth = 0_usize;
+        let mut syntax_bytes = 0;
         while let Some(byte) = self.read_byte()? {
             let line = self.line;
             let byte = match (byte, self.peek()?) {

@@ -43,7 +43,8 @@ pub struct Entry<'a> {
 /// Lists the entries of a zip file. Data may precede the file, such as an executable jar's script.
 pub fn list_entries(file: &[u8]) -> Result<Vec<Entry<'_>>, ZipError> {
     let archive = ZipArchive::from_slice(file)?;
-    let (mut records, mut entries) = (archive.entries(), Vec::new());
+    let mut records = archive.entries();
+    let mut entries = Vec::new();
     while let Some(record) = records.next_entry()? {
         if entries.len() == ENTRIES_MAX {
             return Err(ZipError::TooManyEntries);
@@ -64,7 +65,8 @@ pub fn list_entries(file: &[u8]) -> Result<Vec<Entry<'_>>, ZipError> {
 impl Entry<'_> {
     /// Decompresses the entry if it has at most `limit` bytes, and verifies its checksum.
     pub fn content(&self, limit: usize) -> Result<Vec<u8>, ZipError> {
-        let (name, size) = (self.name.clone(), self.size);
+        let name = self.name.clone();
+        let size = self.size;
         if size > limit {
             return Err(ZipError::TooLarge { name, size, limit });
         }

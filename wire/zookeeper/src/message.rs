@@ -286,7 +286,8 @@ impl Request {
     /// Returns an error if the packet is malformed or its operation is not supported.
     pub fn decode(packet: &[u8]) -> Result<(i32, Self), DecodeError> {
         let mut reader = PacketReader::new(packet);
-        let (xid, code) = (i32::read(&mut reader)?, i32::read(&mut reader)?);
+        let xid = i32::read(&mut reader)?;
+        let code = i32::read(&mut reader)?;
         let Some((op, _)) = Op::ALL.iter().find(|(_, candidate)| *candidate == code) else {
             return Err(DecodeError::Operation { code });
         };

@@ -74,7 +74,8 @@ impl<'a> NamespaceFile<'a> {
     fn parse(path: &'a str) -> Option<Self> {
         // A portal on Windows writes backslashes.
         let mut segments = path.rsplit(['/', '\\']);
-        let (file, environment) = (segments.next()?, segments.next()?);
+        let file = segments.next()?;
+        let environment = segments.next()?;
         let [application, cluster, name] = file.split('+').collect::<Vec<_>>()[..] else {
             return None;
         };
@@ -112,7 +113,8 @@ fn namespace_text(format: &str, mut items: Vec<Item>) -> Option<String> {
     }
 
     items.sort_by_key(|item| item.line_num);
-    let (mut text, mut has_value) = (String::new(), false);
+    let mut text = String::new();
+    let mut has_value = false;
     for item in items {
         let comment = item.comment.unwrap_or_default();
         for line in comment.split(['\r', '\n']).filter(|line| !line.is_empty()) {
@@ -161,8 +163,10 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
         return Err(ExportError::TooLarge);
     }
 
-    let (mut export, mut invalid) = (Export::default(), Vec::new());
-    let (mut public, mut files) = (BTreeSet::new(), Vec::new());
+    let mut export = Export::default();
+    let mut invalid = Vec::new();
+    let mut public = BTreeSet::new();
+    let mut files = Vec::new();
     for entry in &entries {
         if let Some(file) = NamespaceFile::parse(&entry.name) {
             files.push((file, entry));
@@ -237,7 +241,8 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
 
 /// Reads lines of an application ID and its secret. An error never contains a secret.
 pub(crate) fn read_access_keys(text: &str) -> Result<BTreeMap<String, String>, ExportError> {
-    let (mut keys, mut invalid) = (BTreeMap::new(), Vec::new());
+    let mut keys = BTreeMap::new();
+    let mut invalid = Vec::new();
 
     for (number, line) in (1..).zip(text.lines()) {
         let fields = line.split(|part: char| part == ',' || part.is_whitespace());

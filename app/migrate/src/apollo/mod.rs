@@ -22,7 +22,8 @@ pub(crate) use export::{ExportError, read_access_keys, read_export};
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn migrate_apollo(arguments: &ApolloArguments) -> Result<bool, Error> {
-    let (path, options) = (&arguments.file, &arguments.target);
+    let path = &arguments.file;
+    let options = &arguments.target;
     let file = std::fs::read(path).map_err(|error| Error::File(path.clone(), error))?;
     let export = read_export(&file, arguments.env.as_deref());
     let export = export.map_err(|error| Error::Export(path.clone(), error))?;

@@ -94,10 +94,8 @@ impl<'a> Mirror<'a> {
         may_remove: bool,
         report: &mut Report,
     ) -> Result<(), Error> {
-        let (wanted, previous) = (
-            wanted_mirrors(remote_instances, local_registry),
-            self.registered.borrow().clone(),
-        );
+        let wanted = wanted_mirrors(remote_instances, local_registry);
+        let previous = self.registered.borrow().clone();
 
         for (name, instance) in &wanted {
             let state = match previous.get(name) {

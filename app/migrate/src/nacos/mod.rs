@@ -77,7 +77,8 @@ fn findings_and_write_count(
 }
 
 pub(crate) async fn migrate_nacos(arguments: &NacosArguments) -> Result<bool, Error> {
-    let (source, target) = (&arguments.source()?, &arguments.target.server()?);
+    let source = &arguments.source()?;
+    let target = &arguments.target.server()?;
     if source.url("") == target.url("") {
         return Err(Error::SameServer);
     }
@@ -183,7 +184,8 @@ impl Migration<'_> {
         let namespaces = self.plan_namespaces().await?;
         let ids = self.namespaces.borrow().clone();
 
-        let (mut names, mut configs) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut configs = Vec::new();
         for id in ids {
             let source = self.source.list_configs(&id).await?;
             let target = self.target.list_configs(&id).await?.md5s;

@@ -61,7 +61,8 @@ impl InstanceCopier<'_> {
         source: &Registry,
         target: &Registry,
     ) -> Vec<Step<InstanceWrite>> {
-        let (originals, copies) = (persistent_instances(source), persistent_instances(target));
+        let originals = persistent_instances(source);
+        let copies = persistent_instances(target);
         let mut names = BTreeSet::from_iter(self.agreed.keys_on_both_sides().cloned());
         names.extend(
             originals
@@ -72,9 +73,10 @@ impl InstanceCopier<'_> {
 
         let mut steps = Vec::new();
         for name in names {
-            let (original, copy) = (originals.get(&name).copied(), copies.get(&name).copied());
-            let (source_digest, target_digest) =
-                (original.map(instance_digest), copy.map(instance_digest));
+            let original = originals.get(&name).copied();
+            let copy = copies.get(&name).copied();
+            let source_digest = original.map(instance_digest);
+            let target_digest = copy.map(instance_digest);
             let mark = copy.and_then(|entry| entry.metadata.get(COPIED_KEY));
             let is_copy = mark == target_digest.as_ref();
             let on_target = target_digest

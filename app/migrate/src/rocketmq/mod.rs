@@ -85,7 +85,8 @@ fn read_credentials(
 }
 
 pub(crate) async fn migrate_rocketmq(arguments: &RocketMqArguments) -> Result<bool, Error> {
-    let (key, file) = (&arguments.from_key, &arguments.from_secret_file);
+    let key = &arguments.from_key;
+    let file = &arguments.from_secret_file;
     let from_access = read_credentials(key.as_deref(), file.as_deref())?;
     let sources =
         broker::discover_brokers(&arguments.from, from_access, &arguments.brokers).await?;
@@ -94,7 +95,8 @@ pub(crate) async fn migrate_rocketmq(arguments: &RocketMqArguments) -> Result<bo
         return status::print_drain_status(&sources, abandoned, arguments.json).await;
     }
 
-    let (key, file) = (&arguments.to_key, &arguments.to_secret_file);
+    let key = &arguments.to_key;
+    let file = &arguments.to_secret_file;
     let to_access = read_credentials(key.as_deref(), file.as_deref())?;
     let targets = broker::discover_brokers(&arguments.to, to_access, &[]).await?;
     for target in &targets {

@@ -155,7 +155,8 @@ async fn read_broker_status(
 
     // The figures come from many requests. They are consistent if nothing is stored meanwhile.
     let before = write_position(broker).await?;
-    let (topics, offsets) = (broker.topics().await?, broker.offsets().await?);
+    let topics = broker.topics().await?;
+    let offsets = broker.offsets().await?;
 
     if let Some(summary) = diwan_summary(broker).await? {
         (status.timers, status.half_messages) = (summary.timers, summary.half_messages);

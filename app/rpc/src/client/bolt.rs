@@ -40,7 +40,8 @@ impl<'a> BoltAttempt<'a> {
         id: u32,
         timings: &mut PhaseTimings,
     ) -> Result<(), CallError> {
-        let (call, options) = (&self.outgoing.call, &self.consumer.options);
+        let call = &self.outgoing.call;
+        let options = &self.consumer.options;
         let timeout_ms = i32::try_from(self.timeout.as_millis())
             .unwrap_or(i32::MAX)
             .max(1);

@@ -157,7 +157,8 @@ impl PendingCall {
     }
 
     pub(crate) fn timeout_failure(&self) -> Failure {
-        let (addr, timeout) = (self.addr, self.timeout);
+        let addr = self.addr;
+        let timeout = self.timeout;
         CallError::Timeout { addr, timeout }.into()
     }
 

@@ -442,7 +442,9 @@ impl ConsumerState {
             attempts.retries_left -= 1;
         }
 
-        let (service, method, reason) = (&self.service, call.info.method, &failure.message);
+        let service = &self.service;
+        let method = call.info.method;
+        let reason = &failure.message;
         tracing::debug!(service, method, %addr, reason, "retrying the call");
         attempts.tried.push(endpoint);
         attempts.last = Some(failure);

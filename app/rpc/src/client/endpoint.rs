@@ -121,7 +121,8 @@ pub(super) fn connect_to_provider(
     #[cfg(any(feature = "dubbo", feature = "triple", feature = "rest"))]
     static CHANNELS: Pool<dyn Channel> = Mutex::new(BTreeMap::new());
 
-    let (addr, binding) = (provider.addr, provider.binding());
+    let addr = provider.addr;
+    let binding = provider.binding();
     match binding {
         Binding::Bolt => pooled_connection(&CLIENTS, provider, options, || {
             let client = Client::connect(addr, options.clone());

@@ -85,9 +85,11 @@ impl<J: Job> Link<J> {
         let connections = (0..options.connections.max(1)).map(|_| {
             let (sender, queue) = mpsc::unbounded_channel();
             let state = Arc::new(Mutex::new(PeerState::Connecting));
-            let (options, shared) = (options.clone(), state.clone());
+            let options = options.clone();
+            let shared = state.clone();
             workers.spawn_connection(move |_| async move {
-                let (queue, returned) = (RefCell::new(queue), Cell::new(None));
+                let queue = RefCell::new(queue);
+                let returned = Cell::new(None);
                 maintain_connection(
                     addr,
                     &options,

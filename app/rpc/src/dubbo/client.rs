@@ -56,7 +56,8 @@ impl Channel for DubboChannel {
     }
 
     fn call(&self, request: &Request<'_>) -> Result<(usize, CallFuture), Failure> {
-        let (service, call) = (request.service, request.call);
+        let service = request.service;
+        let call = request.call;
         let encode = call.required_hessian()?;
         let (pending, response) = PendingCall::new(self.0.addr, &self.0.permits, request)?;
 
@@ -188,7 +189,8 @@ impl ClientSession {
     }
 
     fn send(&mut self, QueuedRequest(mut frame, call): QueuedRequest, now: Instant) {
-        let (addr, bytes) = (call.addr, self.connection.outbox_bytes());
+        let addr = call.addr;
+        let bytes = self.connection.outbox_bytes();
         if bytes > self.connection.limits().outbox_bytes_max {
             return call.complete(Err(CallError::SendBufferFull { addr, bytes }.into()));
         }
@@ -230,7 +232,8 @@ impl ClientSession {
 impl Session for ClientSession {
     fn receive(&mut self, input: &[u8]) -> Result<Received, CloseReason> {
         self.heartbeats.1 = 0;
-        let (connection, limit) = (self.connection.clone(), self.frame_bytes_max);
+        let connection = self.connection.clone();
+        let limit = self.frame_bytes_max;
         receive_frames(&connection, input, limit, |frame| match frame {
             Ok(frame) if frame.is_readonly_event() => {
                 self.retire("the provider is stopping".into())
@@ -241,7 +244,8 @@ impl Session for ClientSession {
                 }
             }
             Err(oversized) => self.complete(oversized.head.id, |call| {
-                let (addr, bytes) = (call.addr, oversized.bytes);
+                let addr = call.addr;
+                let bytes = oversized.bytes;
                 Err(CallError::ResponseTooLarge { addr, bytes, limit }.into())
             }),
         })

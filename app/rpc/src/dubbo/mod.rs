@@ -21,7 +21,8 @@ fn receive_frames(
     frame_bytes_max: usize,
     mut handle: impl FnMut(Result<Frame<'_>, OversizedFrame>),
 ) -> Result<Received, CloseReason> {
-    let (mut received, mut frames) = (Received::default(), 0);
+    let mut received = Received::default();
+    let mut frames = 0;
 
     while received.wanted == 0 && received.skip == 0 {
         let rest = &input[received.consumed..];
@@ -30,7 +31,8 @@ fn receive_frames(
         {
             Decoded::Frame { frame, bytes } => {
                 if frame.head.kind == (Kind::Event { two_way: true }) {
-                    let (head, status) = (frame.head, Status::Ok as u8);
+                    let head = frame.head;
+                    let status = Status::Ok as u8;
                     let kind = Kind::EventResponse { status };
                     // The body of a heartbeat and of its response is the serialization's null.
                     connection.write(|outbox| {

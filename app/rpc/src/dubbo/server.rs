@@ -93,8 +93,9 @@ impl ServerSession {
             }
         };
 
-        let (header, mut group, mut timeout_ms) =
-            (&mut self.header, Cow::Borrowed(""), None::<u64>);
+        let header = &mut self.header;
+        let mut group = Cow::Borrowed("");
+        let mut timeout_ms = None::<u64>;
         header.clear();
         let read = diwan_dubbo::Invocation::read(&body, self.dispatcher.limits, |key, value| {
             write_entry(header, &key, &value);
@@ -140,7 +141,8 @@ impl ServerSession {
 
 impl Session for ServerSession {
     fn receive(&mut self, input: &[u8]) -> Result<Received, CloseReason> {
-        let (connection, limit) = (self.connection.clone(), self.dispatcher.request_bytes_max);
+        let connection = self.connection.clone();
+        let limit = self.dispatcher.request_bytes_max;
         receive_frames(&connection, input, limit, |frame| match frame {
             Ok(frame) => {
                 if let Some(reply) = DubboReply::for_request(frame.head, &connection) {
@@ -239,7 +241,8 @@ impl DubboReply {
         let attachments = entries
             .iter()
             .map(|(key, value)| (plain_response_key(key), value.as_str()));
-        let (id, attachments): (_, Vec<_>) = (self.head.id, attachments.collect());
+        let id: _ = self.head.id;
+        let attachments: Vec<_> = attachments.collect();
 
         if self.head.serialization != FASTJSON2 {
             let encode = |encoder: &mut Encoder<'_>| value.encode(encoder);

@@ -189,7 +189,8 @@ pub(super) fn parse_provider_entry(data: &str) -> Result<Provider, SetupError> {
         .iter()
         .map(|(key, value)| format!("{key}={value}"))
         .collect();
-    let (authority, query) = (entry_authority(data), pairs.join("&"));
+    let authority = entry_authority(data);
+    let query = pairs.join("&");
     Provider::parse(&format!("{scheme}://{authority}?{query}"))
 }
 

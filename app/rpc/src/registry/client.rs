@@ -345,7 +345,8 @@ mod tests {
 
     #[test]
     fn ids_are_uuids_and_differ() {
-        let (first, second) = (new_registration_id().0, new_registration_id().0);
+        let first = new_registration_id().0;
+        let second = new_registration_id().0;
         assert_ne!(first, second);
         assert_eq!(first.len(), 36);
         assert_eq!(&first[14..15], "4");

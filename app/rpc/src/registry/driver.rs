@@ -241,7 +241,8 @@ impl Driver {
     fn take_connect_step(&mut self) {
         match self.dial.next_step() {
             ConnectStep::Ask => {
-                let (servers, inputs) = (self.options.servers.clone(), self.inputs.clone());
+                let servers = self.options.servers.clone();
+                let inputs = self.inputs.clone();
                 let query = self.identity_query();
                 tokio::task::spawn_local(async move {
                     let result = match &servers {

@@ -32,10 +32,8 @@ pub(super) async fn fetch_server_list(
 }
 
 async fn query_endpoint(endpoint: &str, query: &str) -> Result<Vec<SocketAddr>, String> {
-    let (client, origin) = (
-        Client::default().with_title_case_headers(),
-        Origin::plain(endpoint),
-    );
+    let client = Client::default().with_title_case_headers();
+    let origin = Origin::plain(endpoint);
     let limits = Limits::new(QUERY_TIMEOUT, RESPONSE_BYTES_MAX);
 
     for path in PATHS {

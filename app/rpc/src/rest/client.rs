@@ -98,7 +98,9 @@ impl RestChannel {
         &self,
         request: &Request<'_>,
     ) -> Result<(http::Request<Full<Bytes>>, ResponseStyle), String> {
-        let (call, service, shape) = (request.call, request.service, request.call.shape);
+        let call = request.call;
+        let service = request.service;
+        let shape = request.call.shape;
         let arguments = json_arguments(call)?;
 
         // A generic call can name a route in place of a method.
@@ -330,7 +332,8 @@ impl Pool {
     }
 
     fn not_connected(&self, reason: &dyn std::fmt::Display) -> Failure {
-        let (addr, reason) = (self.addr, reason.to_string());
+        let addr = self.addr;
+        let reason = reason.to_string();
         CallError::NotConnected { addr, reason }.into()
     }
 
@@ -349,7 +352,8 @@ impl Pool {
             }
         }
 
-        let (dialer, options) = (Dialer::new(self.options.limits), &self.options);
+        let dialer = Dialer::new(self.options.limits);
+        let options = &self.options;
         let dialed = dialer
             .connect(self.addr, options.tls.as_ref(), options.connect_timeout)
             .await;

@@ -102,7 +102,8 @@ async fn serve_connection(socket: Socket, router: Rc<Router>) -> CloseReason {
     connection.set_not_releasable();
 
     let service = hyper::service::service_fn(|request| {
-        let (router, connection) = (router.clone(), connection.clone());
+        let router = router.clone();
+        let connection = connection.clone();
         async move { Ok::<_, Infallible>(router.handle(request, &connection).await) }
     });
 

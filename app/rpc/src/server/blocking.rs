@@ -72,7 +72,8 @@ impl BlockingPool {
 
         let busy = Busy::begin();
         let run = tokio::task::spawn_blocking(move || {
-            let (_permit, _busy) = (permit, busy);
+            let _permit = permit;
+            let _busy = busy;
             work()
         });
 

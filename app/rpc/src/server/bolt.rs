@@ -184,7 +184,8 @@ fn send_success_frame(
     responder: &mut Responder,
     write: impl FnOnce(&mut FrameWriter<'_>),
 ) -> SendResult {
-    let (class, mut bytes) = (RESPONSE_CLASS.as_bytes(), 0);
+    let class = RESPONSE_CLASS.as_bytes();
+    let mut bytes = 0;
     let sent = responder.send(Status::Success, class, |writer| {
         let start_len = writer.content().len();
         write(writer);
@@ -224,6 +225,7 @@ fn send_failure(responder: &mut Responder, status: Status, message: &str) {
 }
 
 fn log_rejection(responder: &Responder, message: &str) {
-    let (remote, id) = (responder.connection().remote(), responder.head().id);
+    let remote = responder.connection().remote();
+    let id = responder.head().id;
     tracing::debug!(%remote, id, message, "rejected a request");
 }

@@ -179,7 +179,8 @@ impl ServerBuilder {
 
         let filters: Arc<[Arc<dyn ServerFilter>]> = self.filters.into();
         let blocking = BlockingPool::new(self.blocking_threads_max);
-        let (limits, session) = (self.hessian, self.session);
+        let limits = self.hessian;
+        let session = self.session;
 
         let dispatchers: Dispatchers = Arc::new(move || {
             let services = published

@@ -67,7 +67,8 @@ mod tests {
             MethodResources::new(Side::Provider, "x.Known:1.0", "pay", [].into_iter(), "");
         let callers = Callers::new("pay", anonymous);
         let resources_of = |caller: &str| Rc::as_ptr(&callers.resources_for(caller));
-        let (anonymous, shop) = (resources_of(""), resources_of("shop"));
+        let anonymous = resources_of("");
+        let shop = resources_of("shop");
         assert!(anonymous != shop && resources_of("") == anonymous && resources_of("shop") == shop);
         for number in 0..1_000 {
             resources_of(&format!("made up {number}"));

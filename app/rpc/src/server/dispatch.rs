@@ -87,7 +87,8 @@ impl<'a> RequestTarget<'a> {
     /// Returns the error message, with SOFARPC's codes and wording
     /// (`sofastack/sofa-rpc:.../log-codes.properties`).
     pub(crate) fn not_found_message(&self) -> String {
-        let (service, method) = (&self.service, self.method);
+        let service = &self.service;
+        let method = self.method;
         if self.has_service {
             format!("RPC-020100011: Cannot find invoke method: [{method}], service: [{service}] ")
         } else {
@@ -262,7 +263,8 @@ impl Dispatcher {
     /// Finds a ready service. A request without a version also matches the only version of its
     /// interface and group, because plain gRPC and HTTP clients send none.
     pub(crate) fn find_by_key(&self, wanted: ServiceKey<'_>) -> Option<&ServiceEntry> {
-        let (mut candidate, mut candidates) = (None, 0);
+        let mut candidate = None;
+        let mut candidates = 0;
         for (key, entry) in self.services_of(wanted.interface) {
             if key == wanted {
                 return entry.is_ready().then_some(entry);

@@ -114,7 +114,8 @@ impl<'e> GenericCall<'e> {
         }
 
         let values = decoder.values(3).map_err(|error| error.to_string())?;
-        let (types, argument_values) = (&values[1], &values[2]);
+        let types = &values[1];
+        let argument_values = &values[2];
         let method = values[0]
             .as_str()
             .ok_or("the method name is not a string")?;
@@ -190,7 +191,8 @@ impl<R: Respond> Respond for GenericReply<R> {
             return self.0.send_value(value, entries);
         };
 
-        let (mut typed, mut general) = (Vec::new(), Vec::new());
+        let mut typed = Vec::new();
+        let mut general = Vec::new();
         let mut encoder = Encoder::new(Dialect::Final, &mut typed);
         encoder.write_constant_names();
         value.encode(&mut encoder);

@@ -119,7 +119,8 @@ where
     F: Fn(A) -> Result<T, E> + Clone + Send + 'static,
 {
     let run = move |arguments, pool: &BlockingPool| {
-        let (run, pool) = (run.clone(), pool.clone());
+        let run = run.clone();
+        let pool = pool.clone();
         let context = Context::current();
         async move {
             let work = move || Context::scope(context.as_ref(), || run(arguments));

@@ -91,7 +91,9 @@ impl TripleChannel {
         request: &Request<'_>,
         timeout: Option<Duration>,
     ) -> Result<http::Request<()>, Failure> {
-        let (service, method, entries) = (request.service, request.call.method, request.entries);
+        let service = request.service;
+        let method = request.call.method;
+        let entries = request.entries;
         let head = http::Request::post(format!("{}/{}/{method}", self.origin, service.interface));
         let head = head
             .header("content-type", names::GRPC_PROTO)
@@ -120,10 +122,8 @@ impl TripleChannel {
                 .unwrap_or_default(),
         );
 
-        let (unique_name, timeout) = (
-            service.unique_name(),
-            timeout.map(format_timeout).unwrap_or_default(),
-        );
+        let unique_name = service.unique_name();
+        let timeout = timeout.map(format_timeout).unwrap_or_default();
         let mut binding_headers = vec![
             (names::TIMEOUT, &*timeout),
             (names::APPLICATION, application),
@@ -223,10 +223,8 @@ impl Channel for TripleChannel {
             message = compress_message(&message);
         }
 
-        let (head, bytes) = (
-            self.request_head(request, Some(request.timeout))?,
-            message.len(),
-        );
+        let head = self.request_head(request, Some(request.timeout))?;
+        let bytes = message.len();
         let (pending, response) = PendingCall::new(self.link.addr, &self.link.permits, request)?;
         self.link
             .send(QueuedCall(head, CallKind::Unary(message, reader, pending)));
@@ -300,7 +298,8 @@ fn serve_connection(
                 CallKind::Stream(opened) => drop(opened.send(start(head))),
                 CallKind::Unary(.., pending) if pending.is_abandoned() => {}
                 CallKind::Unary(message, reader, pending) => {
-                    let (streams, timed_out) = (start(head), timed_out.clone());
+                    let streams = start(head);
+                    let timed_out = timed_out.clone();
                     tokio::task::spawn_local(async move {
                         if pending
                             .run(async { reader.run_unary(streams?, message).await })
@@ -437,7 +436,8 @@ impl ResponseReader {
         if error.is_remote()
             && (error.is_go_away() || error.reason() == Some(Reason::REFUSED_STREAM))
         {
-            let (addr, reason) = (self.addr, error.to_string());
+            let addr = self.addr;
+            let reason = error.to_string();
             return CallError::NotConnected { addr, reason }.into();
         }
         Failure::connection_closed(self.addr, error)
@@ -493,8 +493,8 @@ impl OpenedStream {
             .as_ref()
             .map(|hessian| hessian.encode_arguments);
 
-        let (wrapper, types): (_, Vec<Cow<'static, str>>) =
-            (self.reader.wrapper, method.signatures.clone());
+        let wrapper: _ = self.reader.wrapper;
+        let types: Vec<Cow<'static, str>> = method.signatures.clone();
         let messages = requests.map(move |request| match (protobuf, wrapper.zip(hessian)) {
             (Some(encode), _) => encode(&request).map(|message| frame_protobuf(&message)),
             (_, Some((variant, encode))) => {
@@ -568,7 +568,8 @@ impl OpenedStream {
             Ok(())
         });
 
-        let (addr, timeout) = (reader.addr, timeout.unwrap_or(Duration::MAX));
+        let addr = reader.addr;
+        let timeout = timeout.unwrap_or(Duration::MAX);
         tokio::select! {
             failed = send => failed,
             received = receive => received.map(drop),

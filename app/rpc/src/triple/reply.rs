@@ -244,10 +244,8 @@ impl Respond for TripleReply {
         entries: &[(String, String)],
     ) -> SendResult {
         if let Some(exception) = hessian.filter(|_| self.reads_exceptions) {
-            let (mut head, code) = (
-                response_head(),
-                HeaderValue::from_static(names::BUSINESS_EXCEPTION),
-            );
+            let mut head = response_head();
+            let code = HeaderValue::from_static(names::BUSINESS_EXCEPTION);
             head.headers_mut().insert(names::EXCEPTION_CODE, code);
             return self.send(
                 head,

@@ -105,7 +105,8 @@ async fn serve_connection(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseRe
         let instruction = connection.poll_instruction(cx);
         let mut is_idle = false;
         while idle.as_mut().poll(cx).is_ready() {
-            let (now, idle_at) = (Instant::now(), connection.last_read() + limits.idle_timeout);
+            let now = Instant::now();
+            let idle_at = connection.last_read() + limits.idle_timeout;
             is_idle = now >= idle_at && connection.in_flight() == 0;
             idle.as_mut().reset(if now < idle_at {
                 idle_at

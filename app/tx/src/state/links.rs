@@ -531,7 +531,8 @@ impl ClientStateMachine {
     }
 
     fn handle_connection_loss(&mut self, index: usize, reason: &str, now: Duration) {
-        let (random, server) = (self.random.next_u64(), &mut self.servers[index]);
+        let random = self.random.next_u64();
+        let server = &mut self.servers[index];
         let wait = if server.is_ready() {
             random_fraction(RECONNECT_JITTER_MAX, random)
         } else {

@@ -215,7 +215,8 @@ fn rejected_registration_is_retried_with_backoff() {
         harness.respond(connection, id, registration_result(false));
         assert_eq!(harness.closed.last(), Some(&connection));
 
-        let (before, count) = (harness.now, harness.dialed.len());
+        let before = harness.now;
+        let count = harness.dialed.len();
         while harness.dialed.len() == count {
             harness.advance_time(MS);
         }
@@ -506,7 +507,8 @@ fn resources_are_registered_on_connect_and_when_added() {
 #[test]
 fn duplicate_order_runs_once_and_every_requester_gets_the_result() {
     let mut harness = resource_manager(2);
-    let (first, second) = (harness.accept(0), harness.accept(1));
+    let first = harness.accept(0);
+    let second = harness.accept(1);
     let order = |id, harness: &mut Harness, connection| {
         harness.receive_frame(
             connection,

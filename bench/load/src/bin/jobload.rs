@@ -66,7 +66,8 @@ fn main() -> ExitCode {
 
 fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
     if let Some(count) = arguments.armed {
-        let (rss_before, started) = (process::rss_mb(arguments.pid)?, Instant::now());
+        let rss_before = process::rss_mb(arguments.pid)?;
+        let started = Instant::now();
         create_jobs(arguments, count, "{\"at\":\"2099-01-01T00:00:00Z\"}")?;
         println!(
             "{count} timers scheduled in {:.1} s: {:.0} MiB, {rss_before:.0} MiB before",
@@ -90,9 +91,11 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
     thread::sleep(Duration::from_secs(3));
     drop(executor.take_runs());
 
-    let (cpu, started) = (process::cpu_us(arguments.pid)?, Instant::now());
+    let cpu = process::cpu_us(arguments.pid)?;
+    let started = Instant::now();
     thread::sleep(Duration::from_secs(arguments.seconds));
-    let (runs, elapsed_s) = (executor.take_runs(), started.elapsed().as_secs_f64());
+    let runs = executor.take_runs();
+    let elapsed_s = started.elapsed().as_secs_f64();
     let cpu = process::cpu_us(arguments.pid)? - cpu;
 
     let mut delays = Histogram::new();
@@ -121,7 +124,8 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
 fn create_jobs(arguments: &Arguments, count: u32, schedule: &str) -> Result<(), String> {
     let creators: Vec<_> = (0..CREATORS)
         .map(|creator| {
-            let (admin, schedule) = (arguments.admin.clone(), schedule.to_owned());
+            let admin = arguments.admin.clone();
+            let schedule = schedule.to_owned();
             thread::spawn(move || {
                 let body = format!(
                     "{{\"app\":\"load\",\"handler\":\"x\",\"misfire\":\"FIRE_ALL\",\"schedule\":{schedule}}}"

@@ -211,7 +211,8 @@ fn run_producer(shared: &LoadState, number: u32) -> io::Result<()> {
 
     // Message IDs are unique across runs and connections.
     let mut next_id = u128::from(now_ns()) << 48 | u128::from(number) << 40;
-    let (start, mut requests) = (Instant::now(), 0_u64);
+    let start = Instant::now();
+    let mut requests = 0_u64;
     let connections = u64::from(arguments.connections);
 
     while !shared.is_over() || !send_times.is_empty() {
@@ -275,7 +276,8 @@ fn run_producer(shared: &LoadState, number: u32) -> io::Result<()> {
 
 fn run_consumer(shared: &LoadState, queue: u32) -> io::Result<()> {
     let mut connection = Connection::open(&shared.arguments)?;
-    let (mut offset, mut delivery_times) = ("0".to_owned(), Histogram::new());
+    let mut offset = "0".to_owned();
+    let mut delivery_times = Histogram::new();
 
     while !shared.should_stop.load(Relaxed) {
         let fields = [
@@ -292,7 +294,8 @@ fn run_consumer(shared: &LoadState, queue: u32) -> io::Result<()> {
         ];
 
         let (reply, body) = connection.request(code::PULL_MESSAGE, &fields)?;
-        let (now, mut position) = (now_ns(), 0);
+        let now = now_ns();
+        let mut position = 0;
         while position < body.len() {
             let (message, bytes) = Message::read(&body[position..]).map_err(io::Error::other)?;
             if let Some(sent) = message.body.first_chunk::<8>() {

@@ -124,7 +124,8 @@ fn describe_metric(index: usize) -> (String, Vec<(&'static str, String)>, ValueM
             }
         }
         200..350 => {
-            let (route, bucket) = ((index - 200) / 15, (index - 200) % 15);
+            let route = (index - 200) / 15;
+            let bucket = (index - 200) % 15;
             let bound = match bucket {
                 14 => "+Inf".to_owned(),
                 _ => (f64::from(1 << bucket) / 1000.0).to_string(),
@@ -154,7 +155,8 @@ fn describe_metric(index: usize) -> (String, Vec<(&'static str, String)>, ValueM
 
 impl Series {
     fn new(number: usize) -> Self {
-        let (instance, seed) = (number / 500, split_mix64(number as u64));
+        let instance = number / 500;
+        let seed = split_mix64(number as u64);
         let (name, mut pairs, kind) = describe_metric(number % 500);
         let job = format!("shop-service-{:02}", instance % JOBS);
         let pod = split_mix64(instance as u64);
@@ -247,7 +249,8 @@ struct Shard {
 impl Shard {
     fn send_scrape(&mut self, arguments: &Arguments, scrape: u64) -> io::Result<()> {
         let start_ms = arguments.end_ms - (arguments.scrapes - scrape) * INTERVAL_MS;
-        let (mut sample, mut snappy) = (Vec::new(), snap::raw::Encoder::new());
+        let mut sample = Vec::new();
+        let mut snappy = snap::raw::Encoder::new();
         for batch in self.series.chunks_mut(arguments.batch) {
             self.request.clear();
             for series in batch {

@@ -56,7 +56,8 @@ fn main() -> ExitCode {
 }
 
 fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
-    let (cpu, started) = (process::cpu_us(arguments.pid)?, Instant::now());
+    let cpu = process::cpu_us(arguments.pid)?;
+    let started = Instant::now();
     let bytes = arguments.data.as_deref().map_or(0, directory_size);
     let senders: Vec<_> = (0..arguments.connections)
         .map(|sender| {
@@ -70,10 +71,8 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
         result.map_err(|error| format!("{}: {error}", arguments.otlp))?;
     }
 
-    let (elapsed_s, cpu) = (
-        started.elapsed().as_secs_f64(),
-        process::cpu_us(arguments.pid)? - cpu,
-    );
+    let elapsed_s = started.elapsed().as_secs_f64();
+    let cpu = process::cpu_us(arguments.pid)? - cpu;
     let spans = arguments.spans as f64;
     println!(
         "{:.0} spans/s stored and synced, {:.2} us of node CPU each: {:.0} spans/s per core; {:.0} MiB",

@@ -43,7 +43,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let spans = (REQUESTS * TURNS * TRACES * SERVICES.len() as u64) as f64;
     let directory = std::env::temp_dir().join(format!("diwan-ingest-{}", std::process::id()));
     let retention = Retention { keep: Duration::from_secs(u32::MAX.into()), bytes_max: 1 << 30 };
-    let (mut decoded, mut stored) = (Vec::new(), Vec::new());
+    let mut decoded = Vec::new();
+    let mut stored = Vec::new();
     for round in 0..rounds {
         let began = cpu_ns();
         for one in &requests {
@@ -55,7 +56,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         for turn in requests.chunks(REQUESTS as usize) {
             let mut adding = tokio::task::JoinSet::new();
             for one in turn {
-                let (batch, store) = (Batch::read(one)?, store.clone());
+                let batch = Batch::read(one)?;
+                let store = store.clone();
                 adding.spawn(async move { store.add_batch(batch).await });
             }
             while let Some(added) = adding.join_next().await {

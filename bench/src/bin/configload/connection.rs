@@ -158,11 +158,9 @@ impl Connection {
 
         while let Some(header) = self.received.first_chunk::<FRAME_HEADER_BYTES>() {
             let mut header = &header[..];
-            let (length, kind, flags) = (
-                header.get_uint(3) as usize,
-                header.get_u8(),
-                header.get_u8(),
-            );
+            let length = header.get_uint(3) as usize;
+            let kind = header.get_u8();
+            let flags = header.get_u8();
             let stream = header.get_u32();
 
             if self.received.len() < FRAME_HEADER_BYTES + length {

@@ -84,7 +84,8 @@ async fn query_until(
     deadline: Instant,
 ) -> Result<u64, BoxError> {
     let mut connection = Connection::open(server).await?;
-    let (query, mut count) = (format!("{{{}}}", key_fields(&data_id)), 0);
+    let query = format!("{{{}}}", key_fields(&data_id));
+    let mut count = 0;
     while Instant::now() < deadline {
         let response = call_and_parse(&mut connection, "ConfigQueryRequest", &query).await?;
         // Requests fail until the server has processed the connection's setup.
@@ -192,11 +193,9 @@ async fn main() -> Result<(), BoxError> {
     let (value_sender, mut received) = mpsc::unbounded_channel();
     let (failure_sender, mut failure) = watch::channel(None);
     for started in 0..clients {
-        let (data_id, value_sender, failure_sender) = (
-            data_id.clone(),
-            value_sender.clone(),
-            failure_sender.clone(),
-        );
+        let data_id = data_id.clone();
+        let value_sender = value_sender.clone();
+        let failure_sender = failure_sender.clone();
         tokio::spawn(async move {
             let error = run_listener(server, data_id, value_sender).await;
             failure_sender.send_replace(error.err().map(|error| match error.source() {

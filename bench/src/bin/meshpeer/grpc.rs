@@ -98,7 +98,8 @@ pub(crate) fn generate_load(
             spawn_local(connection);
 
             for _ in 0..in_flight {
-                let (sender, tally) = (sender.clone(), tally.clone());
+                let sender = sender.clone();
+                let tally = tally.clone();
                 spawn_local(async move {
                     loop {
                         let started = Instant::now();

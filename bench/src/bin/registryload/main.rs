@@ -222,7 +222,9 @@ fn measure_change_propagation(
         || notified.get() == subscribers,
     )?;
 
-    let (mut millis, mut cpu, mut load_cpu) = (Vec::new(), 0, 0);
+    let mut millis = Vec::new();
+    let mut cpu = 0;
+    let mut load_cpu = 0;
     for change in 1..=changes {
         let end = Instant::now() + Duration::from_millis(pause_ms);
         while Instant::now() < end {
@@ -238,7 +240,8 @@ fn measure_change_propagation(
         }
 
         notified.set(0);
-        let (cpu_before, load_cpu_before) = (server_cpu_us(arguments), process_cpu_us());
+        let cpu_before = server_cpu_us(arguments);
+        let load_cpu_before = process_cpu_us();
         let started = Instant::now();
         let version = i64::try_from(change + 1)?;
         links.queue_request(
@@ -333,7 +336,8 @@ fn measure_registration_rate(
     let mut links = ConnectionSet::new()?;
     links.connect(arguments.connect, connections)?;
 
-    let (cpu, started) = (server_cpu_us(arguments), Instant::now());
+    let cpu = server_cpu_us(arguments);
+    let started = Instant::now();
     send_pipelined(&mut links, connections, registrations, |number| {
         let service = format!("load.rate.{}", number % 1000);
         publisher_request(&service, number, 1, stamped_data(number, bytes))
@@ -359,7 +363,9 @@ fn measure_sequential_registrations(
     let mut links = ConnectionSet::new()?;
     links.connect(arguments.connect, 1)?;
 
-    let (cpu, load_cpu, started) = (server_cpu_us(arguments), process_cpu_us(), Instant::now());
+    let cpu = server_cpu_us(arguments);
+    let load_cpu = process_cpu_us();
+    let started = Instant::now();
     let mut waited = Duration::ZERO;
     let mut pushes = 0;
     for number in 0..registrations {
@@ -487,7 +493,9 @@ fn measure_rolling_restart(
     let is_converged = std::cell::RefCell::new(vec![false; instances + subscribers]);
 
     let track_pushes = |first_new_stamp: usize| {
-        let (converged, is_converged, pushes) = (&converged, &is_converged, &pushes);
+        let converged = &converged;
+        let is_converged = &is_converged;
+        let pushes = &pushes;
         move |link: usize, frame: &Frame<'_>| {
             pushes.set((pushes.get().0 + 1, pushes.get().1 + frame.content.len()));
             let has_all_instances =
@@ -529,7 +537,8 @@ fn measure_rolling_restart(
     pushes.set((0, 0));
     responses.set(0);
 
-    let (started, cpu) = (Instant::now(), server_cpu_us(arguments));
+    let started = Instant::now();
+    let cpu = server_cpu_us(arguments);
     let mut rss: f64 = 0.0;
     for link in 0..instances {
         let due = started

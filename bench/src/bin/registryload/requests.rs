@@ -73,7 +73,8 @@ pub(crate) fn find_stamp(content: &[u8]) -> Option<(usize, usize)> {
 /// Returns the number of instances in a push, and the number of those whose stamp is at least
 /// `first_new_stamp`.
 pub(crate) fn count_instances(content: &[u8], first_new_stamp: usize) -> (usize, usize) {
-    let (mut total, mut new_count) = (0, 0);
+    let mut total = 0;
+    let mut new_count = 0;
     for offset in memchr::memmem::find_iter(content, STAMP_PREFIX.as_bytes()) {
         let digits =
             content.get(offset + STAMP_PREFIX.len()..offset + STAMP_PREFIX.len() + STAMP_DIGITS);

@@ -82,11 +82,9 @@ fn print_exception(thrown: &Throwable) {
         eprintln!("  {name}: {}", from_value(value));
     }
     for frame in thrown.stack.iter().take(STACK_FRAMES_SHOWN) {
-        let (class, method, line) = (
-            &frame.declaring_class,
-            &frame.method_name,
-            frame.line_number,
-        );
+        let class = &frame.declaring_class;
+        let method = &frame.method_name;
+        let line = frame.line_number;
         let file = frame.file_name.as_deref().unwrap_or("?");
         eprintln!("  at {class}.{method}({file}:{line})");
     }
@@ -172,7 +170,8 @@ fn call_method(arguments: &Call) -> Result<Value<'static>, CommandError> {
     let mut response = Value::null();
     for _ in 0..arguments.repeat.max(1) {
         let started = Instant::now();
-        let (consumer, options) = (&consumer, &call_options);
+        let consumer = &consumer;
+        let options = &call_options;
         let attempt = |signature: Vec<String>, values: Vec<Value<'static>>| async move {
             let signature: Vec<&str> = signature.iter().map(String::as_str).collect();
             consumer.generic(method, &signature, &values, options).await

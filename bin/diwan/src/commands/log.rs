@@ -93,7 +93,9 @@ fn format_status(list: ExternalLogList) -> String {
         "SINCE" => log.since_snapshot_bytes, "WAITING" => log.waiting);
 
     for log in &list.logs {
-        let (name, version, program) = (&log.log, log.version, log.program_version);
+        let name = &log.log;
+        let version = log.version;
+        let program = log.program_version;
         if log.no_space {
             text +=
                 &format!("{name}: the log store is full; writes fail until it has free space\n");

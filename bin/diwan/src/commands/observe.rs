@@ -44,16 +44,12 @@ fn format_drop_reasons(dropped: &BTreeMap<String, u64>) -> String {
 }
 
 fn format_status(status: ObserveStatus) -> String {
-    let (nodes, kept, stored) = (
-        format_count(status.nodes, "node"),
-        status.kept,
-        status.stored,
-    );
-    let (dropped, truncated, corrupt) = (
-        format_drop_reasons(&status.dropped),
-        status.shortened,
-        status.damaged,
-    );
+    let nodes = format_count(status.nodes, "node");
+    let kept = status.kept;
+    let stored = status.stored;
+    let dropped = format_drop_reasons(&status.dropped);
+    let truncated = status.shortened;
+    let corrupt = status.damaged;
     let mut text = format!(
         "Stored on {nodes}: {} spans, {} bytes, {} files\nSince the start: {stored} spans stored, \
          {truncated} strings truncated, {corrupt} corrupt blocks\nDropped spans: {dropped}\n\n",

@@ -77,7 +77,8 @@ pub(super) struct Rollback {
 
 impl Rollback {
     pub(super) fn run(self, api: Api<'_>) -> Result {
-        let (name, body) = (self.namespace.name(), RollbackRules { revision: self.to });
+        let name = self.namespace.name();
+        let body = RollbackRules { revision: self.to };
         let request = api.post(&["rules", &name, "rollback"]).json(&body);
         request.print(format_written_rules("Rolled back the rules", &name))
     }

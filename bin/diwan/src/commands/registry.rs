@@ -299,7 +299,8 @@ impl RunCommand for Registry {
                 .print(|list| format!("{ip} is online.\n{}", format_offline_clients(list))),
             Command::Key(Key::List) => api.get(&["keys"]).print(format_keys),
             Command::Key(Key::Put { key }) => {
-                let (line, secret) = (format!("Saved access key {key}."), read_password("secret")?);
+                let line = format!("Saved access key {key}.");
+                let secret = read_password("secret")?;
                 api.post(&["keys"])
                     .json(&AddKey {
                         key,
@@ -356,7 +357,8 @@ fn format_instances(list: InstanceList) -> String {
 
 /// Returns the results of the nodes that responded, and a line for each of the others.
 fn split_node_results<T>(nodes: &ByNode<T>) -> (Vec<(&str, &T)>, String) {
-    let (mut results, mut failures) = (Vec::new(), String::new());
+    let mut results = Vec::new();
+    let mut failures = String::new();
     for (node, result) in nodes {
         match result {
             NodeResult::Ok(result) => results.push((node.as_str(), result)),

@@ -79,7 +79,9 @@ impl super::RunCommand for Sim {
 /// Runs the seeds on one thread, and stops at the first violated invariant.
 fn run_seeds(&Seeds { seed, runs }: &Seeds, run: impl Fn(u64) -> Report) -> ExitCode {
     let started = std::time::Instant::now();
-    let (mut total, mut digest, mut simulated_us) = (Counts::default(), 0_u64, 0);
+    let mut total = Counts::default();
+    let mut digest = 0_u64;
+    let mut simulated_us = 0;
 
     for (number, seed) in (1_u64..).zip(seed..seed.saturating_add(runs)) {
         let report = run(seed);
@@ -102,7 +104,8 @@ fn run_seeds(&Seeds { seed, runs }: &Seeds, run: impl Fn(u64) -> Report) -> Exit
         total
             .iter()
             .for_each(|(name, count)| println!("{count:>10} {name}"));
-        let (hours, elapsed) = (simulated_us as f64 / 3.6e9, started.elapsed());
+        let hours = simulated_us as f64 / 3.6e9;
+        let elapsed = started.elapsed();
         println!(
             "{runs} runs, {hours:.1} simulated hours in {elapsed:.0?}: no invariant was violated"
         );

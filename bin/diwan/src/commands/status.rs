@@ -31,7 +31,9 @@ impl RunCommand for Status {
 
 fn format_status(status: &NodeStatus) -> String {
     let state = if status.ready { "ready" } else { "not ready" };
-    let (node, version, cluster) = (&status.node, &status.version, &status.cluster);
+    let node = &status.node;
+    let version = &status.version;
+    let cluster = &status.cluster;
     let mut text = format!("Node     {node}, {state}\nVersion  {version}\nCluster  {cluster}\n");
     text.extend(
         status

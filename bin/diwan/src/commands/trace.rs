@@ -173,7 +173,8 @@ fn tail_traces(api: Api<'_>, filter: &SpanFilter) -> Result {
 
         // Select by arrival, because a slow call starts long before it is reported. The windows
         // overlap, because some spans were still being written during the last poll.
-        let (now, window) = (Instant::now(), polled_at.elapsed() + POLL_INTERVAL);
+        let now = Instant::now();
+        let window = polled_at.elapsed() + POLL_INTERVAL;
         match filter.build_request(api, Some(window))?.fetch() {
             Ok(new) => (traces, polled_at) = (new, now),
             Err(error) => eprintln!("{error}; retrying"),
@@ -240,11 +241,9 @@ fn format_duration(ns: u64) -> String {
 /// Draws a waterfall: one line per span, with a bar on the time axis and indented by depth.
 fn draw_waterfall(trace: &observe::Trace, with_attributes: bool) -> String {
     const WIDTH: usize = TIME_AXIS_COLUMNS as usize;
-    let (spans, errors, duration_text) = (
-        trace.spans.len(),
-        trace.errors,
-        format_duration(trace.duration_ns),
-    );
+    let spans = trace.spans.len();
+    let errors = trace.errors;
+    let duration_text = format_duration(trace.duration_ns);
     let mut text = format!(
         "{}: {spans} spans, {errors} errors, {duration_text}\n",
         trace.trace
@@ -262,10 +261,8 @@ fn draw_waterfall(trace: &observe::Trace, with_attributes: bool) -> String {
         let end = column(from.saturating_add(span.duration_ns)) as usize;
         let bar = " ".repeat(start) + &"█".repeat(end.saturating_sub(start).max(1));
 
-        let (duration_text, indent) = (
-            format_duration(span.duration_ns),
-            "  ".repeat(span.depth.min(40) as usize),
-        );
+        let duration_text = format_duration(span.duration_ns);
+        let indent = "  ".repeat(span.depth.min(40) as usize);
         let orphan = if span.orphan { "(parent missing) " } else { "" };
         let error = if span.error { "ERROR " } else { "" };
         let mut label = format!("{orphan}{error}{} {}", span.service, span.name);

@@ -13,10 +13,8 @@ async fn no_encoding_of_a_nacos_request_reaches_another_namespace() {
     let node = LoginNode::start(root.path(), "config.login = true", &[]);
     node.add_user("dev", json!({}), &["public", "dev"]);
     node.publish("prod/g/d", "the secret");
-    let (nacos, dev) = (
-        node.connect("config.nacos").await,
-        bearer_auth(&node.log_in("dev").await),
-    );
+    let nacos = node.connect("config.nacos").await;
+    let dev = bearer_auth(&node.log_in("dev").await);
 
     let common =
         "group=g&dataId=d&content=changed&serviceName=s&ip=127.0.1.1&port=80&ephemeral=false";
@@ -100,10 +98,8 @@ async fn apollo_checks_the_key_of_the_decoded_application() {
         }
 
         let key = node.admin_request("PUT /config/v1/access-keys/shop", &json!({}));
-        let (apollo, secret) = (
-            node.connect("config.apollo").await,
-            key["secret"].as_str().unwrap(),
-        );
+        let apollo = node.connect("config.apollo").await;
+        let secret = key["secret"].as_str().unwrap();
 
         let without_key = if login { 401 } else { 200 };
         for (application, status) in [
@@ -161,10 +157,8 @@ async fn a_node_without_logins_stays_open_until_the_registry_has_a_key() {
     drop(node);
 
     let node = LoginNode::start(root.path(), "", &[]);
-    let (meta, stop) = (
-        node.connect("registry.meta_http").await,
-        "GET /stopPushDataSwitch/open",
-    );
+    let meta = node.connect("registry.meta_http").await;
+    let stop = "GET /stopPushDataSwitch/open";
     assert_eq!(meta.send(stop, &vec![], "").await.status, 200);
 
     node.admin_request(
@@ -224,14 +218,10 @@ async fn a_limited_viewer_sees_only_its_namespaces_in_lists_and_streams() {
     super::run_cli(&node.server.admin, &add[..3], super::node::PASSWORD);
     node.add_user("admin", json!({ "role": "admin" }), &[]);
 
-    let (ann, admin) = (
-        bearer_auth(&node.log_in("ann").await),
-        bearer_auth(&node.log_in("admin").await),
-    );
-    let (nacos, console) = (
-        node.connect("config.nacos").await,
-        node.connect("console.listen").await,
-    );
+    let ann = bearer_auth(&node.log_in("ann").await);
+    let admin = bearer_auth(&node.log_in("admin").await);
+    let nacos = node.connect("config.nacos").await;
+    let console = node.connect("console.listen").await;
 
     for namespace in ["dev", "prod"] {
         node.publish(&format!("{namespace}/g/d"), namespace);

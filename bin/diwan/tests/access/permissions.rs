@@ -269,10 +269,8 @@ async fn http_routes_accept_exactly_the_listed_callers() {
             continue;
         };
 
-        let (client, path) = (
-            fixture.node.connect(&row.port).await,
-            concrete_path(pattern),
-        );
+        let client = fixture.node.connect(&row.port).await;
+        let path = concrete_path(pattern);
         for method in methods
             .iter()
             .map(|method| if *method == "ANY" { "POST" } else { method })
@@ -555,7 +553,8 @@ fn grpc_request_body(method: &str) -> Vec<u8> {
         })
     };
 
-    let (topic, group) = (resource("orders"), resource("billing"));
+    let topic = resource("orders");
+    let group = resource("billing");
     match method {
         "SendMessage" => {
             let properties = proto::SystemProperties {

@@ -54,7 +54,8 @@ async fn logout_revokes_one_token_on_all_nodes_and_across_a_restart() {
     nodes.iter().for_each(LoginNode::wait_for_ready);
 
     nodes[0].add_user("ann", json!({ "role": "viewer" }), &[]);
-    let (revoked, kept) = (nodes[0].log_in("ann").await, nodes[0].log_in("ann").await);
+    let revoked = nodes[0].log_in("ann").await;
+    let kept = nodes[0].log_in("ann").await;
     for node in &nodes {
         wait_for_status(node, &revoked, 200).await;
     }

@@ -38,7 +38,8 @@ fn backticked_strings(text: &str) -> Vec<String> {
 }
 
 pub fn permission_rows() -> Vec<Row> {
-    let (mut rows, mut ports) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut ports = Vec::new();
     for line in read_repository_file("docs/permissions.md").lines() {
         if line.starts_with("## ") {
             ports = backticked_strings(line);
@@ -84,10 +85,8 @@ fn collect_sources(directory: &Path, files: &mut Vec<(PathBuf, String)>) {
 
 /// Returns the string literals that start the match arms of a file, at the given indentation.
 fn match_arms(path: &str, indentation: usize) -> BTreeSet<String> {
-    let (text, start) = (
-        read_repository_file(path),
-        format!("{}\"", " ".repeat(indentation)),
-    );
+    let text = read_repository_file(path);
+    let start = format!("{}\"", " ".repeat(indentation));
     let arms = text.lines().filter(|line| line.starts_with(&start));
     let patterns =
         arms.filter_map(|line| Some(line.split_once(" =>")?.0.split(" if ").next().unwrap()));

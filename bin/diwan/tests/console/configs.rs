@@ -18,10 +18,8 @@ fn live_content(node: &Fixture, name: &str) -> Value {
 #[test]
 fn namespaces_are_created_renamed_counted_and_deleted() {
     let node = Fixture::start();
-    let (put, delete) = (
-        "PUT /config/v1/namespaces/prod",
-        "DELETE /config/v1/namespaces/prod",
-    );
+    let put = "PUT /config/v1/namespaces/prod";
+    let delete = "DELETE /config/v1/namespaces/prod";
     node.send_ok(put, json!({ "name": "Production", "create": true }));
     node.assert_fails(put, json!({ "create": true }), 409, "already_exists");
     node.cli_ok(&["config", "namespace", "put", "prod", "--name", "生产"]);
@@ -179,10 +177,8 @@ fn any_release_can_be_read_and_restored() {
         "invalid_field",
     );
 
-    let (rollback, md5) = (
-        format!("POST {item}/rollback"),
-        node.get(item)["live"]["md5"].clone(),
-    );
+    let rollback = format!("POST {item}/rollback");
+    let md5 = node.get(item)["live"]["md5"].clone();
     node.send_ok(&rollback, json!({ "number": 13, "expected_md5": md5 }));
     assert_eq!(live_content(&node, "public/g/a"), "v13");
     // A second click must not undo the first.

@@ -28,10 +28,8 @@ async fn files_are_compressed_and_revalidated_and_old_pages_redirect() {
         .flatten()
         .map(|file| format!("/assets/{}", file.unwrap().file_name().display()));
     for path in assets.chain(["/console.js", "/console.css"].map(str::to_owned)) {
-        let (request, expected) = (
-            format!("GET {path}"),
-            read_repository_file(&format!("console/build{path}")),
-        );
+        let request = format!("GET {path}");
+        let expected = read_repository_file(&format!("console/build{path}"));
         let plain = admin
             .send(&request, &single_header("accept-encoding", "gzip;q=0"), "")
             .await;
@@ -236,10 +234,8 @@ async fn users_can_change_passwords_and_the_last_admin_is_protected() {
         &[],
     );
     let console = node.connect("console.listen").await;
-    let (ann, li) = (
-        bearer_auth(&node.log_in("ann").await),
-        bearer_auth(&node.log_in("li").await),
-    );
+    let ann = bearer_auth(&node.log_in("ann").await);
+    let li = bearer_auth(&node.log_in("li").await);
 
     for request in ["PUT /config/v1/users/ann", "DELETE /config/v1/users/ann"] {
         assert_eq!(

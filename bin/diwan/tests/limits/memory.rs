@@ -56,7 +56,8 @@ fn gzip_bomb() -> Vec<u8> {
 }
 
 fn seata_request(codec: u8, compressor: u8, body: &[u8]) -> Request {
-    let (mut out, form) = (Vec::new(), EncodingCodes { codec, compressor });
+    let mut out = Vec::new();
+    let form = EncodingCodes { codec, compressor };
     frame::write(&mut out, Kind::Request, form, 1, |out| out.extend(body));
     Request::Raw(out)
 }
@@ -269,7 +270,8 @@ fn send_request(server: &Node, port: u16, request: &Request) -> String {
             // An unoptimised build on a busy machine needs more than a minute for the largest bodies.
             let timeout = Duration::from_secs(300);
             stream.set_read_timeout(Some(timeout)).unwrap();
-            let (host, length) = (&server.host, body.len());
+            let host = &server.host;
+            let length = body.len();
 
             let head = format!(
                 "POST {path} HTTP/1.1\r\nHost: {host}\r\n{headers}Connection: close\r\nContent-Length: {length}\r\n\r\n"

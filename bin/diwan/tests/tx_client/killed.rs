@@ -53,7 +53,8 @@ async fn coordinator_killed_between_the_phases_completes_the_transaction() {
         .unwrap();
     first_participant.account.waits.store(true, SeqCst);
     let commit = tokio::spawn({
-        let (client, xid) = (client.clone(), xid.clone());
+        let client = client.clone();
+        let xid = xid.clone();
         async move { client.commit(&xid).await }
     });
     eventually_value_async(
@@ -204,22 +205,18 @@ async fn commit_without_a_majority_gets_no_response_until_it_is_decided() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfers_stay_atomic_while_the_leader_is_repeatedly_killed() {
     let mut cluster = start_cluster(3);
-    let (first_participant, second_participant) = (
-        start_participant(&cluster, "one"),
-        start_participant(&cluster, "other"),
-    );
-    let (first_participant, second_participant) =
-        (Arc::new(first_participant), Arc::new(second_participant));
+    let first_participant = start_participant(&cluster, "one");
+    let second_participant = start_participant(&cluster, "other");
+    let first_participant = Arc::new(first_participant);
+    let second_participant = Arc::new(second_participant);
     let should_stop = Arc::new(AtomicBool::new(false));
 
     let callers: Vec<_> = (0..4)
         .map(|caller| {
             let client = cluster.client("shop");
-            let (first_participant, second_participant, should_stop) = (
-                first_participant.clone(),
-                second_participant.clone(),
-                should_stop.clone(),
-            );
+            let first_participant = first_participant.clone();
+            let second_participant = second_participant.clone();
+            let should_stop = should_stop.clone();
             tokio::spawn(async move {
                 let mut results: Vec<(String, i64, Result<(), WorkError>)> = Vec::new();
                 for number in 0.. {
@@ -264,11 +261,14 @@ async fn transfers_stay_atomic_while_the_leader_is_repeatedly_killed() {
     }
     cluster.wait_for_no_transactions().await;
 
-    let (mut done, mut undone, mut unknown) = (0, 0, 0);
+    let mut done = 0;
+    let mut undone = 0;
+    let mut unknown = 0;
     let steps = |part: &RunningParticipant| -> HashSet<String> {
         part.account.steps().into_iter().collect()
     };
-    let (first, second) = (steps(&first_participant), steps(&second_participant));
+    let first = steps(&first_participant);
+    let second = steps(&second_participant);
     for (key, cents, results) in results {
         let has = |step: &str| {
             let second_step = format!("{step} {key} {cents}");
@@ -277,7 +277,9 @@ async fn transfers_stay_atomic_while_the_leader_is_repeatedly_killed() {
                 second.contains(&second_step),
             ]
         };
-        let (tried, committed, rolled_back) = (has("try"), has("commit"), has("rollback"));
+        let tried = has("try");
+        let committed = has("commit");
+        let rolled_back = has("rollback");
         let context = format!("{key}: {results:?} {tried:?} {committed:?} {rolled_back:?}");
 
         match committed {

@@ -54,10 +54,12 @@ fn start_single_node() -> TxCluster {
 fn start_cluster(count: usize) -> TxCluster {
     let root = tempfile::tempdir().unwrap();
     let ids: Vec<String> = (0..count).map(|_| free_address()).collect();
-    let (peers, mut listens) = (ids.join(","), Vec::new());
+    let peers = ids.join(",");
+    let mut listens = Vec::new();
 
     let node = |id: &String| {
-        let (listen, http) = (free_address(), free_address());
+        let listen = free_address();
+        let http = free_address();
         let config = root.path().join(format!("{id}.toml"));
         let text = format!("[tx]\nlisten = \"{listen}\"\nhttp = \"{http}\"\n");
         fs::write(&config, text).unwrap();
@@ -293,10 +295,8 @@ async fn transfer(
 async fn two_participants_commit_or_roll_back_together() {
     let cluster = start_single_node();
     let client = cluster.client("shop");
-    let (first, second) = (
-        start_participant(&cluster, "one"),
-        start_participant(&cluster, "other"),
-    );
+    let first = start_participant(&cluster, "one");
+    let second = start_participant(&cluster, "other");
 
     let xid = transfer(&client, &first, &second, [5, 5]).await.unwrap();
     assert!(xid.starts_with(&cluster.listen[0]), "{xid}");
@@ -383,7 +383,8 @@ async fn timed_out_panicking_or_dropped_work_is_rolled_back() {
 
     let long = Transactional::new("long");
     let panics = tokio::spawn({
-        let (client, call) = (client.clone(), first.client.clone());
+        let client = client.clone();
+        let call = first.client.clone();
         let long = long.clone();
         async move {
             long.run(&client, async {
@@ -537,10 +538,8 @@ async fn transactional_functions_use_their_own_or_the_installed_client() {
 async fn failed_branch_commit_is_retried() {
     let cluster = start_single_node();
     let client = cluster.client("shop");
-    let (first, second) = (
-        start_participant(&cluster, "one"),
-        start_participant(&cluster, "other"),
-    );
+    let first = start_participant(&cluster, "one");
+    let second = start_participant(&cluster, "other");
 
     first.account.panics.store(true, SeqCst);
     second.account.fails.store(true, SeqCst);

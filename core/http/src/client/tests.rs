@@ -18,7 +18,8 @@ fn start_server(response: &'static str) -> (Origin, Receiver<(usize, String)>) {
 
     std::thread::spawn(move || {
         for (number, stream) in listener.incoming().enumerate() {
-            let (mut stream, sender) = (BufReader::new(stream.unwrap()), sender.clone());
+            let mut stream = BufReader::new(stream.unwrap());
+            let sender = sender.clone();
             std::thread::spawn(move || {
                 let mut head = String::new();
                 while stream.read_line(&mut head).is_ok_and(|read| read > 0) {

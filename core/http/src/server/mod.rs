@@ -43,7 +43,8 @@ pub async fn serve_with_pool(
 ) {
     let listener = listener.into();
     loop {
-        let (incoming, router) = (listener.accept(pool).await, router.clone());
+        let incoming = listener.accept(pool).await;
+        let router = router.clone();
         tokio::spawn(async move {
             if let Some((stream, from)) = incoming.negotiate().await {
                 let tls = stream.is_tls().then_some(OverTls);
@@ -138,7 +139,8 @@ mod tests {
             let router = Router::new().fallback(slow_handler);
             tokio::spawn(serve_connection(server, ([127, 0, 0, 1], 1).into(), router));
 
-            let (started, mut received) = (Instant::now(), String::new());
+            let started = Instant::now();
+            let mut received = String::new();
             client.write_all(sent.as_bytes()).await.unwrap();
             client.read_to_string(&mut received).await.unwrap();
             assert!(received.ends_with(expected_body), "{sent}: {received}");

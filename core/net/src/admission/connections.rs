@@ -68,7 +68,8 @@ impl ConnectionPool {
 
     /// Takes a slot for a new connection. Returns `None` if the caller must close the connection.
     pub fn admit(&'static self, remote: SocketAddr) -> Option<ConnectionSlot> {
-        let (slot, limit) = (ConnectionSlot(self), self.limit());
+        let slot = ConnectionSlot(self);
+        let limit = self.limit();
         if self.open.fetch_add(1, Relaxed) < limit {
             return Some(slot);
         }

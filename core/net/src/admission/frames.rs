@@ -48,7 +48,8 @@ impl FrameMemory {
         inbox: &mut Inbox,
         now: Instant,
     ) -> Result<Option<Instant>, CloseReason> {
-        let (received, wanted) = (inbox.partial_bytes(), inbox.wanted_bytes());
+        let received = inbox.partial_bytes();
+        let wanted = inbox.wanted_bytes();
 
         if wanted <= SCRATCH_BYTES {
             if received <= UNCHARGED_BYTES || !matches!(self.state, FrameState::Idle) {

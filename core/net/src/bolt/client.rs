@@ -87,7 +87,8 @@ impl Client {
                 };
 
                 let slot = (peer.shared.clone(), peer.commands.downgrade());
-                let (options, shared) = (options.clone(), shared.clone());
+                let options = options.clone();
+                let shared = shared.clone();
                 workers.spawn(next_worker(), move || async move {
                     let handler = options.handler.as_ref().map(|factory| factory());
                     let slot = ConnectionTask {

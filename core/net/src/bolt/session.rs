@@ -186,11 +186,9 @@ impl BoltSession {
     /// Rejects a frame that exceeds the size limit.
     fn reject_oversized_frame(&mut self, oversized: RefusedFrame) {
         Stats::add(&self.connection.stats().frames_too_large, 1);
-        let (addr, bytes, limit) = (
-            self.connection.remote(),
-            oversized.bytes,
-            self.options.frame_bytes_max,
-        );
+        let addr = self.connection.remote();
+        let bytes = oversized.bytes;
+        let limit = self.options.frame_bytes_max;
         tracing::warn!(remote = %addr, id = oversized.head.id, bytes, limit, "rejected a frame that exceeds the size limit");
 
         if oversized.head.wants_response() {

@@ -82,21 +82,26 @@ pub(super) async fn run_transfers(
         .iter()
         .filter_map(|line| Some((line.number, line.content.as_ref().ok()?.clone())))
         .collect();
-    let (kill_service_at, kill_node_at) = (transfers.len() / 3, transfers.len() * 2 / 3);
+    let kill_service_at = transfers.len() / 3;
+    let kill_node_at = transfers.len() * 2 / 3;
 
     let queue = Arc::new((AtomicUsize::new(0), transfers));
     let (report, mut reported) = mpsc::unbounded_channel();
     for _ in 0..in_flight {
-        let (queue, report) = (queue.clone(), report.clone());
+        let queue = queue.clone();
+        let report = report.clone();
         tokio::spawn(send_queued_transfers(queue, bank.gateway_addr(), report));
     }
     drop(report);
 
     let progress = Progress::new(queue.1.len());
     let mut finished = Vec::new();
-    let (mut service, mut node) = (Outage::default(), Outage::default());
-    let (overload_at, mut overload) = (queue.1.len() / 2, None);
-    let (limit_at, mut limit_lowered) = (queue.1.len() * 2 / 5, false);
+    let mut service = Outage::default();
+    let mut node = Outage::default();
+    let overload_at = queue.1.len() / 2;
+    let mut overload = None;
+    let limit_at = queue.1.len() * 2 / 5;
+    let mut limit_lowered = false;
 
     while let Some(outcome) = reported.recv().await {
         finished.push(outcome);

@@ -110,7 +110,8 @@ async fn trip_and_close_breaker(client: &AccountsClient) -> Option<(usize, Durat
         error.retry_after().is_some() && error.to_string().contains("degrade rule")
     };
 
-    let (started, mut failed) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut failed = 0;
     loop {
         match client.view(MISSING_ACCOUNT.into()).await {
             Err(error) if is_open(&error) => break,

@@ -320,8 +320,10 @@ impl BankProcesses {
             Mode::Tcc => "tx",
         };
         let diwan = &self.programs.invoked_as;
-        let (admin, gateway) = (self.admin_addr(), self.gateway_addr);
-        let (account, shard) = (self.accounts[0].addr, self.accounts[0].shard.unique_id());
+        let admin = self.admin_addr();
+        let gateway = self.gateway_addr;
+        let account = self.accounts[0].addr;
+        let shard = self.accounts[0].shard.unique_id();
         format!(
             r#"
 The services are still running, next to a sample shop with some deliberate problems.
@@ -562,9 +564,11 @@ async fn start_account(
     store: &Path,
     node: &Node,
 ) -> io::Result<(Child, SocketAddr)> {
-    let (registry, work) = (node.registry.to_string(), node.work.to_string());
+    let registry = node.registry.to_string();
+    let work = node.work.to_string();
     let store = store.to_string_lossy();
-    let (accounts, opening) = (shard.to_string(), OPENING_CENTS.to_string());
+    let accounts = shard.to_string();
+    let opening = OPENING_CENTS.to_string();
     let guard = node.guard.to_string();
 
     let arguments = [

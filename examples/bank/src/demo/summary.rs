@@ -16,7 +16,8 @@ pub(super) struct Summary<'a> {
 impl fmt::Display for Summary<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let report = self.report;
-        let (done, mode) = (report.done, report.mode.name());
+        let done = report.done;
+        let mode = report.mode.name();
         writeln!(f, "\nRan      {done} transfers completed as {mode}.")?;
         let rejected = report.rejected_count();
         if rejected > 0 && report.is_user_file {
@@ -42,7 +43,8 @@ impl fmt::Display for Summary<'_> {
             )?;
         }
 
-        let (before, after) = (Cents(report.before), Cents(report.after));
+        let before = Cents(report.before);
+        let after = Cents(report.after);
         writeln!(f, "Money    {before} CNY before, {after} CNY after")?;
         writeln!(f, "Results  {}", self.result_file.display())?;
         let seconds = report.duration.as_secs_f64();

@@ -113,7 +113,8 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
         request_any_node(&nodes, &format!("PUT /job/v1/jobs/load-{job}"), &body)?;
     }
 
-    let (mut longest_gap, mut killed) = (Duration::ZERO, 0);
+    let mut longest_gap = Duration::ZERO;
+    let mut killed = 0;
     while killed < arguments.kills {
         thread::sleep(Duration::from_millis(random.between(100, 1_500)));
         let Some(leader) = nodes.iter().position(|node| node.is_leader_of("job")) else {

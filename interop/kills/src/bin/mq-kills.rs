@@ -133,11 +133,10 @@ fn wait_until_consumed(
         thread::sleep(Duration::from_millis(50));
     }
 
-    let (lost, acknowledged) = (
-        record.lost_messages(),
-        lock_ignoring_poison(&record.acknowledged).len(),
-    );
-    let (count, examples) = (lost.len(), &lost[..lost.len().min(10)]);
+    let lost = record.lost_messages();
+    let acknowledged = lock_ignoring_poison(&record.acknowledged).len();
+    let count = lost.len();
+    let examples = &lost[..lost.len().min(10)];
     if lost.is_empty() {
         return Ok(());
     }
@@ -193,7 +192,9 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
     let consumer = consumer.map_err(|error| error.to_string())?;
     wait_until_accepted(&nodes, &record)?;
 
-    let (mut failover_times, mut losses, mut killed) = (Vec::new(), Losses::default(), 0);
+    let mut failover_times = Vec::new();
+    let mut losses = Losses::default();
+    let mut killed = 0;
     while killed < arguments.kills {
         thread::sleep(Duration::from_millis(random.between(100, 1_500)));
         let Some(leader) = nodes.iter().position(|node| node.is_leader_of("mq")) else {
@@ -259,10 +260,8 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
     }
 
     failover_times.sort_unstable();
-    let (median, longest) = (
-        failover_times.get(failover_times.len() / 2),
-        failover_times.last(),
-    );
+    let median = failover_times.get(failover_times.len() / 2);
+    let longest = failover_times.last();
     Ok(format!(
         "{killed} kills, {acknowledged} acknowledged messages: none lost, {duplicates} duplicates, \
          {} failed sends; failover median {:.0?}, max {:.2?}; of {} unsynced sectors {} were \
@@ -277,10 +276,8 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
 
 /// Waits until one more message is acknowledged.
 fn wait_until_accepted(nodes: &[Node], record: &MessageRecord) -> Result<(), String> {
-    let (count_before, started) = (
-        lock_ignoring_poison(&record.acknowledged).len(),
-        Instant::now(),
-    );
+    let count_before = lock_ignoring_poison(&record.acknowledged).len();
+    let started = Instant::now();
     while lock_ignoring_poison(&record.acknowledged).len() == count_before {
         if started.elapsed() > WAIT_TIMEOUT {
             return Err(format!(

@@ -129,7 +129,8 @@ fn configure_nodes(arguments: &Arguments, network: &Network) -> Result<Vec<Node>
 
     let mut nodes = Vec::new();
     for (index, address) in network.addresses().iter().enumerate() {
-        let (ip, port) = (address.ip(), address.port());
+        let ip = address.ip();
+        let port = address.port();
         let directory = arguments.place.join(index.to_string());
         std::fs::create_dir_all(&directory).map_err(|error| error.to_string())?;
         let config = directory.join("config.toml");
@@ -184,10 +185,8 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
     });
     let clients: Vec<_> = (0..arguments.clients)
         .map(|number| {
-            let (shared, random) = (
-                shared.clone(),
-                Random::new(seed ^ (number as u64 + 1) << 32),
-            );
+            let shared = shared.clone();
+            let random = Random::new(seed ^ (number as u64 + 1) << 32);
             thread::spawn(move || Client::new(number, shared, random).run())
         })
         .collect();
@@ -239,7 +238,8 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
         )?;
 
         let expected = shared.lock_expected();
-        let (live, established) = (expected.live.len(), expected.established.len());
+        let live = expected.live.len();
+        let established = expected.established.len();
         Ok(format!(
             "{fault_counts:?}: {} pushes, {} connections, {} live instances, {} of them reported by \
              all nodes: none was missing",
@@ -281,8 +281,10 @@ fn describe_mismatch(
         .iter()
         .filter(|(service, _)| *service == view_key.1);
     let live: BTreeSet<String> = live.map(|(_, id)| id.clone()).collect();
-    let (missing, dead) = (live.difference(view), view.difference(&live));
-    let (missing, dead): (Vec<_>, Vec<_>) = (missing.collect(), dead.collect());
+    let missing = live.difference(view);
+    let dead = view.difference(&live);
+    let missing: Vec<_> = missing.collect();
+    let dead: Vec<_> = dead.collect();
     (live != *view).then(|| {
         format!(
             "client {} of service {}: missing {missing:?}, dead {dead:?}",

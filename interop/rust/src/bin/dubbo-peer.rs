@@ -150,10 +150,8 @@ async fn check_config_updates(url: &str, silent_conflicts: bool) -> Result<(), B
         size: u32,
     }
 
-    let (writer, reader) = (
-        NacosClient::start(url.parse()?)?,
-        NacosClient::start(url.parse()?)?,
-    );
+    let writer = NacosClient::start(url.parse()?)?;
+    let reader = NacosClient::start(url.parse()?)?;
     writer.publish("pool.yaml", "size: 1").await?;
     // Nacos serves reads from a cache that it updates after the write.
     while reader.get("pool.yaml").await?.is_none() {

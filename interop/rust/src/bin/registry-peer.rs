@@ -151,7 +151,9 @@ async fn follow_providers(
     timeout(WAIT_TIMEOUT, listed).await??;
 
     let mut terminated = signal(SignalKind::terminate())?;
-    let (mut calls, mut failed, mut listed) = (0, 0, 0);
+    let mut calls = 0;
+    let mut failed = 0;
+    let mut listed = 0;
     loop {
         let provider_count = list.borrow().len();
         if std::mem::replace(&mut listed, provider_count) != provider_count {

@@ -54,7 +54,8 @@ async fn expect_not_found(
     method: &str,
     signature: &str,
 ) -> Outcome {
-    let (service, options) = (remote.generic_consumer(interface)?, CallOptions::default());
+    let service = remote.generic_consumer(interface)?;
+    let options = CallOptions::default();
     let arguments = [Value::str("1")];
     let outcome = service
         .generic(method, &[signature], &arguments, &options)

@@ -47,7 +47,8 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
     run.case("generic-exception", async {
         let arguments = [Value::str("no"), Value::int(5)];
         let signatures = ["java.lang.String", "int"];
-        let (kitchen, options) = (remote.generic_consumer(KITCHEN)?, CallOptions::default());
+        let kitchen = remote.generic_consumer(KITCHEN)?;
+        let options = CallOptions::default();
         let outcome = kitchen
             .generic("refuse", &signatures, &arguments, &options)
             .await;

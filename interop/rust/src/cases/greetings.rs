@@ -107,7 +107,8 @@ async fn run_cases_for_version(run: &mut CaseRunner, prefix: &str, caller: &Gree
     .await;
 
     run.case(&format!("{prefix}-timeout"), async {
-        let (peer, greeting) = (caller.client.peer(), Greeting::new("sleep", 600));
+        let peer = caller.client.peer();
+        let greeting = Greeting::new("sleep", 600);
         let short_timeout = Duration::from_millis(300);
         let outcome = peer
             .greet(caller.head, GREETING_CLASS, &greeting, short_timeout)

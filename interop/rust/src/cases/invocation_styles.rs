@@ -90,7 +90,8 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
             unique_id: "annex".into(),
             ..consumer_options()
         })?;
-        let (main, before) = (kitchen.counter().await?, annex.counter().await?);
+        let main = kitchen.counter().await?;
+        let before = annex.counter().await?;
         annex.add(3).await?;
         let after = (kitchen.counter().await?, annex.counter().await?);
         check_equal(&(main, before + 3), &after)
@@ -158,7 +159,8 @@ async fn check_heartbeats(remote: &Remote) -> Outcome {
     let (_silent_listener, silent_addr) = silent_listener.map_err(|error| error.to_string())?;
     let addr = remote.url.trim_start_matches("bolt://").parse();
     let addr: SocketAddr = addr.map_err(|error| format!("{}: {error}", remote.url))?;
-    let (_ignored, responsive_client) = (connect(silent_addr)?, connect(addr)?);
+    let _ignored = connect(silent_addr)?;
+    let responsive_client = connect(addr)?;
 
     let events = || {
         closed

@@ -230,7 +230,8 @@ fn check_equal<T: PartialEq + Debug>(expected: &T, actual: &T) -> Outcome {
         return Ok(());
     }
 
-    let (expected, actual) = (format!("{expected:?}"), format!("{actual:?}"));
+    let expected = format!("{expected:?}");
+    let actual = format!("{actual:?}");
     let common_prefix = (expected.chars().zip(actual.chars())).take_while(|(a, b)| a == b);
     let position = common_prefix.count();
     let excerpt = |text: &str| {

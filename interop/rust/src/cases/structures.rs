@@ -27,7 +27,8 @@ fn debug_text<T: std::fmt::Debug>(value: T) -> String {
 
 #[expect(clippy::too_many_lines, reason = "a flat list of cases")]
 pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
-    let (salt, chili) = (Some(Spice::Salt), Some(Spice::Chili));
+    let salt = Some(Spice::Salt);
+    let chili = Some(Spice::Chili);
     each!(run, remote, "enum", next_spice, [salt, chili, None]);
     let spices = vec![salt, chili, salt, Some(Spice::Pepper), salt];
     let lists = [

@@ -345,7 +345,9 @@ impl Backend {
     pub(crate) async fn send(&mut self, payload: &[u8]) -> Result<(), BackendError> {
         self.send_pending_begin().await?;
         if payload.len() > self.command_bytes_max {
-            let (name, bytes, limit) = (&self.name, payload.len(), self.command_bytes_max);
+            let name = &self.name;
+            let bytes = payload.len();
+            let limit = self.command_bytes_max;
             let text = format!(
                 "the command has {bytes} bytes, but max_allowed_packet of {name} is {limit}"
             );
@@ -644,7 +646,8 @@ impl Backend {
             self.reset().await?;
         }
 
-        let (mut wanted, mut present) = (variables.clone(), self.variables.clone());
+        let mut wanted = variables.clone();
+        let mut present = self.variables.clone();
         while let Some(set) = wanted.set_statement_from(&present).flatten() {
             let error = match self.run_control(&[set]).await {
                 Ok(()) => break,

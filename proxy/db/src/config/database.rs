@@ -74,7 +74,8 @@ impl ConfigReader {
                     .unwrap_or_default()
             };
 
-            let (url, key_path) = (field_text(&URL_KEYS), format!("dataSources.{}", entry.key));
+            let url = field_text(&URL_KEYS);
+            let key_path = format!("dataSources.{}", entry.key);
             match DataSource::from_url(&url, &field_text(&USER_KEYS), &field_text(&["password"])) {
                 Ok(source) => section.sources.push(DataSource {
                     name: entry.key.clone(),
@@ -128,7 +129,8 @@ impl ConfigReader {
             owners.count() > 1
         };
 
-        let (mut databases, mut sources): (Vec<LogicalDatabase>, _) = (Vec::new(), Vec::new());
+        let mut databases: Vec<LogicalDatabase> = Vec::new();
+        let mut sources: _ = Vec::new();
         for section in &sections {
             let (line, name) = match (&section.name, section.sources.first()) {
                 (Some((line, name)), None) => {

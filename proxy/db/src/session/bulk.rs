@@ -100,7 +100,8 @@ impl Session {
         mut bulk: BulkExecute<'_>,
     ) -> Result<OkPacket, CommandError> {
         self.acquire_batch_connections(sql, bulk.clone()).await?;
-        let (mut total, before) = (None, self.context.last_insert_id);
+        let mut total = None;
+        let before = self.context.last_insert_id;
         let mut first_key = None;
 
         while let Some(row) = bulk.next_row().map_err(invalid_arguments_error)? {

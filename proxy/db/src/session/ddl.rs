@@ -197,10 +197,8 @@ impl Session {
             sql,
         };
 
-        let (mut lanes, names) = (
-            self.acquire_lanes(sources).await?,
-            self.client.names.clone(),
-        );
+        let mut lanes = self.acquire_lanes(sources).await?;
+        let names = self.client.names.clone();
         let shares_time = !is_sharded
             && !self.variables.has_fixed_time()
             && self.database.planner.reads_clock(sql, &self.context);

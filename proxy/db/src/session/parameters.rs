@@ -85,7 +85,8 @@ fn format_time(value: &[u8]) -> Vec<u8> {
     let hours = read_le_field(value, 2, 4)
         .saturating_mul(24)
         .saturating_add(read_le_field(value, 6, 1));
-    let (minute, second) = (read_le_field(value, 7, 1), read_le_field(value, 8, 1));
+    let minute = read_le_field(value, 7, 1);
+    let second = read_le_field(value, 8, 1);
     let mut text = format!("{sign}{hours:02}:{minute:02}:{second:02}");
     if value.len() > 9 {
         text += &format!(".{:06}", read_le_field(value, 9, 4));

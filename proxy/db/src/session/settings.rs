@@ -202,10 +202,8 @@ impl Session {
             .iter()
             .map(|assignment| &assignment.sql[..])
             .collect();
-        let (source, sql) = (
-            self.any_source(),
-            concat_bytes(&[b"SET ", &clauses.join(&b", "[..])[..]]),
-        );
+        let source = self.any_source();
+        let sql = concat_bytes(&[b"SET ", &clauses.join(&b", "[..])[..]]);
 
         let done = self.run_on_server(source, &sql).await?;
         if done.warnings > 0 {
@@ -226,7 +224,8 @@ impl Session {
         backend: &mut Backend,
         assignments: &[&Assignment],
     ) -> Result<(), BackendError> {
-        let (mut variables, mut user_names) = (self.variables_with_changes(backend), Vec::new());
+        let mut variables = self.variables_with_changes(backend);
+        let mut user_names = Vec::new();
         let had_collation = self
             .variables
             .system_literal("collation_connection")
@@ -306,7 +305,8 @@ impl Session {
 
     /// Derives the state that the proxy itself needs from the session's variables.
     pub(super) fn apply_variables(&mut self) {
-        let (defaults, context) = (&self.cluster.defaults, &mut self.context);
+        let defaults = &self.cluster.defaults;
+        let context = &mut self.context;
         let text = |name: &str| {
             Some(
                 self.variables

@@ -73,7 +73,8 @@ pub(super) async fn run_lanes(
     outcomes: &mut Outcomes,
 ) {
     outcomes.resize_with(parts.len(), || None);
-    let (mut bytes, mut has_failed) = (0, false);
+    let mut bytes = 0;
+    let mut has_failed = false;
 
     while (continues || !has_failed) && lanes.iter().any(|lane| !lane.parts.is_empty()) {
         let mut sent = Vec::new();
@@ -107,7 +108,8 @@ pub(super) async fn run_lanes(
 
 /// Returns the responses in the order of their parts, or the most severe error.
 pub(super) fn collect_responses(outcomes: Outcomes) -> Result<Vec<PartResponse>, BackendError> {
-    let (mut responses, mut failure) = (Vec::new(), None);
+    let mut responses = Vec::new();
+    let mut failure = None;
     for outcome in outcomes.into_iter().flatten() {
         match outcome {
             Ok(response) => responses.push(response),
@@ -170,7 +172,8 @@ impl Session {
         sources: &[usize],
         parameters: Option<&[Parameter]>,
     ) -> Result<Vec<PartResponse>, CommandError> {
-        let (mut lanes, mut outcomes) = (self.acquire_lanes(sources).await?, Outcomes::new());
+        let mut lanes = self.acquire_lanes(sources).await?;
+        let mut outcomes = Outcomes::new();
         run_lanes(&mut lanes, parts, parameters, false, &mut outcomes).await;
         self.return_lanes(lanes);
         match collect_responses(outcomes) {
@@ -280,9 +283,11 @@ impl Session {
         generates_keys: bool,
         parameters: Option<&[Parameter]>,
     ) -> Result<Vec<PartResponse>, BackendError> {
-        let ((first, others), mut outcomes) = (lanes.split_at_mut(1), Outcomes::new());
+        let (first, others) = lanes.split_at_mut(1);
+        let mut outcomes = Outcomes::new();
         run_lanes(first, parts, parameters, false, &mut outcomes).await;
-        let (response, backend) = (collect_responses(outcomes)?, &mut first[0].held.backend);
+        let response = collect_responses(outcomes)?;
+        let backend = &mut first[0].held.backend;
 
         if response.iter().any(|response| response.done.warnings > 0) {
             let rows = backend.query_rows(b"SHOW WARNINGS").await?;
@@ -364,7 +369,8 @@ fn sum_info(left: &[u8], right: &[u8]) -> Vec<u8> {
         text.split(' ').map(str::to_owned).collect()
     };
 
-    let (left, right) = (words(left), words(right));
+    let left = words(left);
+    let right = words(right);
     if left.len() != right.len() {
         return Vec::new();
     }

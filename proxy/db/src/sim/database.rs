@@ -51,7 +51,9 @@ fn server_error(number: u16) -> ServerError {
 /// Parses an XID in statement syntax: `'diwan-..','7',1146572337`.
 fn parse_xid(name: &str) -> Branch {
     let mut parts = name.split(',').map(|part| part.trim_matches('\''));
-    let (first, second, format) = (parts.next().unwrap(), parts.next().unwrap(), parts.next());
+    let first = parts.next().unwrap();
+    let second = parts.next().unwrap();
+    let format = parts.next();
     let length = first.len().to_string();
     let data = [first, second].concat();
     Branch::from_recover_row(
@@ -289,8 +291,9 @@ impl XaServer for SimConnection {
         self.simulation.wait_while_paused(self.proxy).await;
         let (sender, responses) = oneshot::channel();
         self.responses = Some(responses);
-        let (simulation, database, connection) =
-            (self.simulation.clone(), self.database, self.connection);
+        let simulation = self.simulation.clone();
+        let database = self.database;
+        let connection = self.connection;
         let statements = statements.to_vec();
 
         // The database executes the statements even if the proxy has crashed.

@@ -14,7 +14,8 @@ use simulation::Simulation;
 
 #[test]
 fn total_balance_is_conserved_under_crashes() {
-    let (mut committed, mut late) = (0, 0);
+    let mut committed = 0;
+    let mut late = 0;
     for seed in diwan_sim::seed_range(1..11) {
         let report = Simulation::run_seed(seed, false)
             .unwrap_or_else(|violation| panic!("SEEDS={seed}..{}: {violation}", seed + 1));

@@ -174,7 +174,8 @@ impl Simulation {
             match self.random_between(0, 9) {
                 0..=3 => {
                     proxies[proxy].abort();
-                    let (simulation, downtime) = (self.clone(), self.random_between(0, 3_000));
+                    let simulation = self.clone();
+                    let downtime = self.random_between(0, 3_000);
                     proxies[proxy] = tokio::spawn(async move {
                         sleep(Duration::from_millis(downtime)).await;
                         run_proxy(simulation, proxy, is_shared).await;

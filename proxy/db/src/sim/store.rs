@@ -83,7 +83,8 @@ impl LogStore for StoreConnection {
 
             if simulation.drops_message() {
                 // Report a failure, but execute the request later anyway.
-                let (simulation, log) = (simulation.clone(), log.to_owned());
+                let simulation = simulation.clone();
+                let log = log.to_owned();
                 let delay_ms = simulation.random_between(10, 8_000);
                 tokio::spawn(async move {
                     sleep(Duration::from_millis(delay_ms)).await;

@@ -249,7 +249,8 @@ mod tests {
         };
 
         let opened = reopen();
-        let (first, second) = (TransactionId::new(1, 1), TransactionId::new(1, 2));
+        let first = TransactionId::new(1, 1);
+        let second = TransactionId::new(1, 2);
         assert_eq!((opened.epoch, opened.decisions.len()), (1, 0));
 
         decide(&opened, first, "wds_0").await;

@@ -176,11 +176,9 @@ mod tests {
     #[test]
     fn a_branch_is_committed_if_and_only_if_that_was_decided() {
         let mut ledger = Ledger::default();
-        let (old, current, next) = (
-            TransactionId::new(1, 7),
-            TransactionId::new(2, 7),
-            TransactionId::new(3, 7),
-        );
+        let old = TransactionId::new(1, 7);
+        let current = TransactionId::new(2, 7);
+        let next = TransactionId::new(3, 7);
         let now = Instant::now();
 
         assert_eq!(ledger.resolution_for(old, 2), Resolution::Rollback);

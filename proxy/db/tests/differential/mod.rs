@@ -59,7 +59,8 @@ impl ComparedDatabases {
         static SERVER: OnceLock<Server> = OnceLock::new();
         let server =
             SERVER.get_or_init(|| Server::start_with("--innodb-flush-log-at-trx-commit=0"));
-        let (mut root, address) = (server.client(""), server.address());
+        let mut root = server.client("");
+        let address = server.address();
         root.recreate_database(name);
 
         let mut text = format!("databaseName: {name}\ndataSources:\n");
@@ -322,7 +323,8 @@ const TABLES: [&str; 3] = [
 /// Replaces the integers in conditions and limits with parameters, using the various types that
 /// drivers send.
 fn with_parameters(sql: &str) -> (String, Vec<Parameter>) {
-    let (mut out, mut parameters) = (String::new(), Vec::new());
+    let mut out = String::new();
+    let mut parameters = Vec::new();
     let mut is_in_condition = false;
     for word in sql.split_inclusive([' ', '(', ')', ',']) {
         let (text, end) =
@@ -486,7 +488,8 @@ const STATEMENTS_PER_SEED: usize = 1000;
 fn random_statements_match_an_unsharded_database() {
     let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "1..7".to_owned());
     let (from, to) = seeds.split_once("..").unwrap();
-    let (next, to) = (AtomicU64::new(from.parse().unwrap()), to.parse().unwrap());
+    let next = AtomicU64::new(from.parse().unwrap());
+    let to = to.parse().unwrap();
 
     // Use more threads than cores, because each run mostly waits for the server.
     let threads = 2 * thread::available_parallelism().map_or(1, usize::from);

@@ -144,7 +144,8 @@ impl StatementGenerator {
             1 => format!(" LIMIT {}", self.below(20)),
             _ => String::new(),
         };
-        let (first_expr, second_expr) = (self.pick(&aggregates), self.pick(&aggregates));
+        let first_expr = self.pick(&aggregates);
+        let second_expr = self.pick(&aggregates);
 
         match self.below(41) {
             36.. => (self.nested_query(), true),
@@ -175,7 +176,8 @@ impl StatementGenerator {
             12.. => (self.join_query(), true),
             0 => (format!("SELECT * FROM account WHERE {condition}"), false),
             1 | 2 => {
-                let (first, second) = (self.pick(&plain), self.pick(&plain));
+                let first = self.pick(&plain);
+                let second = self.pick(&plain);
                 (
                     format!(
                         "SELECT id, {first} x FROM account WHERE {condition} ORDER BY {first}{direction}, {second}, id{limit}"
@@ -223,7 +225,8 @@ impl StatementGenerator {
                 false,
             ),
             8 => {
-                let (first, second) = (self.pick(&exact[1..7]), self.pick(&exact[..7]));
+                let first = self.pick(&exact[1..7]);
+                let second = self.pick(&exact[..7]);
                 (
                     format!(
                         "SELECT DISTINCT {first}, {second} x FROM account WHERE {condition} ORDER BY {first}{direction}, x{limit}"
@@ -288,9 +291,11 @@ impl StatementGenerator {
             "COUNT(DISTINCT small)",
         ];
 
-        let (first_expr, second_expr, third_expr) =
-            (self.pick(&values), self.pick(&values), self.pick(&values));
-        let (x, y) = (self.pick(&names), self.pick(&names));
+        let first_expr = self.pick(&values);
+        let second_expr = self.pick(&values);
+        let third_expr = self.pick(&values);
+        let x = self.pick(&names);
+        let y = self.pick(&names);
         let condition = self.pick(&[
             "1 = 1",
             "a.id < 40",
@@ -317,7 +322,8 @@ impl StatementGenerator {
                 "SELECT {distinct}{first_expr} AS {x}, {second_expr} {y}, {third_expr} FROM account a WHERE {condition} ORDER BY {order}{limit}"
             ),
             2 => {
-                let (sum, other) = (self.pick(&sums), self.pick(&sums));
+                let sum = self.pick(&sums);
+                let other = self.pick(&sums);
                 // With DISTINCT, MariaDB 10.11 adds trailing NULL rows to the preceding group.
                 let first_expr = if first_expr == "-balance" {
                     "balance"
@@ -414,7 +420,9 @@ impl StatementGenerator {
         ];
 
         let mut pick = || selects[self.below(selects.len() as u64) as usize].clone();
-        let (first_expr, second_expr, third_expr) = (pick(), pick(), pick());
+        let first_expr = pick();
+        let second_expr = pick();
+        let third_expr = pick();
         let sets = [
             self.pick(&["UNION", "UNION ALL"]),
             self.pick(&["UNION", "UNION ALL"]),
@@ -450,10 +458,8 @@ impl StatementGenerator {
         ]);
 
         let aggregate = self.pick(&["MAX", "AVG", "SUM", "COUNT", "0.5 * AVG", "MIN"]);
-        let (column, not) = (
-            self.pick(&["a.id", "a.small", "a.balance"]),
-            self.pick(&["", "NOT "]),
-        );
+        let column = self.pick(&["a.id", "a.small", "a.balance"]);
+        let not = self.pick(&["", "NOT "]);
         let other = self.pick(&["opened", "code", "kind", "clock", "rate", "owner"]);
 
         let condition = match self.below(8) {
@@ -545,7 +551,8 @@ impl StatementGenerator {
         ];
 
         let kinds = ["JOIN", "LEFT JOIN", "RIGHT JOIN", "JOIN"];
-        let (first, second) = (self.pick(&kinds), self.pick(&kinds));
+        let first = self.pick(&kinds);
+        let second = self.pick(&kinds);
         let on = self.pick(&join_conditions);
         let third = match self.below(3) {
             0 => String::new(),

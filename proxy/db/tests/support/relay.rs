@@ -50,8 +50,8 @@ impl Relay {
                 client.set_nodelay(true).unwrap();
                 server.set_nodelay(true).unwrap();
                 state.connections.push(client.try_clone().unwrap());
-                let (from_client, to_server) =
-                    (client.try_clone().unwrap(), server.try_clone().unwrap());
+                let from_client = client.try_clone().unwrap();
+                let to_server = server.try_clone().unwrap();
 
                 let thread_state = shared.clone();
                 thread::spawn(move || forward(from_client, to_server, Some(&thread_state)));

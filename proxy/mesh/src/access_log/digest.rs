@@ -129,7 +129,8 @@ pub(super) fn write_digest(
     put("result.code", result_code(code).to_owned());
 
     let millis = duration.as_millis().to_string();
-    let (host, peer) = (entry.host.clone().unwrap_or_default(), entry.peer);
+    let host = entry.host.clone().unwrap_or_default();
+    let peer = entry.peer;
     match side {
         CallSide::Server => {
             put("span.kind", "server".to_owned());

@@ -27,7 +27,8 @@ pub(super) fn handle_plugin_request(mesh: &MeshInner, query: &[(&str, &str)]) ->
     let line = |name: &str, plugins: &[Arc<Process>]| {
         let (enabled, on): (Vec<_>, Vec<_>) =
             plugins.iter().map(|instance| instance.status()).unzip();
-        let (enable, on) = (enabled.contains(&true), on.contains(&true));
+        let enable = enabled.contains(&true);
+        let on = on.contains(&true);
         format!("name:{name},enable:{enable},on:{on}\n")
     };
 

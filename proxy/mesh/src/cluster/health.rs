@@ -114,7 +114,8 @@ pub(crate) async fn check_health(current: Weak<()>, cluster: Arc<Cluster>, host:
         };
         if consecutive_changes >= threshold && host.set_healthy(is_passing) {
             consecutive_changes = 0;
-            let (cluster, host) = (&cluster.name, &host.address);
+            let cluster = &cluster.name;
+            let host = &host.address;
             if is_passing {
                 tracing::info!(cluster, host, "host is healthy again");
             } else {

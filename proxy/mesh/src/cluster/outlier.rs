@@ -71,10 +71,8 @@ impl OutlierRule {
             .errors
             .fetch_add(self.codes.contains(&code.into()).into(), Relaxed);
 
-        let (now, window_end) = (
-            to_tick(Instant::now()),
-            cluster.outlier_window_end.load(Relaxed),
-        );
+        let now = to_tick(Instant::now());
+        let window_end = cluster.outlier_window_end.load(Relaxed);
         let next_end = now.saturating_add(self.window_ms);
 
         // Only the request that advances the window evaluates it. An end of 0 means that no window

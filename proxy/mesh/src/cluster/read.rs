@@ -117,7 +117,8 @@ impl ClusterReader<'_> {
         let slow_start = section.section("slow_start").and_then(|config| {
             config.accept_unused(&["mode"]);
             let positive = |key| config.decimal(key).filter(|value| *value > 0.0);
-            let (aggression, share_min) = (positive("aggression"), positive("min_weight_percent"));
+            let aggression = positive("aggression");
+            let share_min = positive("min_weight_percent");
             Some(SlowStart {
                 duration: config.duration("slow_start_duration")?,
                 aggression: aggression.unwrap_or(1.0),

@@ -210,7 +210,8 @@ pub(super) fn read_listener(
         .iter()
         .any(|filter| filter.text("type") == Some("transcoder"));
 
-    let (mut mode, mut falls_back) = (None, false);
+    let mut mode = None;
+    let mut falls_back = false;
     for filter in chain.sections("filters") {
         let kind = filter.text("type").unwrap_or_default();
         let Some(config) = filter.section_or_empty("config") else {

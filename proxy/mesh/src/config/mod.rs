@@ -425,10 +425,8 @@ fn check_route_filters(
 }
 
 fn read_tracing(section: &Section<'_>) -> (Option<DigestLogs>, Option<Arc<Reporter>>) {
-    let (is_enabled, driver) = (
-        section.flag("enable"),
-        section.text("driver").unwrap_or_default(),
-    );
+    let is_enabled = section.flag("enable");
+    let driver = section.text("driver").unwrap_or_default();
     let Some(config) = section.section_or_empty("config") else {
         return (None, None);
     };

@@ -79,7 +79,8 @@ impl Attempt {
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        let (metrics, duration) = (&self.host.metrics, self.started.elapsed());
+        let metrics = &self.host.metrics;
+        let duration = self.started.elapsed();
         metrics.sub(self.worker, Counter::RequestActive);
         metrics.add(self.worker, self.result, 1);
         metrics.record_duration(self.worker, duration);
@@ -127,8 +128,9 @@ impl<'a> RetryingSender<'a> {
         };
 
         let replay_body = || replay.as_ref()?.body(ReaderRole::Main);
-        let (mut tried, mut unprocessed_count, mut retry_permit) =
-            (SmallVec::<[usize; 2]>::new(), 0, None);
+        let mut tried = SmallVec::<[usize; 2]>::new();
+        let mut unprocessed_count = 0;
+        let mut retry_permit = None;
         // The failure to report if no host is left. It is `Lost` once the request may have been executed.
         let mut last_failure = Failure::new(Cause::NoHost, "no host is healthy");
 

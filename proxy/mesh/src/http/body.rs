@@ -83,7 +83,8 @@ impl Body {
 
     /// Reads the whole body and its trailers, or fails with 413.
     pub(crate) async fn collect(&mut self, bytes_max: usize) -> Result<(Bytes, Headers), Failure> {
-        let (mut content, mut trailers) = (Vec::new(), Headers::default());
+        let mut content = Vec::new();
+        let mut trailers = Headers::default();
         let check_size = |bytes: u64| {
             if bytes <= bytes_max as u64 {
                 Ok(())

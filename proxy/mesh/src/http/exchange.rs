@@ -275,7 +275,8 @@ impl RequestStage<'_> {
         head: &mut RequestHead,
         mut body: Body,
     ) -> Result<Response, Failure> {
-        let (mut progress, mut resumed_at) = (ChainProgress::default(), self.record.started);
+        let mut progress = ChainProgress::default();
+        let mut resumed_at = self.record.started;
         loop {
             let request = HttpRequest::new(self.caller, self.listener, head, &body, resumed_at);
 
@@ -316,10 +317,8 @@ impl RequestStage<'_> {
                     self.options.transcoder = Some(transcoder)
                 }
                 Verdict::Extend(Extension::Wasm(plugin)) => {
-                    let (stream, scheme) = (
-                        self.caller.worker.wasm.open(&plugin, &request)?,
-                        request.parts.scheme,
-                    );
+                    let stream = self.caller.worker.wasm.open(&plugin, &request)?;
+                    let scheme = request.parts.scheme;
                     self.filters.wasm.push(stream.clone());
                     wasm::filter_request(&stream, scheme, head, &mut body).await?;
                 }

@@ -184,7 +184,8 @@ impl Forwarding<'_> {
         cluster: Option<&Cluster>,
         host: Option<&Host>,
     ) -> Cow<'_, RequestHead> {
-        let (request, rewrite) = (self.request, &self.route.rewrite);
+        let request = self.request;
+        let rewrite = &self.route.rewrite;
         let mut head = Cow::Borrowed(request.head);
 
         let scope = Scope {
@@ -277,12 +278,10 @@ impl Forwarding<'_> {
         let replay = Replay::new(body);
 
         for host in hosts {
-            let (worker, cluster, meter, version) = (
-                self.caller.worker.clone(),
-                cluster.clone(),
-                record.meter.clone(),
-                self.upstream_version(),
-            );
+            let worker = self.caller.worker.clone();
+            let cluster = cluster.clone();
+            let meter = record.meter.clone();
+            let version = self.upstream_version();
             let (Ok(permit), Some(body)) = (
                 cluster.admit_request(worker.index),
                 replay.body(ReaderRole::Mirror),
@@ -290,11 +289,9 @@ impl Forwarding<'_> {
                 continue;
             };
 
-            let (head, started, time_limit) = (
-                self.upstream_head(Some(&cluster), Some(&host)).into_owned(),
-                record.started,
-                self.route.timeout(),
-            );
+            let head = self.upstream_head(Some(&cluster), Some(&host)).into_owned();
+            let started = record.started;
+            let time_limit = self.route.timeout();
 
             tokio::task::spawn_local(async move {
                 let mut attempts = RetryingSender::new(&worker, &cluster, 0, version);

@@ -74,7 +74,8 @@ pub(crate) fn serve_connection(
     };
 
     Box::pin(async move {
-        let (reason, stats) = (serving.await, connection.stats());
+        let reason = serving.await;
+        let stats = connection.stats();
         match reason {
             CloseReason::Framing(_) => Stats::add(&stats.framing_lost, 1),
             CloseReason::SlowFrame(_) => Stats::add(&stats.frame_slow, 1),

@@ -32,7 +32,8 @@ struct MeteredBody(Body, Rc<UploadMeter>);
 
 impl BodySource for MeteredBody {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<NextChunk> {
-        let (chunk, meter) = (ready!(self.0.poll_next(cx))?, &self.1);
+        let chunk = ready!(self.0.poll_next(cx))?;
+        let meter = &self.1;
         meter.last_chunk.set(Instant::now());
         if let Some(Chunk::Data(data)) = &chunk {
             meter.bytes.set(meter.bytes.get() + data.len() as u64);
@@ -163,8 +164,10 @@ impl RequestRecord {
 
 impl Drop for RequestRecord {
     fn drop(&mut self) {
-        let (code, duration) = (self.result_status(), self.started.elapsed());
-        let (worker, metrics) = (self.caller.worker.index, &self.caller.listener.metrics);
+        let code = self.result_status();
+        let duration = self.started.elapsed();
+        let worker = self.caller.worker.index;
+        let metrics = &self.caller.listener.metrics;
         let failure = self.failure.as_ref().filter(|_| code >= 400);
 
         metrics.sub(worker, Counter::RequestActive);
@@ -191,10 +194,8 @@ impl Drop for RequestRecord {
             attempt.finish(code);
         }
 
-        let (cluster, host) = (
-            self.cluster.as_ref().map(|cluster| &cluster.name),
-            self.attempt.as_ref().map(|attempt| &attempt.host.address),
-        );
+        let cluster = self.cluster.as_ref().map(|cluster| &cluster.name);
+        let host = self.attempt.as_ref().map(|attempt| &attempt.host.address);
         if let Some(cluster) = cluster {
             calls::record_call(cluster, &record);
         }

@@ -166,7 +166,8 @@ impl ReplayBuffer {
             self.cut_off_readers(index, |reader| reader.role != ReaderRole::Mirror);
         }
         while self.kept_bytes > KEPT_BYTES_MAX {
-            let (delay, oldest) = (self.delay_left, self.dropped);
+            let delay = self.delay_left;
+            let oldest = self.dropped;
             ready!(
                 self.mirror_timer
                     .get_or_insert_with(|| Box::pin(sleep(delay)))

@@ -458,7 +458,8 @@ impl MeshInner {
             let Ok(retained_socket) = socket.try_clone() else {
                 continue;
             };
-            let (mesh, served_endpoints) = (self.clone(), pages.clone());
+            let mesh = self.clone();
+            let served_endpoints = pages.clone();
             self.admin.spawn(0, move || async move {
                 tokio::select! {
                     () = admin::serve_admin_port(mesh, served_endpoints, socket) => {}

@@ -208,7 +208,8 @@ struct RetryState {
 
 impl Call {
     pub(crate) fn new(caller: &Rc<Caller>, head: &Head, service: Rc<str>) -> Self {
-        let (worker, connection) = (caller.worker.index, &caller.connection);
+        let worker = caller.worker.index;
+        let connection = &caller.connection;
         connection.request_begins();
         caller.metrics.add(worker, Counter::RequestTotal, 1);
         caller.metrics.add(worker, Counter::RequestActive, 1);
@@ -532,7 +533,8 @@ impl Call {
         }
 
         if let Some(caller) = &self.caller {
-            let (peer, text) = (caller.peer(), &failure.text);
+            let peer = caller.peer();
+            let text = &failure.text;
             tracing::debug!(%peer, code, %text, "call failed");
             caller.metrics.add(
                 caller.worker.index,

@@ -132,7 +132,8 @@ pub(super) fn for_each_frame(
     input: &[u8],
     mut on_frame: impl FnMut(&Head, Result<&[u8], u64>),
 ) -> Result<Received, CloseReason> {
-    let (mut consumed, mut frames) = (0, 0);
+    let mut consumed = 0;
+    let mut frames = 0;
 
     let outcome = loop {
         match codec.decode(&input[consumed..]) {

@@ -189,7 +189,9 @@ pub(super) fn apply_route(
         }
     };
 
-    let (worker, codec, frame) = (&caller.worker, caller.codec, request.frame);
+    let worker = &caller.worker;
+    let codec = caller.codec;
+    let frame = request.frame;
     if let Some(mirroring) = mirroring
         && let Some((cluster, group)) = forward.mirror_target()
     {
@@ -244,8 +246,10 @@ pub(super) fn apply_route(
     }
 
     // The first calls of a service wait for its provider list from the registry.
-    let (worker, cluster) = (worker.clone(), Arc::clone(&cluster));
-    let (frame, retry) = (frame.to_vec(), forward.retry.clone());
+    let worker = worker.clone();
+    let cluster = Arc::clone(&cluster);
+    let frame = frame.to_vec();
+    let retry = forward.retry.clone();
     tokio::task::spawn_local(async move {
         let wait_max = if call.is_oneway() {
             Duration::MAX
@@ -260,7 +264,8 @@ pub(super) fn apply_route(
 impl Session for Downstream {
     fn receive(&mut self, input: &[u8]) -> Result<Received, CloseReason> {
         let snapshot = self.refresh_snapshot();
-        let (codec, connection) = (self.caller.codec, self.caller.connection.clone());
+        let codec = self.caller.codec;
+        let connection = self.caller.connection.clone();
 
         let outcome = for_each_frame(
             codec,

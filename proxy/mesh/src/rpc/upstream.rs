@@ -86,7 +86,8 @@ impl Upstream {
     }
 
     async fn connect_and_run(self: Rc<Self>) {
-        let (host, cluster) = (&self.host, self.cluster.borrow().clone());
+        let host = &self.host;
+        let cluster = self.cluster.borrow().clone();
         let Some(_permit) = cluster.try_acquire(Resource::Connections) else {
             return self.fail_on_connection_limit(&cluster);
         };
@@ -425,7 +426,8 @@ impl UpstreamSession {
 
 impl Session for UpstreamSession {
     fn receive(&mut self, input: &[u8]) -> Result<Received, CloseReason> {
-        let (codec, connection) = (self.upstream.codec, self.connection.clone());
+        let codec = self.upstream.codec;
+        let connection = self.connection.clone();
         let outcome = for_each_frame(
             codec,
             connection.stats(),

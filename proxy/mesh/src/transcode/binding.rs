@@ -71,7 +71,8 @@ impl Binding {
         variables: &[(&str, String)],
         query: &str,
     ) -> Result<Json, Failure> {
-        let (input, mut message) = (self.method.input(), json!({}));
+        let input = self.method.input();
+        let mut message = json!({});
         match (self.body.as_deref(), body) {
             (Some("*"), Some(body)) => message = body,
             (Some(field), Some(body)) => set_field(&mut message, &input, field, body)?,
@@ -126,7 +127,8 @@ fn set_field(
     mut value: Json,
 ) -> Result<(), Failure> {
     const DEPTH_MAX: usize = 32;
-    let (mut kind, mut is_list) = (Kind::Message(message.clone()), false);
+    let mut kind = Kind::Message(message.clone());
+    let mut is_list = false;
     let mut fields = Vec::new();
 
     for part in name.splitn(DEPTH_MAX, '.') {

@@ -199,7 +199,8 @@ fn buffer_for_kind(host: &mut Host, kind: u32) -> Result<&[u8], Status> {
 
 /// Returns the part of a buffer of this `length` that the arguments 1 and 2 select.
 fn selected_range(call: &HostCall<'_>, length: usize) -> std::ops::Range<usize> {
-    let (start, count) = (call.u32_argument(1) as usize, call.u32_argument(2) as usize);
+    let start = call.u32_argument(1) as usize;
+    let count = call.u32_argument(2) as usize;
     start.min(length)..(start + count).min(length)
 }
 
@@ -209,10 +210,8 @@ fn get_buffer(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
 }
 
 fn set_buffer(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
-    let (message, replacement) = (
-        message_for_kind(host, call.u32_argument(0))?,
-        call.bytes_argument(3)?,
-    );
+    let message = message_for_kind(host, call.u32_argument(0))?;
+    let replacement = call.bytes_argument(3)?;
     let replaced_range = selected_range(call, message.body.len());
     if message.body.len() - replaced_range.len() + replacement.len() > BODY_BYTES_MAX {
         return Err(Status::BAD_ARGUMENT);
@@ -276,10 +275,8 @@ fn change_field(
     call: &HostCall<'_>,
     change: fn(&mut Headers, &str, &[u8]),
 ) -> Result<(), Status> {
-    let (name, value) = (
-        str::from_utf8(call.bytes_argument(1)?).map_err(|_| Status::BAD_ARGUMENT)?,
-        call.bytes_argument(3)?,
-    );
+    let name = str::from_utf8(call.bytes_argument(1)?).map_err(|_| Status::BAD_ARGUMENT)?;
+    let value = call.bytes_argument(3)?;
 
     let (headers, is_http) = header_map_mut(host, call.u32_argument(0))?;
     if headers.buffer_bytes() + name.len() + value.len() > MAP_BYTES_MAX
@@ -341,10 +338,8 @@ fn send_local_response(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), S
     let status = u16::try_from(call.u32_argument(0))
         .ok()
         .filter(|status| (200..1000).contains(status));
-    let (mut headers, body) = (
-        read_map(call.bytes_argument(5)?, true)?,
-        call.bytes_argument(3)?,
-    );
+    let mut headers = read_map(call.bytes_argument(5)?, true)?;
+    let body = call.bytes_argument(3)?;
     let status = status
         .filter(|_| body.len() <= BODY_BYTES_MAX)
         .ok_or(Status::BAD_ARGUMENT)?;
@@ -380,10 +375,8 @@ fn start_http_callout(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), St
         .map_or(CALLOUT_TIMEOUT_DEFAULT, |ms| {
             Duration::from_millis(ms.into())
         });
-    let (mut headers, body) = (
-        read_map(call.bytes_argument(2)?, true)?,
-        call.bytes_argument(4)?,
-    );
+    let mut headers = read_map(call.bytes_argument(2)?, true)?;
+    let body = call.bytes_argument(4)?;
 
     let mut callout = match host.plugin.clusters.get(&*name) {
         Some(cluster) => {

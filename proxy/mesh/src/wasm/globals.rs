@@ -12,7 +12,8 @@ const GLOBAL_EXPORT: u8 = 3;
 /// must not import globals.
 pub(super) fn export_all(module: &[u8]) -> Option<Vec<u8>> {
     let (header, mut rest) = module.split_at_checked(HEADER_BYTES)?;
-    let (mut out, mut global_count) = (header.to_vec(), 0);
+    let mut out = header.to_vec();
+    let mut global_count = 0;
 
     while let Some(&id) = rest.split_off_first() {
         let size = read_leb128(&mut rest)?;

@@ -41,10 +41,8 @@ pub(crate) async fn filter_response(
     stream: &Rc<Stream>,
     response: &mut Response,
 ) -> Result<(), Failure> {
-    let (headers, is_websocket) = (
-        response_map(response.status, &response.headers),
-        response.status == 101,
-    );
+    let headers = response_map(response.status, &response.headers);
+    let is_websocket = response.status == 101;
 
     if let Some(changed_headers) = filter_message(
         stream,

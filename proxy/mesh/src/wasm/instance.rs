@@ -47,7 +47,8 @@ impl Instances {
             .iter()
             .position(|(running_plugin, _)| Arc::ptr_eq(running_plugin, plugin))
         {
-            let (instance, mut retired) = (&current[index].1, self.retired.borrow_mut());
+            let instance = &current[index].1;
+            let mut retired = self.retired.borrow_mut();
             retired.retain(|instance| instance.strong_count() > 0);
             if !instance.sandbox.borrow().needs_replacement()
                 || retired.len() >= RETIRED_MAX && Rc::strong_count(instance) > 1

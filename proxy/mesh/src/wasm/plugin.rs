@@ -142,7 +142,8 @@ fn read_string_pairs(section: &Section<'_>) -> Vec<u8> {
         }
     });
 
-    let (pairs, mut bytes): (Headers, _) = (pairs.collect(), Vec::new());
+    let pairs: Headers = pairs.collect();
+    let mut bytes: _ = Vec::new();
     if pairs.len() > 0 {
         abi::write_map(&mut bytes, &pairs);
     }
@@ -161,10 +162,8 @@ impl Program {
             .number::<u16>("memory_mib")
             .filter(|mib| *mib > 0)
             .map_or(MEMORY_MIB_DEFAULT, usize::from);
-        let (configuration, id) = (
-            read_configuration(&section).unwrap_or_default(),
-            section.text("vm_id"),
-        );
+        let configuration = read_configuration(&section).unwrap_or_default();
+        let id = section.text("vm_id");
 
         let path = section.required_text("path")?;
         let bytes = read_file(path).map_err(|error| error.to_string());
@@ -223,7 +222,8 @@ fn link_imports(module: &Module, section: &Section<'_>) -> Result<Linker<StoreDa
     linker.allow_shadowing(true);
 
     for import in module.imports() {
-        let (namespace, name) = (import.module(), import.name());
+        let namespace = import.module();
+        let name = import.name();
         let function = match (namespace, abi::find_host_function(name)) {
             ("wasi_snapshot_preview1" | "wasi_unstable", _) => Some(wasi::find_host_function(name)),
             ("env", None) if name.starts_with("proxy_") => {

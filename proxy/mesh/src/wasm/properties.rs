@@ -89,7 +89,8 @@ pub(super) fn read_property(host: &Host, path: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn read_stream_property(stream: &StreamState, path: &[&str]) -> Option<Vec<u8>> {
-    let (properties, [request, response]) = (&stream.properties, &stream.messages);
+    let properties = &stream.properties;
+    let [request, response] = &stream.messages;
     let header = |name| request.headers.get(name).map(<[u8]>::to_vec);
     let text = |text: &str| Some(text.as_bytes().to_vec());
     let number = |number: u64| Some(number.to_le_bytes().to_vec());

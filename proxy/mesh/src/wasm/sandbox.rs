@@ -113,10 +113,8 @@ impl<'a> HostCall<'a> {
 
     /// Writes `bytes` to the address in the argument at `index`.
     pub(super) fn write(&mut self, index: usize, bytes: &[u8]) -> Result<(), Status> {
-        let (address, bytes) = (
-            self.u32_argument(index),
-            self.journal.append(|out| out.extend_from_slice(bytes)),
-        );
+        let address = self.u32_argument(index);
+        let bytes = self.journal.append(|out| out.extend_from_slice(bytes));
         self.journal
             .steps
             .push(JournalStep::Write { address, bytes });
@@ -130,10 +128,8 @@ impl<'a> HostCall<'a> {
         index: usize,
         fill: impl FnOnce(&mut Vec<u8>),
     ) -> Result<(), Status> {
-        let (out, bytes) = (
-            [self.u32_argument(index), self.u32_argument(index + 1)],
-            self.journal.append(fill),
-        );
+        let out = [self.u32_argument(index), self.u32_argument(index + 1)];
+        let bytes = self.journal.append(fill);
         self.journal
             .steps
             .push(JournalStep::Allocate { out, bytes });
@@ -197,10 +193,8 @@ pub(super) fn call_host(
         .exports
         .ok_or_else(|| Error::new("the start function calls the host"))?;
     let (bytes, data) = memory.data_and_store_mut(&mut caller);
-    let (first_step, mut fuel) = (
-        data.replaying.unwrap_or(data.journal.steps.len()),
-        HOST_CALL_FUEL,
-    );
+    let first_step = data.replaying.unwrap_or(data.journal.steps.len());
+    let mut fuel = HOST_CALL_FUEL;
 
     // A replay skips the host function and applies only the steps that the journal has recorded.
     if data.replaying.is_none() {
@@ -362,8 +356,8 @@ impl Guest {
         let Some((function, parameters, results)) = self.callbacks[callback as usize] else {
             return Ok(None);
         };
-        let (arguments, mut result) =
-            (arguments.map(|value| Val::I32(value as i32)), [Val::I32(0)]);
+        let arguments = arguments.map(|value| Val::I32(value as i32));
+        let mut result = [Val::I32(0)];
         function.call(
             &mut self.store,
             &arguments[..parameters.min(arguments.len())],
@@ -389,10 +383,8 @@ impl Sandbox {
     pub(super) fn start(host: Host) -> Result<Self, String> {
         let plugin = host.plugin.clone();
         let mut guest = Guest::new(host).map_err(|error| describe_error(&error))?;
-        let (root, is_reactor) = (
-            plugin.root_context,
-            guest.callbacks[Callback::Initialize as usize].is_some(),
-        );
+        let root = plugin.root_context;
+        let is_reactor = guest.callbacks[Callback::Initialize as usize].is_some();
 
         let entry: &[_] = if is_reactor {
             &[Callback::Initialize, Callback::Main]
@@ -479,10 +471,8 @@ impl Sandbox {
             .and_then(|()| self.guest.run(callback, arguments));
 
         let store = &mut self.guest.store;
-        let (fuel_left, memory_bytes) = (
-            store.get_fuel().unwrap_or(0),
-            self.guest.memory.data_size(&*store),
-        );
+        let fuel_left = store.get_fuel().unwrap_or(0);
+        let memory_bytes = self.guest.memory.data_size(&*store);
         let journal = &mut store.data_mut().journal;
         journal.fuel_used += fuel - fuel_left;
 

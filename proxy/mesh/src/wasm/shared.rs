@@ -142,15 +142,11 @@ impl SharedPluginState {
 pub(crate) fn write_metrics(out: &mut Text) {
     let mut families = BTreeMap::<String, Text>::new();
     for (plugin, shared) in &*lock_ignoring_poison(&STATE_BY_PLUGIN) {
-        let (metrics, labels) = (
-            lock_ignoring_poison(&shared.metrics),
-            [("plugin", plugin.as_str())],
-        );
+        let metrics = lock_ignoring_poison(&shared.metrics);
+        let labels = [("plugin", plugin.as_str())];
         for (name, &id) in &metrics.by_name {
-            let (metric, text) = (
-                &metrics.all[id as usize],
-                families.entry(name.clone()).or_default(),
-            );
+            let metric = &metrics.all[id as usize];
+            let text = families.entry(name.clone()).or_default();
 
             if text.0.is_empty() {
                 text.head(

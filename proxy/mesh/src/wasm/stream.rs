@@ -197,7 +197,9 @@ enum Stage {
 impl FilteredBody {
     /// Passes the next chunk to the module.
     fn feed_chunk(&mut self, chunk: Option<Chunk>) -> Result<(), Failure> {
-        let (stream, side, is_last) = (&self.stream, self.side, self.input.is_finished());
+        let stream = &self.stream;
+        let side = self.side;
+        let is_last = self.input.is_finished();
         if is_last {
             self.stage = Stage::Ended(None);
         }

@@ -74,8 +74,13 @@ impl DateTimePattern {
             return None;
         }
 
-        let (mut year, mut month, mut day) = (1970i16, 1i8, 1i8);
-        let (mut hour, mut minute, mut second, mut nanos) = (0i8, 0i8, 0i8, 0i32);
+        let mut year = 1970i16;
+        let mut month = 1i8;
+        let mut day = 1i8;
+        let mut hour = 0i8;
+        let mut minute = 0i8;
+        let mut second = 0i8;
+        let mut nanos = 0i32;
         let mut rest = &*value;
         for part in &pattern.parts {
             match part {

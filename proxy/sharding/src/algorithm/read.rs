@@ -132,7 +132,8 @@ impl Algorithm {
             }
 
             "VOLUME_RANGE" => {
-                let (low, high) = (number("range-lower", None)?, number("range-upper", None)?);
+                let low = number("range-lower", None)?;
+                let high = number("range-upper", None)?;
                 let volume = positive("sharding-volume", None)?;
                 let width = high.checked_sub(low).filter(|&width| width >= volume);
                 let width = width.ok_or("the range is smaller than sharding-volume")?;
@@ -162,7 +163,8 @@ impl Algorithm {
             }
 
             "AUTO_INTERVAL" => {
-                let (from, to) = (time("datetime-lower")?, time("datetime-upper")?);
+                let from = time("datetime-lower")?;
+                let to = time("datetime-upper")?;
                 let seconds = positive("sharding-seconds", None)?;
                 // ShardingSphere uses integer division here.
                 let count = to.duration_since(from).as_secs() / seconds + 2;

@@ -160,7 +160,8 @@ fn align_scales(left: &Key, right: &Key) -> Option<(i128, i128, u32)> {
         Key::Decimal(digits, scale) => (*digits, *scale),
         key => (to_integer(key), 0),
     };
-    let ((left, left_scale), (right, right_scale)) = (parts(left), parts(right));
+    let (left, left_scale) = parts(left);
+    let (right, right_scale) = parts(right);
     let scale = left_scale.max(right_scale);
     let raise = |digits: i128, from: u32| digits.checked_mul(10i128.checked_pow(scale - from)?);
     Some((raise(left, left_scale)?, raise(right, right_scale)?, scale))
@@ -216,7 +217,8 @@ fn apply_binary_operator(operator: &str, left: Value, right: Value) -> Result<Va
         .ok_or_else(make_error)?;
     let value = match (operator, result_rank) {
         (_, 4) => {
-            let (left, right) = (to_double(&left), to_double(&right));
+            let left = to_double(&left);
+            let right = to_double(&right);
             Some(Key::Double(match operator {
                 "+" => left + right,
                 "-" => left - right,
@@ -229,7 +231,8 @@ fn apply_binary_operator(operator: &str, left: Value, right: Value) -> Result<Va
         ("/", _) => divide_as_decimal(&left, &right),
         (_, 3) => apply_decimal_operator(operator, &left, &right),
         _ => {
-            let (left, right) = (to_integer(&left), to_integer(&right));
+            let left = to_integer(&left);
+            let right = to_integer(&right);
             let value = match operator {
                 "+" => left.checked_add(right),
                 "-" => left.checked_sub(right),
@@ -255,11 +258,10 @@ fn apply_binary_operator(operator: &str, left: Value, right: Value) -> Result<Va
 /// Applies a bitwise operator. A shift has the type of its left operand, and uses only the low bits
 /// of its distance.
 fn apply_bitwise_operator(operator: &str, left: &Key, right: &Key) -> Option<Key> {
-    let (left_rank, right_rank) = (
-        numeric_rank(left).filter(|item| *item < 2)?,
-        numeric_rank(right).filter(|item| *item < 2)?,
-    );
-    let (value, operand) = (left.long_value()?, right.long_value()?);
+    let left_rank = numeric_rank(left).filter(|item| *item < 2)?;
+    let right_rank = numeric_rank(right).filter(|item| *item < 2)?;
+    let value = left.long_value()?;
+    let operand = right.long_value()?;
     let is_long = left_rank == 1 || right_rank == 1 && !operator.starts_with(['<', '>']);
     let distance = operand & if is_long { 63 } else { 31 };
 
@@ -314,7 +316,8 @@ fn divide_as_decimal(left: &Key, right: &Key) -> Option<Key> {
     }
 
     let digits = left.checked_mul(10i128.pow(QUOTIENT_SCALE))?;
-    let (quotient, rest) = (digits / right, digits % right);
+    let quotient = digits / right;
+    let rest = digits % right;
     let rounds_up = rest.unsigned_abs() * 2 >= right.unsigned_abs();
     let sign = if (left < 0) == (right < 0) { 1 } else { -1 };
     Some(Key::Decimal(
@@ -354,7 +357,8 @@ fn expand_range(left: &Key, right: &Key, is_exclusive: bool) -> Result<Value, St
     if numeric_rank(left).is_none() || numeric_rank(right).is_none() {
         return Err(format!("{left}..{right}: range bounds must be numbers"));
     }
-    let (from, to) = (to_integer(left), to_integer(right));
+    let from = to_integer(left);
+    let to = to_integer(right);
     if to.saturating_sub(from).unsigned_abs() > NAMES_MAX as u128 {
         return Err(format!("the range {left}..{right} is too long"));
     }

@@ -149,7 +149,8 @@ impl Decimal {
         let quotient_scale = (operand_scale + extra_scale).next_multiple_of(DIGITS_PER_WORD);
 
         let add = |number, digit: &u8| number * 10 + u128::from(*digit);
-        let (mut remainder, divisor) = (0u128, denominator.digits.iter().fold(0u128, add));
+        let mut remainder = 0u128;
+        let divisor = denominator.digits.iter().fold(0u128, add);
         let mut quotient = self.digits_at_scale(quotient_scale + denominator.scale, 0);
         for digit in &mut quotient {
             remainder = add(remainder, digit);

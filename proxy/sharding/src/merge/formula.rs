@@ -251,7 +251,8 @@ impl Operation {
 
         let value = match kind {
             NumberKind::Double => {
-                let (left, right) = (left.value.to_double(), right.value.to_double());
+                let left = left.value.to_double();
+                let right = right.value.to_double();
                 Some(SortableValue::Double(Double(match self {
                     Self::Add => left + right,
                     Self::Subtract => left - right,

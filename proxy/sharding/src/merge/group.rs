@@ -109,7 +109,8 @@ impl Groups {
             let index = position.resolve(columns).ok_or_else(missing)?;
             let column = &columns[index];
             let find = |position: &ColumnPosition| position.resolve(columns).ok_or_else(missing);
-            let (mut input_index, mut count) = (index, index);
+            let mut input_index = index;
+            let mut count = index;
 
             match function {
                 Function::Min(weight) | Function::Max(weight) | Function::CountDistinct(weight) => {

@@ -85,7 +85,8 @@ pub(crate) struct SortKey {
 impl RowMerge {
     /// Returns whether the parts' rows can simply be concatenated in any order.
     pub(crate) fn is_concatenation(&self) -> bool {
-        let (tables, is_uniform) = (self.tables.clone(), self.is_uniform);
+        let tables = self.tables.clone();
+        let is_uniform = self.is_uniform;
         *self
             == Self {
                 tables,
@@ -588,7 +589,8 @@ impl Merger {
 /// Matches a LIKE pattern: `%` matches any sequence, `_` matches one byte, and a backslash escapes
 /// them.
 fn matches_like_pattern(value: &[u8], pattern: &[u8]) -> bool {
-    let (mut text_index, mut pattern_index) = (0, 0);
+    let mut text_index = 0;
+    let mut pattern_index = 0;
     // Backtracking point: the pattern position after the last `%`, and the end of the text that it
     // has matched.
     let mut backtrack: Option<(usize, usize)> = None;

@@ -131,10 +131,8 @@ impl<'s> NameResolver<'s, '_> {
         let [left, right] = sides;
         match (&left.kind, &right.kind) {
             (ExpressionKind::Column(first), ExpressionKind::Column(second)) => {
-                let (first, second) = (
-                    self.resolve_column(block, first),
-                    self.resolve_column(block, second),
-                );
+                let first = self.resolve_column(block, first);
+                let second = self.resolve_column(block, second);
                 if let (Comparison::Equal, Some(first), Some(second)) = (comparison, first, second)
                 {
                     let is_own = |member: usize| self.members[member].block == block;
@@ -254,10 +252,8 @@ impl<'s> NameResolver<'s, '_> {
         };
 
         let sides = [is_nullable(first.0), is_nullable(second.0)];
-        let (first, second) = (
-            self.intern_variable(first.0, first.1),
-            self.intern_variable(second.0, second.1),
-        );
+        let first = self.intern_variable(first.0, first.1);
+        let second = self.intern_variable(second.0, second.1);
         for (from, to, from_nullable, to_nullable) in [
             (first, second, sides[0], sides[1]),
             (second, first, sides[1], sides[0]),
@@ -277,10 +273,8 @@ impl<'s> NameResolver<'s, '_> {
 
     /// Records that a subquery's column equals an outer column.
     fn link_outer_to_inner(&mut self, outer: (usize, String), inner: (usize, String)) {
-        let (outer, inner) = (
-            self.intern_variable(outer.0, &outer.1),
-            self.intern_variable(inner.0, &inner.1),
-        );
+        let outer = self.intern_variable(outer.0, &outer.1);
+        let inner = self.intern_variable(inner.0, &inner.1);
         self.links[outer].push(EqualityLink {
             to: inner,
             weakens: true,

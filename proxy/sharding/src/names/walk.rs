@@ -404,10 +404,8 @@ impl<'s> NameResolver<'s, '_> {
                     _ => false,
                 });
 
-            let (outer, inner) = (
-                self.intern_variable(member, name),
-                self.intern_variable(source, &column),
-            );
+            let outer = self.intern_variable(member, name);
+            let inner = self.intern_variable(source, &column);
             self.links[inner].push(EqualityLink {
                 to: outer,
                 weakens: nullable,

@@ -158,8 +158,10 @@ impl<'s> PlanRequest<'s> {
         };
 
         // Under READ COMMITTED, a row with another key may appear after the read. The UPDATE skips it.
-        let (unchanged, changed) = (comparisons(") AND (")?, comparisons(") AND NOT (")?);
-        let (mut parts, mut reads) = (Vec::new(), Vec::new());
+        let unchanged = comparisons(") AND (")?;
+        let changed = comparisons(") AND NOT (")?;
+        let mut parts = Vec::new();
+        let mut reads = Vec::new();
         for shard in &placement.parts {
             let name = |member: usize| shard.physical_table(self, names, member);
             parts.push(self.new_part(shard.source, unchanged.write(0..lexed.end, &name)));

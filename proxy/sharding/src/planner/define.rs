@@ -112,12 +112,11 @@ impl PlanRequest<'_> {
         definition: &DdlStatement,
     ) -> Result<(Vec<Part>, Vec<String>), Rejection> {
         let first_token = |name: &TableName| name.database.unwrap_or(name.name);
-        let (from, to) = (
-            first_token(&definition.tables[0]),
-            definition.tables[definition.tables.len() - 1].name + 1,
-        );
+        let from = first_token(&definition.tables[0]);
+        let to = definition.tables[definition.tables.len() - 1].name + 1;
 
-        let (mut parts, mut tables) = (Vec::new(), Vec::new());
+        let mut parts = Vec::new();
+        let mut tables = Vec::new();
         for name in &definition.tables {
             let other_tables = [
                 self.lexed.byte_range(from, first_token(name)),
@@ -250,7 +249,8 @@ impl PlanRequest<'_> {
             }
         }
 
-        let (mut parts, mut tables) = (Vec::new(), Vec::new());
+        let mut parts = Vec::new();
+        let mut tables = Vec::new();
         for shard in &shards {
             let mut edits = common_edits.clone();
             for &name in definition.tables.iter().chain(&definition.references) {
@@ -294,10 +294,8 @@ impl PlanRequest<'_> {
         shard: &DdlTarget,
         physical_name: &str,
     ) -> String {
-        let (logical, node) = (
-            self.lexed.unquoted_name(table.name),
-            shard.node.unwrap_or(0),
-        );
+        let logical = self.lexed.unquoted_name(table.name);
+        let node = shard.node.unwrap_or(0);
         let stored_table = self
             .schema
             .table(&self.rules.sources[shard.source], physical_name);

@@ -129,10 +129,8 @@ impl<'s> PlanRequest<'s> {
                 .with_last_id(self.server_last_id(insert, columns)));
         };
 
-        let (given_columns, rows) = (
-            self.given_columns(insert, columns).unwrap_or_default(),
-            insert.value_rows(),
-        );
+        let given_columns = self.given_columns(insert, columns).unwrap_or_default();
+        let rows = insert.value_rows();
         for column in table
             .columns
             .iter()
@@ -314,7 +312,8 @@ impl InsertTarget<'_, '_> {
         given_columns: &[String],
         rows: &[Vec<&'e Expression>],
     ) -> Result<Plan, Rejection> {
-        let (request, table) = (self.request, self.table);
+        let request = self.request;
+        let table = self.table;
         let lexed = request.lexed;
 
         if names.members.len() > 1 && table.nodes.len() > 1 {
@@ -485,10 +484,8 @@ impl InsertTarget<'_, '_> {
 
     /// Returns the query for the smallest of these generated keys that a data node has stored.
     fn key_probe(&self, node: usize, keys: &[String]) -> Option<Part> {
-        let (node, column) = (
-            &self.table.nodes[node],
-            quote_identifier(&self.table.key.as_ref()?.column),
-        );
+        let node = &self.table.nodes[node];
+        let column = quote_identifier(&self.table.key.as_ref()?.column);
         let mut written = Written::default();
         written.push(format!(
             "SELECT MIN({column}) FROM {} WHERE {column} IN ({})",

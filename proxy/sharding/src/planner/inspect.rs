@@ -65,7 +65,9 @@ impl PlanRequest<'_> {
     /// Returns the query on `information_schema` that is equivalent to a SHOW statement, if the
     /// statement lists the objects of all data sources.
     pub(super) fn show_as_select(&self, inspection: &Inspection) -> Option<Written> {
-        let (lexed, kind, pattern) = (self.lexed, inspection.kind, self.like_pattern(inspection));
+        let lexed = self.lexed;
+        let kind = inspection.kind;
+        let pattern = self.like_pattern(inspection);
         if self.names_other_database(inspection)
             || self.planner.is_transparent && kind != InspectionKind::Databases
         {

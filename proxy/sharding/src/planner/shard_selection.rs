@@ -484,7 +484,8 @@ impl<'a> PlanRequest<'a> {
         };
         let is_inexact = has_inexact_key(root) || has_inexact_key(other);
 
-        let (first, other) = (root.table, other.table);
+        let first = root.table;
+        let other = other.table;
         let equalities: Vec<String> = first
             .key_columns()
             .iter()
@@ -545,7 +546,8 @@ fn is_colocated(
     root: &MemberNodes<'_>,
     other: &MemberNodes<'_>,
 ) -> bool {
-    let (keys, others) = (root.table.key_columns(), other.table.key_columns());
+    let keys = root.table.key_columns();
+    let others = other.table.key_columns();
     root.table.binding == other.table.binding
         && !keys.is_empty()
         && keys.len() == others.len()

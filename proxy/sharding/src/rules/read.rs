@@ -405,7 +405,8 @@ impl<'a> RuleReader<'a> {
     }
 
     fn read_table(&mut self, rule: &Node, entry: &Entry) {
-        let (path, node) = (format!("tables.{}", entry.key), &entry.node);
+        let path = format!("tables.{}", entry.key);
+        let node = &entry.node;
         let keys = [
             "logicTable",
             "actualDataNodes",
@@ -452,7 +453,8 @@ impl<'a> RuleReader<'a> {
     }
 
     fn read_auto_table(&mut self, rule: &Node, entry: &Entry) {
-        let (path, node) = (format!("autoTables.{}", entry.key), &entry.node);
+        let path = format!("autoTables.{}", entry.key);
+        let node = &entry.node;
         let keys = [
             "logicTable",
             "actualDataSources",

@@ -40,7 +40,8 @@ impl Parser<'_> {
 
             b"START" => {
                 self.expect("TRANSACTION")?;
-                let (mut read_only, mut snapshot) = (false, false);
+                let mut read_only = false;
+                let mut snapshot = false;
                 loop {
                     if self.accept("READ") {
                         read_only |= self.accept("ONLY");

@@ -302,10 +302,8 @@ async fn list_items(configuration: Configuration, call: ApiRequest) -> Reply<Con
     let query = call
         .list_query()?
         .with_limit_bounds(DEFAULT_LIMIT, usize::MAX);
-    let (mut filter, caller) = (
-        call.query::<ItemQuery>()?,
-        call.extension::<Principal>()?.clone(),
-    );
+    let mut filter = call.query::<ItemQuery>()?;
+    let caller = call.extension::<Principal>()?.clone();
     filter.namespace = filter.namespace.as_deref().map(stored_namespace);
 
     let order = SortOrder::parse(&filter.sort, &SORT_FIELDS)?;
@@ -404,10 +402,8 @@ async fn run_release_action(configuration: Configuration, call: ApiRequest) -> R
 
     let command = match (call.path_parameter("action"), request.audience) {
         ("rollback", None) => {
-            let (key, author) = (
-                call.extension::<Principal>()?.read(key)?,
-                resolve_author(&call, request.author)?,
-            );
+            let key = call.extension::<Principal>()?.read(key)?;
+            let author = resolve_author(&call, request.author)?;
             releases::rollback_command(
                 &configuration,
                 &key,

@@ -147,7 +147,8 @@ fn enclosing_directory<'a>(mut names: impl Iterator<Item = &'a str> + Clone) -> 
 pub fn read_export(file: &[u8], bytes_max: usize) -> Result<Export, ImportError> {
     unpacked_size(file, bytes_max)?;
 
-    let (mut export, mut files) = (Export::default(), BTreeMap::new());
+    let mut export = Export::default();
+    let mut files = BTreeMap::new();
     for entry in zip::list_entries(file)? {
         // Some Windows tools write backslashes.
         let name = entry.name.replace('\\', "/");
@@ -165,10 +166,8 @@ pub fn read_export(file: &[u8], bytes_max: usize) -> Result<Export, ImportError>
             .map_err(|_| ImportError::Metadata(format!("{name} is not UTF-8"))),
     };
 
-    let (mut metadata_by_key, old_metadata) = (
-        parse_metadata(&metadata_file(METADATA_FILE)?)?,
-        metadata_file(OLD_METADATA_FILE)?,
-    );
+    let mut metadata_by_key = parse_metadata(&metadata_file(METADATA_FILE)?)?;
+    let old_metadata = metadata_file(OLD_METADATA_FILE)?;
     let old_metadata = old_metadata.lines().take(ENTRIES_MAX);
     let applications: BTreeMap<_, _> = old_metadata
         .filter_map(|line| line.split_once('='))
@@ -225,7 +224,8 @@ fn parse_metadata(text: &str) -> Result<BTreeMap<(String, String), ReleaseMetada
         )));
     }
 
-    let (mut entries, mut depth) = (BTreeMap::new(), 0_usize);
+    let mut entries = BTreeMap::new();
+    let mut depth = 0_usize;
     let (mut name, mut about) = <((String, String), ReleaseMetadata)>::default();
     let mut field: Option<String> = None;
 

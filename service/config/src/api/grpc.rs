@@ -135,7 +135,8 @@ impl Session {
         content: &Value,
         wait_max: Duration,
     ) -> Option<Map<String, Value>> {
-        let (id, (sender, response)) = (self.next_push_id(), oneshot::channel());
+        let id = self.next_push_id();
+        let (sender, response) = oneshot::channel();
         // Remove the entries of requests that timed out or were cancelled.
         self.pending_responses()
             .retain(|_, sender| !sender.is_closed());
@@ -199,7 +200,8 @@ pub async fn serve_streams<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         naming,
     };
 
-    let (mut accepted, mut id) = (pin!(accepted), 0);
+    let mut accepted = pin!(accepted);
+    let mut id = 0;
     while let Some((socket, peer)) = accepted.next().await {
         id += 1;
         let connection = Connection {
@@ -352,7 +354,8 @@ impl GrpcService {
         mut stream: PayloadReader,
         pushes: mpsc::Sender<Result<Payload, Status>>,
     ) {
-        let (mut notifier, mut was_probed) = (None, false);
+        let mut notifier = None;
+        let mut was_probed = false;
         loop {
             let (payload, _reservation) = match timeout(IDLE_TIMEOUT, stream.next()).await {
                 Ok(Ok(Some(message))) => message,

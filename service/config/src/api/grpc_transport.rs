@@ -75,8 +75,9 @@ pub(super) async fn serve_connection(
     };
 
     let mut calls = FuturesUnordered::new();
-    let (mut idle, mut last_active, mut is_pinging) =
-        (pin!(sleep(KEEPALIVE_INTERVAL)), Instant::now(), false);
+    let mut idle = pin!(sleep(KEEPALIVE_INTERVAL));
+    let mut last_active = Instant::now();
+    let mut is_pinging = false;
 
     poll_fn(|cx| {
         loop {

@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn message_is_encoded_once_per_revision_and_namespace_spelling() {
-        let (cache, mut encode_count) = (MessageCache::default(), 0);
+        let cache = MessageCache::default();
+        let mut encode_count = 0;
         for (revision, namespace) in [(1, ""), (1, ""), (1, "public"), (2, ""), (1, "")] {
             let message = cache.get_or_encode(("Notify", revision, namespace), || {
                 encode_count += 1;

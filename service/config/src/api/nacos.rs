@@ -287,7 +287,8 @@ pub(super) async fn publish_or_create(
     caller: &Principal,
     publish: Publish,
 ) -> Result<(), Failure> {
-    let (key, author) = (publish.key.clone(), publish.about.author.clone());
+    let key = publish.key.clone();
+    let author = publish.about.author.clone();
     let result = if publish.content.trim().is_empty() {
         Err(Failure::new(Code::BadParameter, "content is blank"))
     } else {
@@ -413,7 +414,8 @@ pub(super) async fn update_listeners(
         .check_outdated(&session.client, &client_value)
         .await?;
 
-    let (mut changed, mut revision) = (Vec::new(), 0);
+    let mut changed = Vec::new();
+    let mut revision = 0;
     for ((key, context), is_outdated) in watched.into_iter().zip(outdated) {
         if is_outdated {
             revision = configuration.item_revision(&key);
@@ -469,7 +471,8 @@ pub(super) async fn push_change_notifications(
             }
 
             const CLASS: &str = "ConfigChangeNotifyRequest";
-            let (revision, namespace) = (configuration.item_revision(&key), client_value.namespace);
+            let revision = configuration.item_revision(&key);
+            let namespace = client_value.namespace;
             let subject = (CLASS, revision, &*namespace);
             // Use the revision as the request ID, so that all clients can share one encoded
             // message. Acknowledgements are ignored, so the ID need not be unique.

@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn burst_is_sent_immediately_and_the_rest_is_spread_out() {
-        let (pacer, now) = (NotificationPacer::default(), Instant::now());
+        let pacer = NotificationPacer::default();
+        let now = Instant::now();
 
         let delays: Vec<_> = (0..10_000)
             .map(|_| pacer.reserve_send_time(now) - now)

@@ -192,7 +192,8 @@ impl Configuration {
         };
 
         let scan = move || {
-            let (mut releases, mut cursor) = (Vec::new(), None);
+            let mut releases = Vec::new();
+            let mut cursor = None;
             loop {
                 let page = archive.list(cursor, usize::MAX, &decode_release);
                 let page = page.map_err(io::Error::other)?;

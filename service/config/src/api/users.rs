@@ -108,7 +108,8 @@ fn describe_user(name: &str, user: &User) -> api::User {
 
 async fn list_users(configuration: Configuration, call: ApiRequest) -> Reply<UserList> {
     call.extension::<Principal>()?.read(Scope::Users)?;
-    let (query, stored_users) = (call.list_query()?, configuration.store.users());
+    let query = call.list_query()?;
+    let stored_users = configuration.store.users();
     let users = stored_users
         .all()
         .iter()
@@ -146,7 +147,8 @@ async fn list_grants(configuration: Configuration, call: ApiRequest) -> Reply<Ro
     ];
 
     call.extension::<Principal>()?.read(Scope::Users)?;
-    let (query, mut rows) = (call.list_query()?, Vec::new());
+    let query = call.list_query()?;
+    let mut rows = Vec::new();
     for (name, user) in configuration.store.users().all() {
         rows.extend(user.grants.iter().map(|grant| UserGrant {
             user: name.clone(),
@@ -191,7 +193,8 @@ fn reject_removing_last_admin(
 }
 
 async fn put_user(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
-    let (name, user) = (call.path_parameter("name"), call.json::<PutUser>()?);
+    let name = call.path_parameter("name");
+    let user = call.json::<PutUser>()?;
     validate_name(name).map_err(|error| ApiError::invalid_name("name", error))?;
 
     let role = user.role.map(|role| match role {

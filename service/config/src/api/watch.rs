@@ -70,7 +70,8 @@ impl Watchers {
 
     fn register(&self, client: Option<Client>) -> Watcher {
         let mut table = self.lock_table();
-        let (id, wake) = (table.next_id, Arc::new(Notify::new()));
+        let id = table.next_id;
+        let wake = Arc::new(Notify::new());
         table.next_id += 1;
 
         let entry = WatcherEntry {

@@ -95,7 +95,8 @@ fn is_yaml_1_1(content: &str) -> bool {
         MappingEnd, MappingStart, SequenceEnd, SequenceStart, StreamEnd,
     };
 
-    let (mut parser, mut depth) = (libyaml_safer::Parser::new(), 0_usize);
+    let mut parser = libyaml_safer::Parser::new();
+    let mut depth = 0_usize;
     let content = adapt_for_libyaml(content);
     parser.set_input(content.as_bytes());
 
@@ -117,7 +118,8 @@ fn is_yaml_1_1(content: &str) -> bool {
 
 /// Rewrites `content` in ways that do not affect SnakeYAML's verdict, but that libyaml needs.
 fn adapt_for_libyaml(content: &str) -> String {
-    let (mut text, mut is_in_tag) = (String::with_capacity(content.len() + 1), false);
+    let mut text = String::with_capacity(content.len() + 1);
+    let mut is_in_tag = false;
 
     for character in content.chars() {
         // The parser panics if a comma follows a tag directly.
@@ -158,7 +160,8 @@ fn is_blank(text: &str) -> bool {
 fn check_xml(content: &str) -> Result<(), (usize, String)> {
     let mut reader = Reader::from_str(content);
     reader.config_mut().expand_empty_elements = true;
-    let (mut depth, mut has_root) = (0_usize, false);
+    let mut depth = 0_usize;
+    let mut has_root = false;
 
     loop {
         let offset = usize::try_from(reader.buffer_position()).unwrap_or(usize::MAX);

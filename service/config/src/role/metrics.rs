@@ -10,7 +10,8 @@ pub(crate) fn collect_metrics(configuration: &Configuration, readings: &Readings
     let items = configuration
         .scan(&caller)
         .filter(|(_, item)| item.live.is_some());
-    let (items, revision) = (items.count(), configuration.revision());
+    let items = items.count();
+    let revision = configuration.revision();
 
     let metrics = [
         (

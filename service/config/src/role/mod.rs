@@ -225,7 +225,8 @@ impl Config {
         }
 
         // Other nodes list this one only after its ports are open.
-        let (queried, runtime) = (configuration.clone(), tokio::runtime::Handle::current());
+        let queried = configuration.clone();
+        let runtime = tokio::runtime::Handle::current();
         node.cluster.serve(
             NODE_CLASS,
             Box::new(move |content, reply| {

@@ -102,7 +102,8 @@ impl Cluster {
             },
         });
 
-        let (propose_log, barrier_log) = (log.clone(), log.clone());
+        let propose_log = log.clone();
+        let barrier_log = log.clone();
         let configuration = Configuration::start(
             Options {
                 state: state.clone(),

@@ -89,9 +89,10 @@ async fn evaluate_query(metrics: Metrics, call: ApiRequest) -> Reply<QueryResult
         limit,
     } = call.query()?;
 
-    let (end_ms, format_seconds) = (time_ms.unwrap_or_else(now_ms), |ms: i64| {
+    let end_ms = time_ms.unwrap_or_else(now_ms);
+    let format_seconds = |ms: i64| {
         (ms as f64 / 1e3).to_string()
-    });
+    };
     let mut parameters = vec![("query", query), ("limit", limit.unwrap_or(0).to_string())];
     let route = if let Some(since_ms) = since_ms {
         let step_ms = step_ms.unwrap_or((since_ms / DEFAULT_STEPS).max(1_000));

@@ -38,7 +38,8 @@ fn truncate_with_warning(
 ///
 /// Source: prometheus/common:model/metric.go
 fn unescape_name(name: &str) -> Option<String> {
-    let (mut rest, mut unescaped) = (name.strip_prefix("U__")?, String::new());
+    let mut rest = name.strip_prefix("U__")?;
+    let mut unescaped = String::new();
     while let Some((before, after)) = rest.split_once('_') {
         let code;
         (code, rest) = after.split_once('_')?;
@@ -57,7 +58,8 @@ impl Metrics {
         &self,
         parameters: Parameters,
     ) -> Result<SuccessResponse, ErrorResponse> {
-        let (range_ms, limit) = (parameters.range_ms()?, parameters.limit()?.min(ITEMS_MAX));
+        let range_ms = parameters.range_ms()?;
+        let limit = parameters.limit()?.min(ITEMS_MAX);
         if parameters.get("match[]").is_none() {
             return Err(ErrorResponse::invalid_parameter(
                 "match[]",
@@ -103,14 +105,16 @@ impl Metrics {
         name: Option<&str>,
     ) -> Result<SuccessResponse, ErrorResponse> {
         let _slot = self.evaluators.acquire().await;
-        let (range_ms, limit) = (parameters.range_ms()?, parameters.limit()?.min(ITEMS_MAX));
+        let range_ms = parameters.range_ms()?;
+        let limit = parameters.limit()?.min(ITEMS_MAX);
         let name = name.map(|name| unescape_name(name).unwrap_or_else(|| name.to_owned()));
         let mut selectors = parameters.selectors()?;
 
         // A request without `match[]` gets one empty selector, so the loop below runs once.
         selectors.resize(selectors.len().max(1), Vec::new());
 
-        let (mut distinct_items, mut warnings) = (BTreeSet::new(), BTreeSet::new());
+        let mut distinct_items = BTreeSet::new();
+        let mut warnings = BTreeSet::new();
         for matchers in selectors {
             let selector = (&Selection::new(&matchers, range_ms.clone())).into();
 
@@ -141,8 +145,9 @@ impl Metrics {
         parameters: &Parameters,
     ) -> Result<SuccessResponse, ErrorResponse> {
         let _slot = self.evaluators.acquire().await;
-        let (range_ms, mut distinct_exemplars, mut warnings) =
-            (parameters.range_ms()?, BTreeSet::new(), BTreeSet::new());
+        let range_ms = parameters.range_ms()?;
+        let mut distinct_exemplars = BTreeSet::new();
+        let mut warnings = BTreeSet::new();
 
         for matchers in parameters.parse_query()?.selectors()? {
             let selector = (&Selection::new(&matchers, range_ms.clone())).into();

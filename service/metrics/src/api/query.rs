@@ -128,10 +128,8 @@ impl Metrics {
         parameters: Parameters,
         is_range: bool,
     ) -> Result<SuccessResponse, ErrorResponse> {
-        let (times, limit) = (
-            evaluation_times(&parameters, is_range)?,
-            parameters.limit()?,
-        );
+        let times = evaluation_times(&parameters, is_range)?;
+        let limit = parameters.limit()?;
         let requested_timeout = parameters
             .duration_ms("timeout")?
             .map(|it| Duration::from_millis(it.max(0) as u64));

@@ -73,7 +73,8 @@ pub(super) async fn forward_query(
         .send(&remote.origin, request, body, limits)
         .await
         .map_err(|it| bad_gateway(&it))?;
-    let (status, body) = (response.status(), response.into_body());
+    let status = response.status();
+    let body = response.into_body();
 
     if status.is_success() && body.trim_ascii_start().starts_with(b"{") {
         return Ok(SuccessResponse(body));

@@ -73,10 +73,8 @@ pub(super) async fn handle_remote_write(
 
     let store = async {
         let batch = metrics.run_decoder(SOURCE, decode).await?;
-        let (samples, exemplars) = (
-            batch.sample_count() as u64 + batch.drops.total(),
-            batch.exemplar_count(),
-        );
+        let samples = batch.sample_count() as u64 + batch.drops.total();
+        let exemplars = batch.exemplar_count();
         metrics
             .store_batch(SOURCE, batch)
             .await
@@ -117,10 +115,8 @@ pub(super) async fn handle_otlp(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let (encoding, compression) = (
-        Encoding::of(content_type(&headers).as_bytes()),
-        content_encoding(&headers).to_owned(),
-    );
+    let encoding = Encoding::of(content_type(&headers).as_bytes());
+    let compression = content_encoding(&headers).to_owned();
 
     let request = move || decompress(&compression, body).map_err(from_decompress_error);
     match metrics.export_otlp(encoding, request).await {

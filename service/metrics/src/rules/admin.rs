@@ -144,7 +144,8 @@ async fn get_file(metrics: Metrics, call: ApiRequest) -> Reply<RuleFile> {
 }
 
 async fn put_file(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
-    let (name, RuleFile { text }) = (editable_file_name(&call)?, call.json()?);
+    let name = editable_file_name(&call)?;
+    let RuleFile { text } = call.json()?;
     let validation = tokio::task::spawn_blocking(|| {
         check_rule_file(&text).map(|rules| StoredFile {
             text: text.into(),
@@ -205,10 +206,8 @@ async fn put_receiver(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
         ))
     };
 
-    let (name, settings) = (
-        validated_name(&call)?,
-        serde_json::from_slice::<ReceiverSettings>(&call.body).map_err(invalid_body)?,
-    );
+    let name = validated_name(&call)?;
+    let settings = serde_json::from_slice::<ReceiverSettings>(&call.body).map_err(invalid_body)?;
 
     // The receiver is built only to validate the settings before they are stored.
     Receiver::new(&name, settings.clone()).map_err(ApiError::invalid)?;

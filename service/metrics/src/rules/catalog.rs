@@ -76,13 +76,11 @@ impl RuleCatalog {
         files: &BTreeMap<String, StoredFile>,
         disabled: BTreeSet<String>,
     ) -> Self {
-        let (mut catalog, mut excluded_builtins) = (
-            Self {
+        let mut catalog = Self {
                 revision,
                 ..Self::default()
-            },
-            disabled,
-        );
+            };
+        let mut excluded_builtins = disabled;
 
         // The built-in file is last, because an alert of the same name in another file replaces it.
         for (name, text) in files

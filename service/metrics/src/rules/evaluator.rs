@@ -216,7 +216,8 @@ impl Leader {
             group.group.name.clone(),
         )])) % interval_ms as u64) as i64;
 
-        let (counters, mut time_ms) = (&self.metrics.rules.counters, 0);
+        let counters = &self.metrics.rules.counters;
+        let mut time_ms = 0;
         loop {
             let now_ms = now_ms();
             // A timer can fire just before the wall clock reaches its time.
@@ -281,7 +282,8 @@ impl Leader {
         index: usize,
         key: &str,
     ) -> Result<(), RuleError> {
-        let (group, missing_nodes) = (round.group.clone(), round.missing_nodes.clone());
+        let group = round.group.clone();
+        let missing_nodes = round.missing_nodes.clone();
         let query_ms = round.time_ms - group.group.query_offset_ms;
         let read = move |context: &QueryContext<'_>| {
             context.failed_nodes.replace(missing_nodes);

@@ -274,7 +274,8 @@ fn parse_rule(
     let expr = fields
         .get("expr")
         .ok_or_else(|| invalid("a rule needs `expr`"))?;
-    let (mut labels, annotations) = (group_labels.clone(), fields.get_pairs("annotations")?);
+    let mut labels = group_labels.clone();
+    let annotations = fields.get_pairs("annotations")?;
     labels.extend(fields.get_pairs("labels")?);
 
     let strings = labels.values().chain(annotations.values()).chain([&expr]);
@@ -290,10 +291,8 @@ fn parse_rule(
 
     let query = Query::parse(scalar_text(expr)?)
         .map_err(|why| error_at_line(expr.line, format_args!("`expr` of {name}: {why}")))?;
-    let (for_ms, keep_firing_for_ms) = (
-        fields.duration_ms("for")?,
-        fields.duration_ms("keep_firing_for")?,
-    );
+    let for_ms = fields.duration_ms("for")?;
+    let keep_firing_for_ms = fields.duration_ms("keep_firing_for")?;
 
     let alerting = if is_alerting {
         Some(AlertingFields {
@@ -380,7 +379,8 @@ pub(super) fn parse_rule_file(text: &str) -> ParseResult<Vec<ParsedGroup>> {
         rules: RULES_MAX,
         bytes: EXPANDED_BYTES_MAX,
     };
-    let (mut groups, mut names) = (Vec::new(), BTreeSet::new());
+    let mut groups = Vec::new();
+    let mut names = BTreeSet::new();
     for node in ObjectFields::with_keys(&root, "the file", &["groups"])?.get_list("groups")? {
         let group = parse_group(node, &mut budget)?;
         if !names.insert(group.name.clone()) {

@@ -43,10 +43,8 @@ pub fn fuzz_rules(data: &[u8]) {
         .flatten()
         .flat_map(|it| &it.rules)
         .filter_map(|it| it.alerting.as_ref());
-    let (input_template, templates) = (
-        Template::parse(&text),
-        rules.flat_map(|it| it.labels.values().chain(it.annotations.values())),
-    );
+    let input_template = Template::parse(&text);
+    let templates = rules.flat_map(|it| it.labels.values().chain(it.annotations.values()));
     for template in templates.chain(input_template.as_ref().ok()) {
         let _ = template.expand(&element, &environment);
     }

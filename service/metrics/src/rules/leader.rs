@@ -62,7 +62,8 @@ impl Leader {
 
     /// Starts the tasks, and replaces them when the rules or receivers change. It never returns.
     pub(super) async fn run(self: Arc<Self>) {
-        let (mut changes, mut tasks) = (self.metrics.rules.changes.subscribe(), JoinSet::new());
+        let mut changes = self.metrics.rules.changes.subscribe();
+        let mut tasks = JoinSet::new();
         let mut receivers = BTreeMap::new();
         tasks.spawn(self.clone().probe_nodes());
 
@@ -132,7 +133,8 @@ impl Leader {
                 .map(|(key, _)| key),
         );
 
-        let (time_ms, mut batch) = (now_ms(), Batch::default());
+        let time_ms = now_ms();
+        let mut batch = Batch::default();
         for (_, last_evaluation) in
             lock_ignoring_poison(&self.rules).extract_if(.., |key, _| !keys.contains(&**key))
         {
@@ -182,7 +184,8 @@ impl Leader {
 
         let mut changed = changed.into_iter().peekable();
         while changed.peek().is_some() {
-            let (mut transition, mut bytes) = (template.clone(), 0);
+            let mut transition = template.clone();
+            let mut bytes = 0;
             while let Some((id, alert)) = changed.next_if(|_| bytes < ENTRY_BYTES) {
                 bytes += serde_json::to_vec(&alert).map_or(0, |encoded| encoded.len());
                 transition.changed.insert(id, alert);

@@ -38,8 +38,10 @@ pub(super) async fn list_rule_summaries(
         ("file", |it| it.file.as_str().into()),
     ];
 
-    let (query, report) = (call.list_query()?, metrics.rules_report().await?);
-    let (mut summaries, mut list) = (Vec::new(), RuleSummaryList::default());
+    let query = call.list_query()?;
+    let report = metrics.rules_report().await?;
+    let mut summaries = Vec::new();
+    let mut list = RuleSummaryList::default();
     for group in report.groups {
         *list.files.entry(group.file.clone()).or_default() += group.rules.len();
         summaries.extend(group.rules.into_iter().map(|rule| RuleSummary {

@@ -146,10 +146,8 @@ impl UnopenedLog {
         };
         let host = diwan_service_host::start(options, |_, _| {}, |()| {});
 
-        let (rules, caller) = (
-            &metrics.rules,
-            node.cluster.caller(REPORT_CLASS, CALL_TIMEOUT),
-        );
+        let rules = &metrics.rules;
+        let caller = node.cluster.caller(REPORT_CLASS, CALL_TIMEOUT);
         let _ = rules.member.set(LogMembership {
             host: host.clone(),
             caller,

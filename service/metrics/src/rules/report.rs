@@ -92,10 +92,8 @@ pub(super) async fn serve_report(metrics: Metrics) -> Option<Bytes> {
 impl Metrics {
     /// Returns the leader's report, or this node's copy of the log with a warning.
     pub(super) async fn rules_report(&self) -> Result<RulesReport, RuleError> {
-        let (member, leadership) = (
-            self.rules.member()?,
-            lock_ignoring_poison(&self.rules.leadership).clone(),
-        );
+        let member = self.rules.member()?;
+        let leadership = lock_ignoring_poison(&self.rules.leadership).clone();
         if let Leadership::Remote(leader) = leadership {
             let response = member.caller.request(&leader, Bytes::new()).await;
             if let Some(report) = response
@@ -173,13 +171,14 @@ impl Metrics {
 
     /// Adds the metrics of rules and notifications. The gauges are zero except on the leader.
     pub(crate) fn read_rule_metrics(&self, readings: &Readings) {
-        let (counters, leadership) = (
-            &self.rules.counters,
-            lock_ignoring_poison(&self.rules.leadership).clone(),
-        );
+        let counters = &self.rules.counters;
+        let leadership = lock_ignoring_poison(&self.rules.leadership).clone();
 
-        let (mut pending, mut firing, mut queued, mut failing_rules, mut failing_receivers) =
-            (0, 0, 0, 0, 0);
+        let mut pending = 0;
+        let mut firing = 0;
+        let mut queued = 0;
+        let mut failing_rules = 0;
+        let mut failing_receivers = 0;
         if let Leadership::Local(leader) = leadership {
             failing_rules = lock_ignoring_poison(&leader.rules)
                 .values()

@@ -197,7 +197,8 @@ impl ScrapeTarget {
         response: ScrapeResponse,
         time_ms: i64,
     ) -> Result<(Batch, usize, Vec<u8>), String> {
-        let (labels, previous) = (self.labels.clone(), self.keys.clone());
+        let labels = self.labels.clone();
+        let previous = self.keys.clone();
         let decode = move || {
             let body = decompress(&response.encoding, response.body)
                 .map_err(|error| SamplesError::Malformed(error.to_string()))?;
@@ -208,10 +209,8 @@ impl ScrapeTarget {
             };
 
             let mut batch = exposition::decode(&body, scrape).map_err(from_decode_error)?;
-            let (count, keys) = (
-                batch.sample_count(),
-                mark_stale(&mut batch, &previous, time_ms),
-            );
+            let count = batch.sample_count();
+            let keys = mark_stale(&mut batch, &previous, time_ms);
             Ok((batch, count, keys))
         };
 
@@ -296,7 +295,8 @@ impl ScrapeTarget {
         interval: Duration,
         stop_reason: impl Future<Output = StopReason>,
     ) {
-        let (interval_ms, timeout) = (interval.as_millis() as i64, SCRAPE_TIMEOUT.min(interval));
+        let interval_ms = interval.as_millis() as i64;
+        let timeout = SCRAPE_TIMEOUT.min(interval);
         let labels = std::collections::BTreeMap::from_iter(self.labels.iter().cloned());
         let mut report = TargetReport {
             scrape_pool: labels.get("job").cloned().unwrap_or_default(),
@@ -313,7 +313,8 @@ impl ScrapeTarget {
         // The times depend only on the target. Scrapes are thus spread over the interval, their
         // timestamps compress well, and two nodes that overlap during a move store the same ones.
         let offset_ms = (self.id % interval_ms as u64) as i64;
-        let (mut stop_reason, mut time_ms) = (std::pin::pin!(stop_reason), 0);
+        let mut stop_reason = std::pin::pin!(stop_reason);
+        let mut time_ms = 0;
         let stop_reason = loop {
             lock_ignoring_poison(&metrics.targets)
                 .reports

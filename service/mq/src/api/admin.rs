@@ -107,7 +107,8 @@ async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList>
     /// A topic's configuration in its first log, and its queues and messages in all logs.
     type Row<'a> = (&'a TopicConfig, u32, u64);
 
-    let (query, topic_query) = (call.list_query()?, call.query::<TopicQuery>()?);
+    let query = call.list_query()?;
+    let topic_query = call.query::<TopicQuery>()?;
     let order = SortOrder::parse(&topic_query.sort, &SORT_FIELDS)?;
 
     list_from_all_logs(&messages, move |states| {
@@ -171,7 +172,8 @@ async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList>
 
 async fn get_topic(messages: MessageLog, call: ApiRequest) -> Reply<TopicDetails> {
     let name = call.path_parameter("topic");
-    let (mut config, mut queues) = (None, Vec::new());
+    let mut config = None;
+    let mut queues = Vec::new();
 
     for log in messages.all_logs() {
         let state = log.frozen_state();

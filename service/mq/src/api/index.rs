@@ -28,9 +28,11 @@ impl MessageLog {
             result => return Ok(result),
         }
 
-        let (lookup, readers) = (Arc::new(lookup), &self.0.readers);
+        let lookup = Arc::new(lookup);
+        let readers = &self.0.readers;
         let lookup_with = |access| {
-            let (store, lookup) = (self.0.store.clone(), lookup.clone());
+            let store = self.0.store.clone();
+            let lookup = lookup.clone();
             move || lookup(&store, access)
         };
 
@@ -75,7 +77,8 @@ impl MessageLog {
     ) -> io::Result<T> {
         let lookup = Arc::new(lookup);
         let attempt = || {
-            let (state, lookup) = (self.frozen_state(), lookup.clone());
+            let state = self.frozen_state();
+            let lookup = lookup.clone();
             self.read_from_store(move |store, access| {
                 let state = &state;
                 lookup(IndexReader {

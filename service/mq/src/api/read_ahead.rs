@@ -157,7 +157,8 @@ impl MessageLog {
     /// Returns sealed messages that `pop` may deliver, with due redeliveries first in each queue.
     fn upcoming_sealed_positions(&self, pop: &Pop) -> Vec<Position> {
         let state = self.state().lock();
-        let (now_ms, retries) = (state.timeout_ms(self.now_ms()), retry_topic(&pop.group));
+        let now_ms = state.timeout_ms(self.now_ms());
+        let retries = retry_topic(&pop.group);
         let queues = rotated_queues(&state, pop).map(|number| (&pop.topic, number));
         let upcoming = queues.chain([(&retries, 0)]).filter_map(|(topic, number)| {
             let queue = state.topic(topic)?.queue(number)?;

@@ -90,7 +90,8 @@ mod tests {
 
     #[tokio::test]
     async fn cancelled_read_holds_its_permit_until_it_returns() {
-        let (limit, (release, released)) = (BlockingReadLimit::new(1), mpsc::channel::<()>());
+        let limit = BlockingReadLimit::new(1);
+        let (release, released) = mpsc::channel::<()>();
         let short_wait = Duration::from_millis(20);
         assert!(
             timeout(short_wait, limit.run(move || released.recv()))

@@ -178,7 +178,8 @@ impl MessageLog {
 
     /// Returns the queues of all topics of this log, for a registration.
     pub(super) fn own_topics(&self) -> BTreeMap<String, Queues> {
-        let (state, auto_topic) = (self.frozen_state(), self.topic_config(AUTO_TOPIC));
+        let state = self.frozen_state();
+        let auto_topic = self.topic_config(AUTO_TOPIC);
         let configs = state
             .topics()
             .map(|(_, topic)| &topic.config)

@@ -216,7 +216,8 @@ impl SegmentFile {
     ) -> Result<Vec<R>, SegmentError> {
         let mut found = Vec::new();
         while found.len() < rows.len() {
-            let (row, count_before) = (rows.start + found.len() as u32, found.len());
+            let row = rows.start + found.len() as u32;
+            let count_before = found.len();
             let page = self.load_chunk(table.page_extent::<R>(row / PAGE_ROWS), access)?;
             let page = page.chunks_exact(R::BYTES).skip((row % PAGE_ROWS) as usize);
             found.extend(page.take(rows.len() - count_before).map(R::read));
@@ -241,7 +242,8 @@ impl SegmentFile {
             let page = self.load_chunk(table.page_extent::<R>(number as u32), access)?;
             let row = |index: usize| R::read(&page[index * R::BYTES..][..R::BYTES]);
 
-            let (mut low, mut high) = (0, page.len() / R::BYTES);
+            let mut low = 0;
+            let mut high = page.len() / R::BYTES;
             while low < high {
                 let middle = low.midpoint(high);
                 if row(middle).sort_key() <= Some(key) {

@@ -327,10 +327,8 @@ impl SegmentStore {
     /// This node cannot reach the object, or the disk has failed.
     pub fn keep_as_copy(&self, segment: &Segment) -> io::Result<()> {
         self.check_object(segment)?;
-        let (from, to) = (
-            self.file_path("", segment),
-            self.file_path(TIERED_PREFIX, segment),
-        );
+        let from = self.file_path("", segment);
+        let to = self.file_path(TIERED_PREFIX, segment);
         self.modify_files(cache_key(segment), || fs::rename(from, to))
     }
 

@@ -37,7 +37,9 @@ pub(super) struct RetainedSelection<'a> {
 
 impl<'a> RetainedSelection<'a> {
     pub(super) fn new(all_runs: &[RunRecords], retained: &'a RetainedMessages) -> Self {
-        let (mut runs, mut records, mut rows) = (Vec::new(), Vec::new(), Vec::new());
+        let mut runs = Vec::new();
+        let mut records = Vec::new();
+        let mut rows = Vec::new();
         for run in all_runs {
             let end = run.start + run.records.len() as u64;
             let first = retained.queues.get(&(run.topic.clone(), run.queue));
@@ -191,7 +193,8 @@ impl<'a, W: Write> SegmentWriter<'a, W> {
 
     fn write_window(&mut self) -> io::Result<()> {
         self.window.sort_by_key(|(placement, _)| placement.record);
-        let (mut block, count) = (Vec::new(), self.window.len());
+        let mut block = Vec::new();
+        let count = self.window.len();
         for (index, (placement, bytes)) in self.window.drain(..).enumerate() {
             self.placements.push(Placement {
                 block: self.directory.blocks.len() as u32,

@@ -55,7 +55,8 @@ impl Broker {
         let retries = self
             .topic(&retry_topic(&group.config.name))
             .and_then(|topic| {
-                let (name, queue) = (&topic.config.name, topic.queue(0)?);
+                let name = &topic.config.name;
+                let queue = topic.queue(0)?;
                 let is_new =
                     queue.first_offset() < queue.next_offset() && group.progress(name, 0).is_none();
                 is_new.then(|| Backlog {

@@ -34,7 +34,8 @@ impl Broker {
         match self.topics.get_mut(&config.name) {
             Some(topic) if replace => {
                 let topic = Arc::make_mut(topic);
-                let (name, previous_read_queues) = (config.name.clone(), topic.config.read_queues);
+                let name = config.name.clone();
+                let previous_read_queues = topic.config.read_queues;
                 let previous_queue_count = topic.queues.len();
 
                 topic.config = config;

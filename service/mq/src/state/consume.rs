@@ -89,7 +89,8 @@ impl Broker {
             PositionTarget::Entry { .. } => 0,
         };
 
-        let (now, has_version_3) = (self.dual_clock_time(now_ms), self.has_version_3());
+        let now = self.dual_clock_time(now_ms);
+        let has_version_3 = self.has_version_3();
         let mut popped = PopAccumulator {
             receipts: self.head.receipts,
             ..PopAccumulator::default()

@@ -27,13 +27,16 @@ impl Broker {
         now_ms: u64,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        let (name, mut selected) = (dead_letter_topic(group), BTreeSet::from_iter(positions));
-        let (mut removed, mut kept) = (Vec::new(), Vec::new());
+        let name = dead_letter_topic(group);
+        let mut selected = BTreeSet::from_iter(positions);
+        let mut removed = Vec::new();
+        let mut kept = Vec::new();
         let Some(queue) = self.topic(&name).and_then(|topic| topic.queue(0)) else {
             return CommandResult::Each(Vec::new());
         };
 
-        let (first, mut moved_count) = (queue.first_offset(), 0);
+        let first = queue.first_offset();
+        let mut moved_count = 0;
         for (_, record) in queue.unsealed_from(0).take(SELECTABLE_MAX) {
             if selected.is_empty() {
                 break;

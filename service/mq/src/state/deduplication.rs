@@ -175,7 +175,8 @@ impl DeduplicationWindow {
     }
 
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        let (mut bytes, mut removed) = (Vec::new(), self.ring.removed);
+        let mut bytes = Vec::new();
+        let mut removed = self.ring.removed;
         for chunk in &self.ring.chunks {
             bytes.clear();
             for message in &chunk[std::mem::take(&mut removed)..] {
@@ -253,7 +254,8 @@ mod tests {
 
     #[test]
     fn window_matches_a_model_across_chunks_snapshots_and_wraparound() {
-        let (mut recent, topic) = (DeduplicationWindow::default(), Name::from("t"));
+        let mut recent = DeduplicationWindow::default();
+        let topic = Name::from("t");
         recent.ring.base = u32::MAX - 700;
         let unique = |id: u64| DeduplicationKey {
             id: u128::from(id).to_le_bytes(),
@@ -262,7 +264,8 @@ mod tests {
 
         let mut model = VecDeque::<(u64, u64, u64)>::new();
         for offset in 0..5_000_u64 {
-            let (id, now_ms) = (offset * offset % 2_003, offset * 700);
+            let id = offset * offset % 2_003;
+            let now_ms = offset * 700;
             let existing = model.iter_mut().find(|(_, existing, _)| *existing == id);
             let found = recent.find(&topic, &unique(id));
             assert_eq!(found.map(|it| it.offset), existing.as_ref().map(|it| it.2));

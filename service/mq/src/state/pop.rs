@@ -103,8 +103,10 @@ impl Group {
         has_version_3: bool,
         popped: &mut PopAccumulator,
     ) {
-        let (number, queue) = (source.number, source.queue);
-        let (now_ms, until) = (now.timeout_ms, now.after(pop.hide_ms));
+        let number = source.number;
+        let queue = source.queue;
+        let now_ms = now.timeout_ms;
+        let until = now.after(pop.hide_ms);
         let is_ordered = self.config.is_ordered || pop.is_ordered;
         let retries_max = self.config.retries_max;
 

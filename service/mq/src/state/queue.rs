@@ -42,7 +42,8 @@ impl IndexRecord {
     }
 
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let (position, checksums) = (Position(take_u64(&mut bytes)?), take_u64(&mut bytes)?);
+        let position = Position(take_u64(&mut bytes)?);
+        let checksums = take_u64(&mut bytes)?;
         Some(Self {
             place: position,
             tag: checksums as u32,
@@ -196,7 +197,8 @@ impl Queue {
             return;
         };
 
-        let (chunk, slot) = (Arc::make_mut(chunk), (offset % CHUNK_RECORDS) as usize);
+        let chunk = Arc::make_mut(chunk);
+        let slot = (offset % CHUNK_RECORDS) as usize;
         chunk.records[slot] = (record.place, record.tag, record.id);
         if record.bytes > 0 && chunk.sizes.len() <= slot {
             chunk.sizes.resize(slot + 1, 0);

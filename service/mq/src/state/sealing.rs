@@ -295,7 +295,9 @@ impl Broker {
     }
 
     fn summarize_run(&self, sealed: &RunRecords, entries: Range<u64>) -> SealedRun {
-        let (mut oldest, mut newest, mut bytes) = (u64::MAX, 0, 0);
+        let mut oldest = u64::MAX;
+        let mut newest = 0;
+        let mut bytes = 0;
         let mut late = BTreeMap::<u64, u64>::new();
         for record in &sealed.records {
             let index = self.origin_entry_index(record.place);

@@ -77,7 +77,8 @@ pub(crate) fn write(state: &Broker, out: &mut dyn Write) -> io::Result<()> {
 fn write_unwritten(segment: u64, runs: &[RunRecords]) -> Vec<u8> {
     let mut out = segment.to_le_bytes().to_vec();
     for run in runs {
-        let (name, count) = (run.topic.len() as u64, run.records.len() as u64);
+        let name = run.topic.len() as u64;
+        let count = run.records.len() as u64;
         for number in [name, count, run.queue.into(), run.start] {
             out.extend(number.to_le_bytes());
         }
@@ -88,13 +89,13 @@ fn write_unwritten(segment: u64, runs: &[RunRecords]) -> Vec<u8> {
 }
 
 fn read_unwritten(mut bytes: &[u8]) -> Option<(u64, Vec<RunRecords>)> {
-    let (segment, mut runs) = (take_u64(&mut bytes)?, Vec::new());
+    let segment = take_u64(&mut bytes)?;
+    let mut runs = Vec::new();
     while !bytes.is_empty() {
-        let (name, count) = (
-            take_u64(&mut bytes)? as usize,
-            take_u64(&mut bytes)? as usize,
-        );
-        let (queue, start) = (take_u64(&mut bytes)? as u32, take_u64(&mut bytes)?);
+        let name = take_u64(&mut bytes)? as usize;
+        let count = take_u64(&mut bytes)? as usize;
+        let queue = take_u64(&mut bytes)? as u32;
+        let start = take_u64(&mut bytes)?;
         let (name, rest) = bytes.split_at_checked(name)?;
         let (records, rest) = rest.split_at_checked(count.checked_mul(IndexRecord::BYTES)?)?;
         bytes = rest;
@@ -180,10 +181,8 @@ pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
                 parsed.ok_or_else(|| invalid_data("corrupt snapshot: invalid message sizes"))?;
             }
             RUNS => {
-                let (queue, runs) = (
-                    topic.as_mut().and_then(|topic| topic.queues.last_mut()),
-                    parse_json(&bytes)?,
-                );
+                let queue = topic.as_mut().and_then(|topic| topic.queues.last_mut());
+                let runs = parse_json(&bytes)?;
                 let parsed = queue.and_then(|queue| queue.set_sealed_part(runs));
                 parsed.ok_or_else(|| invalid_data("corrupt snapshot: invalid runs"))?;
             }

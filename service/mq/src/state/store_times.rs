@@ -40,7 +40,8 @@ pub(super) struct StoreTimes {
 impl StoreTimes {
     /// Updates the clock offsets from an entry. `reported_ms` is the time in a `Clock` command.
     pub(super) fn update(&mut self, context: Context, reported_ms: Option<u64>) {
-        let (is_new_leader, offset_before) = (self.epoch != context.epoch, self.offset);
+        let is_new_leader = self.epoch != context.epoch;
+        let offset_before = self.offset;
         (self.version, self.epoch) = (context.version, context.epoch);
         self.last_ms = context.wall.map_or(self.last_ms, |wall| wall.ms);
         self.offset.update(context, reported_ms);

@@ -55,7 +55,8 @@ impl TraceService {
 
     /// Returns the status of this node alone.
     pub(super) fn local_status(&self) -> ObserveStatus {
-        let (counters, size) = (self.store.counters(), self.store.size());
+        let counters = self.store.counters();
+        let size = self.store.size();
         let received = IngestProtocol::ALL.map(|(protocol, name)| {
             let (requests, malformed) = self.received.counts_for(protocol);
             (
@@ -138,10 +139,8 @@ async fn list_service_calls(observe: TraceService, call: ApiRequest) -> Result<R
 }
 
 async fn list_operations(observe: TraceService, call: ApiRequest) -> Result<Response, ApiError> {
-    let (query, OperationQuery { service }) = (
-        call.list_query()?.with_limit_bounds(1_000, usize::MAX),
-        call.query()?,
-    );
+    let query = call.list_query()?.with_limit_bounds(1_000, usize::MAX);
+    let OperationQuery { service } = call.query()?;
     let (mut matching, gaps) = observe.operations().await;
     let services = BTreeSet::from_iter(matching.iter().map(|operation| &operation.service));
     let services = services.into_iter().cloned().collect();
@@ -170,7 +169,8 @@ async fn list_operations(observe: TraceService, call: ApiRequest) -> Result<Resp
 }
 
 async fn list_dependencies(observe: TraceService, call: ApiRequest) -> Result<Response, ApiError> {
-    let (query, range) = (call.list_query()?, period_to_range(call.query()?));
+    let query = call.list_query()?;
+    let range = period_to_range(call.query()?);
     let (mut matching, gaps) = observe.dependencies(range, true).await;
     matching.retain(|dependency| {
         query.matches(&dependency.caller) || query.matches(&dependency.callee)
@@ -188,10 +188,8 @@ async fn list_operation_statistics(
     observe: TraceService,
     call: ApiRequest,
 ) -> Result<Response, ApiError> {
-    let (query, StatisticsQuery { service }) = (
-        call.list_query()?.with_limit_bounds(1_000, usize::MAX),
-        call.query()?,
-    );
+    let query = call.list_query()?.with_limit_bounds(1_000, usize::MAX);
+    let StatisticsQuery { service } = call.query()?;
     let (totals, gaps) = observe
         .statistics(service, period_to_range(call.query()?))
         .await;
@@ -226,7 +224,8 @@ fn last_ns(ms: u64) -> u64 {
 
 /// Parses the parameters of a [`diwan_admin::observe::TraceQuery`] and the limit.
 fn parse_trace_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
-    let (mut query, now) = (SpanQuery::default(), unix_ns());
+    let mut query = SpanQuery::default();
+    let now = unix_ns();
     // Exclude spans with future timestamps, which would otherwise always be listed first.
     query.start.max = now + CLOCK_SKEW_NS_MAX;
 
@@ -364,8 +363,9 @@ fn attributes_to_json(key_values: &[KeyValue]) -> Map<String, Value> {
 
 /// Describes the spans, and the distinct resources to which they refer.
 fn describe_spans(nodes: &[TraceNode]) -> (Vec<Span>, Vec<Map<String, Value>>) {
-    let (mut resources, mut by_address, mut by_content) =
-        (Vec::new(), HashMap::new(), HashMap::new());
+    let mut resources = Vec::new();
+    let mut by_address = HashMap::new();
+    let mut by_content = HashMap::new();
     let spans = nodes.iter().map(|node| {
         // The spans of one block share their resource, but each block has its own copy.
         let index = by_address
@@ -425,7 +425,8 @@ async fn get_trace(observe: TraceService, call: ApiRequest) -> Result<Response, 
         return Ok(gaps.add_header(error.into_response()));
     };
 
-    let (summary, (spans, resources)) = (describe_trace(id, nodes), describe_spans(nodes));
+    let summary = describe_trace(id, nodes);
+    let (spans, resources) = describe_spans(nodes);
     let trace = Trace {
         trace: summary.trace,
         service: summary.service,

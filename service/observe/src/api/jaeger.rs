@@ -325,7 +325,8 @@ async fn list_dependencies(
 /// Converts a trace to Jaeger's JSON model.
 fn trace_to_json(id: &TraceId, nodes: &[TraceNode], gaps: &ResultGaps) -> Json_ {
     let trace = to_hex(id);
-    let (mut process_ids, mut processes) = (HashMap::new(), serde_json::Map::new());
+    let mut process_ids = HashMap::new();
+    let mut processes = serde_json::Map::new();
     let spans = nodes.iter().map(|node| {
         let resource = &node.entry.resource;
         let next = process_ids.len() + 1;

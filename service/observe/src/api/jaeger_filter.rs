@@ -615,7 +615,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let store = store_with_sample_spans(directory.path()).await;
 
-        let (amount, zone) = (r#""attr":{"key":"amount"}"#, r#""attr":{"key":"zone"}"#);
+        let amount = r#""attr":{"key":"amount"}"#;
+        let zone = r#""attr":{"key":"zone"}"#;
         let own_zone = r#""attr":{"key":"zone","level":"span"}"#;
         let name = r#""field":{"name":"name","level":"span"}"#;
         let kind = r#""field":{"name":"kind","level":"span"}"#;

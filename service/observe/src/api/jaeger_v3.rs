@@ -64,10 +64,8 @@ async fn list_operations(
     State(observe): State<TraceService>,
     Parameters(pairs): QueryPairs,
 ) -> Response {
-    let (service, kind) = (
-        first_parameter(&pairs, "service").unwrap_or(""),
-        first_parameter(&pairs, "spanKind"),
-    );
+    let service = first_parameter(&pairs, "service").unwrap_or("");
+    let kind = first_parameter(&pairs, "spanKind");
 
     let (operations, gaps) = observe.operations().await;
     let matching = operations.into_iter().filter(|operation| {

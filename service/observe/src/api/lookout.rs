@@ -243,7 +243,8 @@ impl LookoutMetrics {
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Result<T, IngestError> {
-        let (metrics, work_lock) = (self.clone(), self.work_lock.clone().lock_owned().await);
+        let metrics = self.clone();
+        let work_lock = self.work_lock.clone().lock_owned().await;
         let task = tokio::task::spawn_blocking(move || {
             let _turn = work_lock;
             work(&metrics)
@@ -311,7 +312,8 @@ impl LookoutMetrics {
 
 impl MetricFamilies {
     fn apply_object(&mut self, object: &Map<String, Value>) {
-        let (step, labels) = (step_timestamp(object), object_labels(object));
+        let step = step_timestamp(object);
+        let labels = object_labels(object);
         let label_bytes = labels
             .iter()
             .map(|(key, value)| size_of::<(String, String)>() + key.len() + value.len());

@@ -225,7 +225,8 @@ impl TraceService {
         request_body: &PeerRequest,
         read: fn(&[u8]) -> Result<T, String>,
     ) -> (Vec<T>, ResultGaps) {
-        let (mut responses, mut gaps) = (Vec::new(), ResultGaps::default());
+        let mut responses = Vec::new();
+        let mut gaps = ResultGaps::default();
         let Some(nodes) = &self.nodes else {
             return (responses, gaps);
         };

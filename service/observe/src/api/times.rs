@@ -19,7 +19,8 @@ pub(super) fn parse_duration_ns(text: &str) -> Result<u64, String> {
         return Ok(0);
     }
 
-    let (mut rest, mut ns) = (text, 0.0);
+    let mut rest = text;
+    let mut ns = 0.0;
     while !rest.is_empty() {
         let digits = rest
             .find(|char: char| !char.is_ascii_digit() && char != '.')

@@ -7,7 +7,8 @@ use diwan_metrics::Readings;
 use crate::api::{IngestProtocol, TraceService};
 
 pub(crate) fn collect_readings(observe: &TraceService, readings: &Readings) {
-    let (counters, size) = (observe.store().counters(), observe.store().size());
+    let counters = observe.store().counters();
+    let size = observe.store().size();
 
     for (protocol, name) in IngestProtocol::ALL {
         let (requests, malformed) = observe.request_counters().counts_for(protocol);

@@ -155,7 +155,9 @@ fn read_container<'b>(
     message: &'b [u8],
     budget: &mut ElementBudget,
 ) -> Option<ContainerFields<'b>> {
-    let (mut first_field, mut list, mut schema_url) = (None, Vec::new(), "");
+    let mut first_field = None;
+    let mut list = Vec::new();
+    let mut schema_url = "";
     for field in Fields(message) {
         match field? {
             (1, Field::Bytes(bytes)) if first_field.is_none() => first_field = Some(bytes),
@@ -227,7 +229,9 @@ impl<'b> FastDecoder<'b> {
             rest: None,
         };
 
-        let (first, mut has_status, mut has_rest) = (self.batch.attributes.len(), false, false);
+        let first = self.batch.attributes.len();
+        let mut has_status = false;
+        let mut has_rest = false;
         let mut truncation_count = 0;
         for field in Fields(bytes) {
             match field? {

@@ -284,7 +284,8 @@ impl BlockColumns {
             };
 
             let is_error = row.status == status::ERROR;
-            let (name, service) = (&query.operation, &query.service);
+            let name = &query.operation;
+            let service = &query.service;
             let is_match = query.start.contains(start)
                 && query.duration.contains(row.duration)
                 && query.is_error.is_none_or(|wanted| wanted == is_error)
@@ -516,11 +517,10 @@ pub fn fuzz_blocks(data: &[u8]) {
 
 /// Builds one block from all the given spans.
 fn build_block(spans: Vec<diwan_otlp::ResourceSpans>) -> BlockColumns {
-    let (mut batch, mut builder) = (SpanBatch::new(spans), BlockBuilder::default());
-    let (spans, mut mapping) = (
-        std::mem::take(&mut batch.spans),
-        BatchIndexMap::for_batch(&batch),
-    );
+    let mut batch = SpanBatch::new(spans);
+    let mut builder = BlockBuilder::default();
+    let spans = std::mem::take(&mut batch.spans);
+    let mut mapping = BatchIndexMap::for_batch(&batch);
     let mut attributes = &batch.attributes[..];
     for span in spans {
         let (span_attributes, remaining) = attributes.split_at(span.attributes as usize);

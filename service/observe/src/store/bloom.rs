@@ -47,7 +47,8 @@ fn mixed_fnv_hash(key: &str, kind: u8, value: &[u8]) -> u64 {
 
 /// Returns the byte indexes and bit masks of a hash in a filter of `bytes` bytes.
 fn bit_positions(hash: u64, bytes: usize) -> impl Iterator<Item = (usize, u8)> {
-    let (first, step) = (hash as u32, (hash >> 32) as u32 | 1);
+    let first = hash as u32;
+    let step = (hash >> 32) as u32 | 1;
     (0..BITS_PER_PAIR).map(move |bit| {
         let bit_index = first.wrapping_add(bit.wrapping_mul(step)) as usize % (bytes * 8);
         (bit_index / 8, 1 << (bit_index % 8))

@@ -106,7 +106,8 @@ impl BlockBuilder {
         if *scope == UNKNOWN {
             *scope = self.intern_scope(library);
         }
-        let (resource, scope) = (*resource, *scope);
+        let resource = *resource;
+        let scope = *scope;
 
         let name = &mut mapping.names[span.name as usize];
         if *name == UNKNOWN {
@@ -139,10 +140,8 @@ impl BlockBuilder {
     }
 
     pub(super) fn add_entry(&mut self, entry: SpanEntry) {
-        let (resource, scope) = (
-            self.intern_resource(&entry.resource),
-            self.intern_scope(&entry.scope),
-        );
+        let resource = self.intern_resource(&entry.resource);
+        let scope = self.intern_scope(&entry.scope);
         let span = entry.span;
 
         for pair in &span.attributes {

@@ -213,7 +213,9 @@ impl SpanFilter {
                 has_errors || word != "error"
             }
             Self::Attribute(key, _, ValueTest::Is(comparison, value)) => {
-                let (key, comparison, value) = (key.clone(), *comparison, value.clone());
+                let key = key.clone();
+                let comparison = *comparison;
+                let value = value.clone();
                 may_contain(
                     attributes,
                     &Condition {

@@ -149,7 +149,8 @@ impl BlockIndex {
 
     pub(super) fn add_block(&mut self, segment: &Arc<Segment>, block: segment::StoredBlock) {
         let mut summary = block.summary;
-        let (length, span_count) = (block.length as f32, summary.spans.max(1) as f32);
+        let length = block.length as f32;
+        let span_count = summary.spans.max(1) as f32;
         let operations = std::mem::take(&mut summary.operations)
             .into_iter()
             .map(|operation| {

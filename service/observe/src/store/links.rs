@@ -89,10 +89,8 @@ impl ServiceLinks {
             let client = call.is_server.then(|| service_of(call.id, false)).flatten();
             // If a client span and a server span share the parent ID, choose one: a proxy's span
             // belongs under the client span.
-            let (server, other) = (
-                service_of(call.parent, true),
-                service_of(call.parent, false),
-            );
+            let server = service_of(call.parent, true);
+            let other = service_of(call.parent, false);
             let prefers_server = call.is_server || server == Some(&call.service);
             let caller = client
                 .or(server.filter(|_| prefers_server))

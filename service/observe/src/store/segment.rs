@@ -66,7 +66,8 @@ pub(super) fn encode_block(
     offset: u64,
 ) -> (Vec<u8>, StoredBlock) {
     let summary = columns.summarize(received_ms);
-    let (head, body) = (summary.encode_to_vec(), columns.to_compressed_bytes());
+    let head = summary.encode_to_vec();
+    let body = columns.to_compressed_bytes();
     let crc = crc32c::crc32c(&body);
 
     let mut bytes = MAGIC.to_vec();
@@ -116,9 +117,11 @@ pub(super) fn open_segment(
     let metadata = file.metadata()?;
     // The file's modification time replaces the time in a corrupt summary. Using the current time
     // would extend the retention of this and all later segments at every restart.
-    let (length, written_ms) = (metadata.len(), metadata.mtime().max(0) as u64 * 1_000);
+    let length = metadata.len();
+    let written_ms = metadata.mtime().max(0) as u64 * 1_000;
 
-    let (mut offset, mut blocks) = (0, Vec::new());
+    let mut offset = 0;
+    let mut blocks = Vec::new();
     while offset + (HEADER_BYTES as u64) < length {
         let mut bytes = [0; HEADER_BYTES];
         file.read_exact_at(&mut bytes, offset)?;

@@ -72,8 +72,10 @@ impl SpanWriter {
     }
 
     fn write_queued_jobs(&mut self, job: WriteJob, jobs: &Receiver<WriteJob>) {
-        let (mut batches, mut spans, mut bytes, mut result_senders) =
-            (Vec::new(), 0, 0, Vec::new());
+        let mut batches = Vec::new();
+        let mut spans = 0;
+        let mut bytes = 0;
+        let mut result_senders = Vec::new();
         let mut next = Some(job);
         while let Some(job) = next {
             spans += job.batch.spans.len();
@@ -111,7 +113,8 @@ impl SpanWriter {
             None => (self.create_segment()?, 0),
         };
 
-        let (mut bytes, mut blocks) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut blocks = Vec::new();
         for builder in builders {
             let block_offset = offset + bytes.len() as u64;
             let (written, block) =
@@ -203,7 +206,9 @@ impl SpanWriter {
             .truncate(true)
             .open(&path)?;
 
-        let (mut blocks, mut offset, mut builder) = (Vec::new(), 0, BlockBuilder::default());
+        let mut blocks = Vec::new();
+        let mut offset = 0;
+        let mut builder = BlockBuilder::default();
         for (number, location) in locations.iter().enumerate() {
             let columns = location.result().map_err(io::Error::other)?;
             for (_, entry) in columns.entries_of_traces(|_| true) {

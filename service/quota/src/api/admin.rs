@@ -227,10 +227,8 @@ async fn require_upgrade(quota: &Quota) -> Result<(), ApiError> {
 
 /// Replaces a namespace's rules. All rules are validated before any is changed.
 async fn put_rules(quota: Quota, call: ApiRequest) -> Reply<WrittenRules> {
-    let (request, namespace) = (
-        parse_json_object::<PutRules>(&call)?,
-        call.path_parameter("namespace"),
-    );
+    let request = parse_json_object::<PutRules>(&call)?;
+    let namespace = call.path_parameter("namespace");
     let PutRulesQuery {
         expected_revision,
         strict,
@@ -242,7 +240,8 @@ async fn put_rules(quota: Quota, call: ApiRequest) -> Reply<WrittenRules> {
 
     let ignored = request.unknown.keys();
     let ignored = ignored.map(|key| format!("the key {key:?} is ignored: expected flow or param"));
-    let (mut changes, mut warnings) = (Vec::new(), Vec::from_iter(ignored));
+    let mut changes = Vec::new();
+    let mut warnings = Vec::from_iter(ignored);
 
     for (kind, rules) in [
         (StoredRuleKind::Flow, request.flow),
@@ -313,7 +312,8 @@ async fn list_guarded_resources(quota: Quota, call: ApiRequest) -> Result<Respon
         ["app", "program", "resource"].map(|key| report[key].as_str().unwrap_or_default())
     }
 
-    let (query, filter) = (call.list_query()?, call.query::<GuardedQuery>()?);
+    let query = call.list_query()?;
+    let filter = call.query::<GuardedQuery>()?;
     let mut resources = quota.guarded_resources(filter.app.as_deref()).await;
     resources.retain(|report| {
         let mut breakers = report["breakers"].as_array().into_iter().flatten();

@@ -65,7 +65,8 @@ pub(super) async fn list_resources(quota: Quota, call: ApiRequest) -> Reply<Reso
         ("time", |resource| response_time_us(resource).into()),
     ];
 
-    let (query, GuardedQuery { app, .. }) = (call.list_query()?, call.query()?);
+    let query = call.list_query()?;
+    let GuardedQuery { app, .. } = call.query()?;
     let reports = quota.guarded_resources(app.as_deref()).await.into_iter();
     let mut resources = sum_by_resource(reports.flat_map(serde_json::from_value));
 

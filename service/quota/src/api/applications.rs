@@ -154,7 +154,8 @@ impl Applications {
 
             state.is_delivering = true;
             state.attempt = Some((namespace.revision, now_ms));
-            let (application, delivery) = (state.application.clone(), state.delivery.clone());
+            let application = state.application.clone();
+            let delivery = state.delivery.clone();
             Some((application, delivery, namespace.clone()))
         });
         due.collect()
@@ -184,7 +185,8 @@ impl Quota {
     pub(super) fn register_application(&self, application: Application) {
         let members = self.inner.members.borrow().clone();
         for node in members.into_iter().filter(|node| *node != self.inner.node) {
-            let (quota, message) = (self.clone(), NodeRequest::Application(application.clone()));
+            let quota = self.clone();
+            let message = NodeRequest::Application(application.clone());
             self.inner
                 .runtime
                 .spawn(async move { drop(quota.send_to_node(&node, &message).await) });
@@ -213,7 +215,8 @@ impl Quota {
 
         self.deliver_rules(now_ms);
 
-        let (mut dead_servers, mut live_servers) = (Vec::new(), vec![self.inner.advertise.clone()]);
+        let mut dead_servers = Vec::new();
+        let mut live_servers = vec![self.inner.advertise.clone()];
         for peer in lock_ignoring_poison(&self.inner.peers).values() {
             if peer.is_alive(now_ms) {
                 live_servers.push(peer.token_address.clone())
@@ -233,7 +236,8 @@ impl Quota {
             .into_iter()
             .enumerate()
         {
-            let (quota, dead_servers) = (self.clone(), dead_servers.clone());
+            let quota = self.clone();
+            let dead_servers = dead_servers.clone();
 
             // The applications are spread evenly over the live nodes.
             let to = live_servers[index % live_servers.len()].clone();

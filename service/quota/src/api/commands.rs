@@ -162,7 +162,8 @@ fn parse_rules(kind: StoredRuleKind, text: &str) -> Result<Vec<RuleText>, Comman
     check_estimate(text.as_bytes(), list_bytes)?;
     let list: Vec<&RawValue> = serde_json::from_str(text)?;
 
-    let (mut rules, mut first_error) = (Vec::new(), None);
+    let mut rules = Vec::new();
+    let mut first_error = None;
     for (index, rule) in list.iter().enumerate() {
         let rule = parse_json_tree(rule.get())?;
         match ClusterRule::parse(kind, index, &rule) {
@@ -319,7 +320,8 @@ impl Quota {
     /// Lists the rules of the log, followed by the rules of the store that are in effect.
     fn cluster_rules_json(&self, namespace: &str, kind: StoredRuleKind) -> String {
         let is_wanted = |name: &str| namespace.is_empty() || name == namespace;
-        let (current, store) = (self.current_ruleset(), self.inner.rules.store_rules());
+        let current = self.current_ruleset();
+        let store = self.inner.rules.store_rules();
         let entries = store.0.iter();
         let entries =
             entries.filter(|(_, entry)| entry.kind == kind && is_wanted(&entry.application));
@@ -421,7 +423,8 @@ impl Quota {
         let connections = connections.map(|(namespace, count)| json!({ "namespace": namespace, "connectedCount": count, "connectionSet": [] }));
         let flow = json!(self.with_rules(|quotas| quotas.global_config()));
 
-        let (mut decider, now_ms) = (lock_ignoring_poison(&self.inner.decider), now_ms());
+        let mut decider = lock_ignoring_poison(&self.inner.decider);
+        let now_ms = now_ms();
         let limits = configs.iter().map(|(name, config)| {
             let request_count = decider.ledger.recent_request_count(name, now_ms);
             json!({ "namespace": name, "currentQps": request_count as f64, "maxAllowedQps": config.max_allowed_qps })
@@ -443,7 +446,8 @@ impl Quota {
 
     /// Returns the metrics of a namespace's cluster rules, by resource.
     pub(super) fn rule_metrics(&self, namespace: &str) -> Json {
-        let (rules, now_ms) = (self.current_ruleset(), now_ms());
+        let rules = self.current_ruleset();
+        let now_ms = now_ms();
         let mut metrics = serde_json::Map::new();
         let mut decider = lock_ignoring_poison(&self.inner.decider);
 

@@ -98,7 +98,8 @@ impl Delivery {
     /// Makes the instance at `address` enforce the current rules of `namespace`. A kind that it rejects
     /// does not keep the other kinds from being delivered.
     pub(super) async fn run(&mut self, address: SocketAddr, namespace: &Namespace) {
-        let (centre, revision) = (CommandCentre::new(address), namespace.revision);
+        let centre = CommandCentre::new(address);
+        let revision = namespace.revision;
         let current_rules = enforced_rules(&namespace.rules);
         let earlier = self.inherited_rules(namespace);
 
@@ -106,7 +107,8 @@ impl Delivery {
             .keys()
             .chain(earlier.keys())
             .chain(self.pushed.keys());
-        let (mut errors, mut changed) = (Vec::new(), Vec::new());
+        let mut errors = Vec::new();
+        let mut changed = Vec::new();
 
         for kind in BTreeSet::from_iter(kinds.copied()) {
             let result = match current_rules.get(&kind) {

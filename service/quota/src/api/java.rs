@@ -69,7 +69,8 @@ async fn fetch_rules(centre: &CommandCentre, command: &str) -> Option<Vec<Json>>
 pub(super) fn parse_metric_lines(text: &str) -> impl Iterator<Item = (u64, &str, Vec<u64>)> {
     text.lines().filter_map(|line| {
         let mut fields = line.split('|');
-        let (ms, resource) = (fields.next()?.parse().ok()?, fields.next()?);
+        let ms = fields.next()?.parse().ok()?;
+        let resource = fields.next()?;
         let numbers: Vec<u64> = fields.map_while(|field| field.parse().ok()).collect();
         // The last line may have been cut off.
         (numbers.len() >= 7 && !HOST_PSEUDO_RESOURCES.contains(&resource))
@@ -150,7 +151,8 @@ mod tests {
     #[test]
     fn breaker_state_is_inferred_only_when_unambiguous() {
         let rule = |resource: &str| vec![json!({ "resource": resource, "regex": false })];
-        let (matching, unrelated) = (rule("pay"), rule("other"));
+        let matching = rule("pay");
+        let unrelated = rule("other");
         let calls = |pass: u64, blocked: u64| json!({ "resource": "pay", "pass": pass, "refused": blocked });
 
         for (report, breakers, limits, expected) in [

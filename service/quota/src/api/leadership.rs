@@ -73,7 +73,8 @@ impl Quota {
         let mut other_epoch_ms = started_ms.saturating_sub(age);
         let (sender, mut confirmations) = mpsc::channel(others.len().max(1));
         for node in others {
-            let (quota, sender) = (self.clone(), sender.clone());
+            let quota = self.clone();
+            let sender = sender.clone();
             tokio::spawn(async move {
                 if let Some(other_epoch_ms) = quota.confirm_with_node(&node, epoch).await {
                     let _ = sender.send(other_epoch_ms).await;
@@ -149,7 +150,8 @@ impl Quota {
     /// Returns the number of a namespace's clients on the other nodes.
     pub(super) fn remote_client_count(&self, namespace: &str) -> u32 {
         if let Leadership::Here(_) = &*self.inner.leadership.borrow() {
-            let (peers, now_ms) = (lock_ignoring_poison(&self.inner.peers), now_ms());
+            let peers = lock_ignoring_poison(&self.inner.peers);
+            let now_ms = now_ms();
             let live_peers = peers.values().filter(|peer| peer.is_alive(now_ms));
             let counts = live_peers.filter_map(|peer| peer.clients.get(namespace));
             return counts.sum();

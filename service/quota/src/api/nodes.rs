@@ -312,7 +312,8 @@ impl Quota {
         let requested_ms = now_ms();
         let mut grants = undecided_grants(demands);
 
-        let (mut indexes, mut forwarded) = (Vec::new(), Vec::new());
+        let mut indexes = Vec::new();
+        let mut forwarded = Vec::new();
         {
             let mut leases = lock_ignoring_poison(&self.inner.leases);
             for (index, demand) in demands.iter().enumerate() {

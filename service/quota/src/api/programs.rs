@@ -57,7 +57,8 @@ pub(super) struct ReportingProcesses {
 impl Quota {
     /// Stores a process's report. The response includes its rules if they have changed.
     pub(super) fn handle_process_report(&self, message: ProcessReport, from: IpAddr) -> Json {
-        let (now_ms, client_revision) = (now_ms(), message.revision);
+        let now_ms = now_ms();
+        let client_revision = message.revision;
         let name: String = message.app.chars().take(200).collect();
         let program = format!("{from} {}", message.process);
         self.inner.recordings.add(&name, &program, message.recorded);

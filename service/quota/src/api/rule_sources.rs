@@ -46,7 +46,8 @@ impl RuleSources {
 
     fn rebuild(&self, store: &StoreRules) {
         let frozen = self.log.lock().clone();
-        let (previous, rebuilt) = (self.current(), Ruleset::new(&frozen, store));
+        let previous = self.current();
+        let rebuilt = Ruleset::new(&frozen, store);
         for problem in &rebuilt.problems {
             if !previous.problems.contains(problem) {
                 tracing::warn!("cluster rules: {problem}");

@@ -86,7 +86,8 @@ impl InstanceTotals {
             }
         }
 
-        let (mut batch, instance) = (Batch::default(), application.address().to_string());
+        let mut batch = Batch::default();
+        let instance = application.address().to_string();
         for (index, (name, help)) in COUNTERS.into_iter().enumerate() {
             batch.describe(name, "counter", help, "");
             for (resource, totals) in &self.resources {
@@ -162,8 +163,8 @@ impl Quota {
                 Vec::new()
             };
 
-            let (mut previous, mut requests) =
-                (std::mem::take(&mut totals_by_instance), JoinSet::new());
+            let mut previous = std::mem::take(&mut totals_by_instance);
+            let mut requests = JoinSet::new();
             for (application, _) in applications {
                 if requests.len() == CONCURRENT_REQUESTS_MAX {
                     totals_by_instance.extend(requests.join_next().await.and_then(Result::ok));

@@ -91,7 +91,9 @@ impl TokenClient {
     /// Handles all complete requests in `bytes` and appends the responses to `out`. Returns the
     /// number of bytes consumed.
     async fn handle_requests(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> std::io::Result<usize> {
-        let (mut consumed, mut demands, mut responses) = (0, Vec::new(), Vec::new());
+        let mut consumed = 0;
+        let mut demands = Vec::new();
+        let mut responses = Vec::new();
         loop {
             let (request, length) = match read_request(&bytes[consumed..]) {
                 Ok(Some(request)) => request,
@@ -103,7 +105,8 @@ impl TokenClient {
             };
 
             consumed += length;
-            let (id, kind) = (request.id, request.kind);
+            let id = request.id;
+            let kind = request.kind;
             let mut add_demand = |flow_id, count, tokens| {
                 demands.push(TokenDemand {
                     flow_id,
@@ -156,7 +159,8 @@ impl TokenClient {
                 }
                 PendingResponse::Grant(id, kind) => {
                     if let Some(grant) = grants.next() {
-                        let (remaining, wait_ms) = (grant.remaining, grant.wait_ms);
+                        let remaining = grant.remaining;
+                        let wait_ms = grant.wait_ms;
                         write_token_response(out, (id, kind), grant.status, remaining, wait_ms);
                     }
                 }

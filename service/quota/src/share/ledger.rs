@@ -273,7 +273,8 @@ impl RuleCounter {
         demand: &TokenDemand,
         extra_max: u32,
     ) -> Grant {
-        let (count, window) = (demand.count as u64, &mut self.window);
+        let count = demand.count as u64;
+        let window = &mut self.window;
         let seconds = rule.window_ms as f64 / 1_000.0;
         let remaining = limit - window.sum().pass as f64 / seconds - count as f64;
 

@@ -67,7 +67,8 @@ pub struct ClusterRule {
 impl ClusterRule {
     /// Parses a list of rules. Returns the valid rules, and an error for each invalid one.
     pub fn parse_list(kind: StoredRuleKind, list: &[RuleText]) -> (Vec<Self>, Vec<RuleError>) {
-        let (mut rules, mut errors) = (Vec::new(), Vec::new());
+        let mut rules = Vec::new();
+        let mut errors = Vec::new();
         for (index, rule) in list.iter().enumerate() {
             match Self::parse(kind, index, &rule.to_json()) {
                 Ok(rule) => rules.push(rule),

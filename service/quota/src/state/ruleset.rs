@@ -69,7 +69,8 @@ impl Ruleset {
         };
 
         if let Some(replaced) = replaced {
-            let (kind, used) = (kind.name(), self.describe_rule(key).unwrap_or_default());
+            let kind = kind.name();
+            let used = self.describe_rule(key).unwrap_or_default();
             self.report_problem(|| {
                 format!("duplicate {kind} flowId {flow_id}: {used} overrides {replaced}")
             });

@@ -98,7 +98,8 @@ fn parse_rule_list(kind: StoredRuleKind, content: &str) -> Result<RulesAndProble
     let list = plain_list(&json).ok_or_else(|| RuleError::whole("the value is not a list"))?;
     let list: Vec<Json> = list.iter().map(without_dashboard_fields).collect();
 
-    let (mut rules, mut problems) = (Vec::new(), Vec::new());
+    let mut rules = Vec::new();
+    let mut problems = Vec::new();
     // The list also has the rules that the application enforces by itself.
     for (index, json) in list.iter().enumerate().filter(|(_, rule)| is_cluster(rule)) {
         match ClusterRule::parse(kind, index, json) {

@@ -74,7 +74,8 @@ impl RegistryHttp {
 
     /// Resolves the parameter `service` to the one matching service that the caller may read.
     pub(super) async fn resolve_service(&self, call: &ApiRequest) -> Result<ServiceName, ApiError> {
-        let (caller, ServiceQuery { service }) = (call.extension::<Principal>()?, call.query()?);
+        let caller = call.extension::<Principal>()?;
+        let ServiceQuery { service } = call.query()?;
 
         let matches = self
             .registry
@@ -163,7 +164,8 @@ async fn list_nodes(http: RegistryHttp, _: ApiRequest) -> Reply<RegistryNodes> {
 type NodeServices = (Vec<ServiceView>, bool);
 
 async fn list_services(http: RegistryHttp, call: ApiRequest) -> Reply<ServiceList> {
-    let (caller, ServicesQuery { everywhere }) = (call.extension::<Principal>()?, call.query()?);
+    let caller = call.extension::<Principal>()?;
+    let ServicesQuery { everywhere } = call.query()?;
     let query = call
         .list_query()?
         .with_limit_bounds(DEFAULT_LIMIT, usize::MAX);
@@ -214,7 +216,8 @@ fn merge_service_lists(
 }
 
 async fn list_instances(http: RegistryHttp, call: ApiRequest) -> Reply<InstanceList> {
-    let (query, name) = (call.list_query()?, http.resolve_service(&call).await?);
+    let query = call.list_query()?;
+    let name = http.resolve_service(&call).await?;
     let service = name.to_string();
     let instances = http
         .registry
@@ -239,7 +242,8 @@ async fn list_subscribers(
     http: RegistryHttp,
     call: ApiRequest,
 ) -> Reply<NodeLists<SubscriberView>> {
-    let (query, name) = (call.list_query()?, http.resolve_service(&call).await?);
+    let query = call.list_query()?;
+    let name = http.resolve_service(&call).await?;
     let service = Some(name.to_string());
     let nodes = decode_by_node(http.run_on_all_nodes(AdminRequest::Subscribers(name)).await);
     let address = |subscriber: &SubscriberView| {
@@ -252,7 +256,8 @@ async fn list_subscribers(
 }
 
 async fn list_push_history(http: RegistryHttp, call: ApiRequest) -> Reply<NodeLists<PushView>> {
-    let (query, name) = (call.list_query()?, http.resolve_service(&call).await?);
+    let query = call.list_query()?;
+    let name = http.resolve_service(&call).await?;
     let service = Some(name.to_string());
     let nodes = decode_by_node(http.run_on_all_nodes(AdminRequest::PushHistory(name)).await);
     let version = |push: &PushView| push.version.to_string();
@@ -293,17 +298,16 @@ async fn diff_nodes(http: RegistryHttp, call: ApiRequest) -> Reply<DifferenceLis
     let differs = |slot: &u8| first[usize::from(*slot)] != second[usize::from(*slot)];
     let slots: Vec<u8> = (0..=u8::MAX).filter(differs).collect();
 
-    let (mut differences, mut is_truncated) = (Vec::new(), false);
+    let mut differences = Vec::new();
+    let mut is_truncated = false;
     for slot in &slots {
         if differences.len() >= query.scan_limit() {
             is_truncated = true;
             break;
         }
 
-        let (on_first, on_second) = (
-            checksums(&one, *slot).await?,
-            checksums(&other, *slot).await?,
-        );
+        let on_first = checksums(&one, *slot).await?;
+        let on_second = checksums(&other, *slot).await?;
         for name in on_first
             .keys()
             .chain(on_second.keys())

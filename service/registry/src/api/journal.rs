@@ -110,7 +110,8 @@ pub(super) struct RecoveredState {
 fn replay_journal(bytes: &[u8]) -> RecoveredState {
     let mut instances: BTreeMap<(ServiceName, RegistId), Instance> = BTreeMap::new();
     let mut rest = bytes;
-    let (mut epoch, mut version) = (0, Version::default());
+    let mut epoch = 0;
+    let mut version = Version::default();
     let mut ref_time_unit = RefTimeUnit::Millis;
 
     while let Some((record, after)) = decode_first_record(rest) {
@@ -243,7 +244,8 @@ impl Journal {
         file.read_to_end(&mut bytes)?;
         let recovered = replay_journal(&bytes);
         if recovered.corrupt_bytes > 0 {
-            let (lost, at) = (recovered.corrupt_bytes, recovered.bytes);
+            let lost = recovered.corrupt_bytes;
+            let at = recovered.bytes;
             tracing::warn!(path = %path.display(), lost, at, "truncating the instance journal: its end is incomplete or corrupt");
             file.set_len(recovered.bytes)?;
         }
@@ -469,10 +471,8 @@ impl JournalWriter {
                 // The replacement is synced before the rename, so a crash leaves one complete
                 // journal.
                 replacement.sync_all()?;
-                let (from, to) = (
-                    self.directory.join(REPLACEMENT_FILE),
-                    self.directory.join(JOURNAL_FILE),
-                );
+                let from = self.directory.join(REPLACEMENT_FILE);
+                let to = self.directory.join(JOURNAL_FILE);
                 std::fs::rename(from, to)?;
                 File::open(&self.directory)?.sync_all()?;
                 self.file = replacement;

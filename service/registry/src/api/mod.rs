@@ -202,7 +202,9 @@ pub fn start_registry(options: Options) -> io::Result<Handle> {
 
     let addresses = Addresses::new(Mutex::new([options.advertise].into()));
     let create_context = {
-        let (config, nodes, addresses) = (options.config, nodes.clone(), addresses.clone());
+        let config = options.config;
+        let nodes = nodes.clone();
+        let addresses = addresses.clone();
         let mut access = AccessControl::new(options.access_keys);
         if let Some(setting) = options.settings.get(&access::access_keys_setting()) {
             access
@@ -234,14 +236,16 @@ pub fn start_registry(options: Options) -> io::Result<Handle> {
 
     let settings_tasks = tasks.clone();
     options.settings.watch(move |name, setting| {
-        let (name, setting) = (name.clone(), setting.clone());
+        let name = name.clone();
+        let setting = setting.clone();
         let _ = settings_tasks.send(Box::new(move |context: &Rc<RegistryContext>| {
             context.apply_setting(name, setting);
         }));
     });
 
     if let Some(nodes) = nodes {
-        let (mut node_names, tasks) = (nodes.members, tasks.clone());
+        let mut node_names = nodes.members;
+        let tasks = tasks.clone();
         tokio::spawn(async move {
             while node_names.changed().await.is_ok() {
                 let names = node_names.borrow_and_update().clone();
@@ -473,7 +477,8 @@ impl RegistryContext {
             return;
         }
 
-        let (codec, accepts) = (client.codec, client.accepts);
+        let codec = client.codec;
+        let accepts = client.accepts;
         let class = match outgoing.content {
             PushContent::Instances { .. } if accepts.multi => PUSHED_CENTERS.class(codec),
             PushContent::Instances { .. } => PUSHED_INSTANCES.class(codec),

@@ -359,7 +359,8 @@ impl NodeBackend {
 
 impl LocalServices for NodeBackend {
     fn subscribe(&self, service: String, zone: Option<String>) -> LocalResult<Vec<String>> {
-        let (node, name) = (self.clone(), to_sofa_service_name(&service));
+        let node = self.clone();
+        let name = to_sofa_service_name(&service);
         Box::pin(async move {
             let subscription = Subscription {
                 id: node.registration_id("sub", &name),
@@ -387,7 +388,8 @@ impl LocalServices for NodeBackend {
     }
 
     fn unsubscribe(&self, service: String) -> LocalResult<()> {
-        let (node, name) = (self.clone(), to_sofa_service_name(&service));
+        let node = self.clone();
+        let name = to_sofa_service_name(&service);
         let id = node.registration_id("sub", &name);
         Box::pin(async move {
             let outcome = node.run_with_local_connection(move |context, connection| {
@@ -399,7 +401,8 @@ impl LocalServices for NodeBackend {
     }
 
     fn publish(&self, provider: LocalProvider, zone: Option<String>) -> LocalResult<()> {
-        let (node, name) = (self.clone(), to_sofa_service_name(&provider.service));
+        let node = self.clone();
+        let name = to_sofa_service_name(&provider.service);
         let publication = Publication {
             id: node.registration_id("pub", &name),
             service: name,
@@ -423,7 +426,8 @@ impl LocalServices for NodeBackend {
     }
 
     fn unpublish(&self, service: String) -> LocalResult<()> {
-        let (node, name) = (self.clone(), to_sofa_service_name(&service));
+        let node = self.clone();
+        let name = to_sofa_service_name(&service);
         let id = node.registration_id("pub", &name);
         let edition = (1, i64::try_from(super::unix_ms()).unwrap_or(i64::MAX));
         Box::pin(async move {

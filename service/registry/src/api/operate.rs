@@ -227,7 +227,8 @@ impl RegistryHttp {
     pub(super) async fn run_on_all_nodes(&self, request: AdminRequest) -> NodeResponses {
         let mut requests = JoinSet::new();
         for (index, node) in self.node_names().into_iter().enumerate() {
-            let (http, request) = (self.clone(), request.clone());
+            let http = self.clone();
+            let request = request.clone();
             requests.spawn(async move {
                 let result = http.run_on_node(&node, &request).await;
                 (index, node, result)

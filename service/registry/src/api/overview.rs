@@ -132,7 +132,8 @@ async fn get_datum(
 
 async fn count_datums(State(http): State<RegistryHttp>) -> String {
     let counts = http.registry.status().await.counts;
-    let (services, instances) = (counts.services, counts.instances);
+    let services = counts.services;
+    let instances = counts.instances;
     format!(
         "CacheDigest [Datum] size of datum in {DATA_CENTER} is {services},[Publisher] size of publisher in {DATA_CENTER} is {instances}"
     )

@@ -305,7 +305,8 @@ async fn query_connection_registrations(
     });
     let addresses: BTreeSet<SocketAddr> = addresses.collect();
 
-    let (mut publishers, mut subscribers) = (Vec::new(), Vec::new());
+    let mut publishers = Vec::new();
+    let mut subscribers = Vec::new();
     let clients = http
         .registry
         .run_on_registry_thread(move |context| context.registry.borrow().clients_at(&addresses))

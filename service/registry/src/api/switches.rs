@@ -454,7 +454,8 @@ struct ServiceForm {
 
 impl ServiceForm {
     fn name(&self) -> String {
-        let (instance_id, group) = (self.instance_id.as_deref(), self.group.as_deref());
+        let instance_id = self.instance_id.as_deref();
+        let group = self.group.as_deref();
         ServiceName::new(&self.data_id, instance_id, group).to_string()
     }
 }

@@ -332,7 +332,8 @@ impl Registry {
                 let new = parse_control::<ClientsOff>(setting)?;
                 let old = std::mem::replace(&mut self.controls.off, new);
 
-                let (old, new) = (&old.client_off_address, &self.controls.off);
+                let old = &old.client_off_address;
+                let new = &self.controls.off;
                 let off = &new.client_off_address;
                 let newly_listed =
                     self.connections_matching(|ip| off.contains(&ip) && !old.contains(&ip));

@@ -42,7 +42,8 @@ impl Registry {
 
         if let Some(&service) = self.names.get(name) {
             let service = &mut self.services[service];
-            let (last, revision) = (service.ref_time, service.revision);
+            let last = service.ref_time;
+            let revision = service.revision;
 
             // A changed list must get a later time, even within the same millisecond.
             unix_ms = unix_ms.max(last.unix_ms + u64::from(last.revision != revision));

@@ -439,7 +439,8 @@ impl Registry {
             return id;
         }
         let service = Service::new(name.clone());
-        let (name, slot) = (service.name.clone(), service.slot);
+        let name = service.name.clone();
+        let slot = service.slot;
         let id = self.services.add(service);
         self.slots[usize::from(slot)].push(id);
         self.names.insert(name, id);
@@ -541,7 +542,8 @@ impl Registry {
             copy.number = self.own_changes.record(service, id, None);
         }
 
-        let (origin, sum) = (copy.origin, copy.sum);
+        let origin = copy.origin;
+        let sum = copy.sum;
         self.update_instance(service, id, now, |registry| {
             let service_state = &mut registry.services[service];
             let before = service_state.put_copy(id, copy);

@@ -369,7 +369,8 @@ impl ShrinkGuard {
         self.vanished
             .retain(|(vanished_at, _)| *vanished_at >= window_start);
         let earlier: usize = self.vanished.iter().map(|(_, count)| count).sum();
-        let (lost_total, listed_before) = (earlier + vanishing, earlier + listed);
+        let lost_total = earlier + vanishing;
+        let listed_before = earlier + listed;
 
         if lost_total >= config.guard_instances_min && lost_total * 2 > listed_before {
             self.until = Some(now + config.guard_max);

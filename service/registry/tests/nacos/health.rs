@@ -34,7 +34,8 @@ async fn set_checker(node: &TestNode, checker: Value, port: Option<u16>) -> u16 
 
 #[tokio::test]
 async fn a_persistent_instance_is_healthy_while_its_port_is_open() {
-    let (node, (socket, port)) = (TestNode::standalone(), closed_port());
+    let node = TestNode::standalone();
+    let (socket, port) = closed_port();
     let mut subscriber = node.connect();
     subscriber.subscribe("").await;
 
@@ -68,7 +69,8 @@ async fn an_http_check_uses_the_clusters_port_path_and_headers() {
     let routes = axum::Router::new().route("/health", axum::routing::get(respond));
     tokio::spawn(async { axum::serve(listener, routes).await });
 
-    let (node, (_socket, port)) = (TestNode::standalone(), closed_port());
+    let node = TestNode::standalone();
+    let (_socket, port) = closed_port();
     node.send_ok(&format!("POST {}", persistent_instance_path(port)))
         .await;
     for invalid in [
@@ -96,7 +98,8 @@ async fn an_http_check_uses_the_clusters_port_path_and_headers() {
 
 #[tokio::test]
 async fn an_operator_sets_the_health_only_of_an_unchecked_instance() {
-    let (node, (_socket, port)) = (TestNode::standalone(), closed_port());
+    let node = TestNode::standalone();
+    let (_socket, port) = closed_port();
     node.send_ok(&format!("POST {}", persistent_instance_path(port)))
         .await;
     let health = persistent_instance_path(port).replace("/instance", "/health/instance");
@@ -122,7 +125,8 @@ async fn an_operator_sets_the_health_only_of_an_unchecked_instance() {
 
 #[tokio::test]
 async fn an_instance_of_an_earlier_release_is_checked_only_once_a_check_is_configured() {
-    let (node, (_socket, port)) = (TestNode::standalone(), closed_port());
+    let node = TestNode::standalone();
+    let (_socket, port) = closed_port();
 
     let id = format!("nacos#127.0.0.1#{port}#");
     node.store_setting(

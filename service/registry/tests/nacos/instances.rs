@@ -33,7 +33,8 @@ async fn an_http_instance_is_identified_by_its_address() {
 #[tokio::test]
 async fn a_client_deregisters_only_its_own_instance() {
     let node = TestNode::standalone();
-    let (client, other) = (node.connect(), node.connect());
+    let client = node.connect();
+    let other = node.connect();
     client
         .register(json!({ "clusterName": "east", "instanceId": "a-1" }))
         .await;
@@ -206,7 +207,8 @@ async fn an_offline_host_has_no_instances_until_it_is_online_again() {
     // The gRPC client connects from 127.0.0.7, and every instance is on 127.0.0.5.
     for (kind, host) in [("grpc", 5), ("grpc", 7), ("true", 5), ("false", 5)] {
         let node = TestNode::standalone();
-        let (provider, mut subscriber) = (node.connect(), node.connect());
+        let provider = node.connect();
+        let mut subscriber = node.connect();
         match kind {
             "grpc" => provider.register(json!({})).await,
             _ => drop(

@@ -792,7 +792,8 @@ impl Simulation {
             // No state of departed clients may remain, and each node may hold at most one copy per
             // origin.
             let counts = registry.counts(self.now(node));
-            let (live_count, nodes) = (live.len() as u64, self.nodes.len() as u64);
+            let live_count = live.len() as u64;
+            let nodes = self.nodes.len() as u64;
             if counts.instances > live_count
                 || counts.copies > live_count * nodes
                 || counts.withdrawn > self.counts.withdrawn

@@ -143,10 +143,8 @@ impl Explorer<'_, '_> {
         for (credit, sets) in std::mem::take(&mut self.debits_before_credit) {
             if let Some((subset, superset, index)) = find_proper_subset(&sets) {
                 let name = self.program.qualified_name(credit);
-                let (subset, superset) = (
-                    self.format_state_names(&subset),
-                    self.format_state_names(&superset),
-                );
+                let subset = self.format_state_names(&subset);
+                let superset = self.format_state_names(&superset);
                 let message = format!(
                     "`{name}` credits money after {subset} on this path, but after {superset} on another path"
                 );
@@ -158,10 +156,8 @@ impl Explorer<'_, '_> {
         for (debits, sets) in std::mem::take(&mut self.credits_by_debits) {
             if let Some((subset, superset, (index, step))) = find_proper_subset(&sets) {
                 let node = subset[0];
-                let (subset, superset) = (
-                    self.format_state_names(&subset),
-                    self.format_state_names(&superset),
-                );
+                let subset = self.format_state_names(&subset);
+                let superset = self.format_state_names(&superset);
                 let debits = self.format_state_names(&debits);
                 let message = format!(
                     "the money debited by {debits} is credited by {subset} on this path, but by \

@@ -203,7 +203,8 @@ impl Scenario {
             return Status::Unknown;
         }
 
-        let (mut changed, mut failed) = (false, run.kept_failed);
+        let mut changed = false;
+        let mut failed = run.kept_failed;
         for node in program.nodes(copy) {
             let Some(task) = program.task(node) else {
                 continue;

@@ -26,7 +26,8 @@ impl Sagas {
             return;
         }
 
-        let (status, compensation) = (saga.status, saga.compensation);
+        let status = saga.status;
+        let compensation = saga.compensation;
         let recovers_ms = self
             .with_step(key, |step| step.schedule_recovery())
             .flatten();

@@ -193,7 +193,8 @@ pub(super) fn apply_arithmetic<'a>(
         }
     }
 
-    let (left_number, right_number) = (left_number.to_f64(), right_number.to_f64());
+    let left_number = left_number.to_f64();
+    let right_number = right_number.to_f64();
     float_value(match operator {
         Operator::Plus => left_number + right_number,
         Operator::Minus => left_number - right_number,

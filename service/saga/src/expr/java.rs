@@ -471,7 +471,8 @@ impl Decimal {
         let left = self.digits_at_scale(scale)?;
         let left = left.checked_mul(10_i128.checked_pow(scale)?)?;
         let by = by.digits_at_scale(scale)?;
-        let (quotient, rest) = (left.checked_div(by)?, left.checked_rem(by)?);
+        let quotient = left.checked_div(by)?;
+        let rest = left.checked_rem(by)?;
 
         let twice = rest.unsigned_abs().checked_mul(2)?;
         let is_up = match twice.cmp(&by.unsigned_abs()) {

@@ -271,7 +271,8 @@ pub(super) fn split_type_prefix(text: &str) -> Result<Option<(&str, &str)>, Pars
         ));
     };
 
-    let (kind, body) = (&rest[..end], &rest[end + 1..]);
+    let kind = &rest[..end];
+    let body = &rest[end + 1..];
     if rest[end..].starts_with('.') {
         return Ok(Some((kind, body)));
     }

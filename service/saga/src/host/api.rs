@@ -228,7 +228,9 @@ impl SagaFilter {
     }
 
     fn live_page(&self, hosts: &Hosts) -> Page<Summary> {
-        let (mut items, mut matched, limit) = (Vec::new(), 0, self.query.scan_limit());
+        let mut items = Vec::new();
+        let mut matched = 0;
+        let limit = self.query.scan_limit();
 
         for host in hosts.iter() {
             host.shared().scan(|saga, sagas| {
@@ -261,7 +263,8 @@ impl SagaFilter {
         if self.query.count && page.total.is_none() {
             let mut total = 0;
             for host in hosts.iter() {
-                let (filter, shared) = (self.clone(), host.shared().clone());
+                let filter = self.clone();
+                let shared = host.shared().clone();
                 let count = host.query_archive(move |archive| {
                     archive.count(&|record| {
                         let ended = serde_json::from_slice::<Ended>(&record.value);
@@ -323,10 +326,8 @@ async fn get_saga(hosts: Hosts, call: ApiRequest) -> Reply<SagaDetails> {
 }
 
 async fn operate_on_saga(hosts: Hosts, call: ApiRequest) -> Reply<SagaId> {
-    let (id, operation) = (
-        call.path_parameter("id").to_owned(),
-        call.path_parameter("operation"),
-    );
+    let id = call.path_parameter("id").to_owned();
+    let operation = call.path_parameter("operation");
     let params: Map<String, Value> = if call.body.is_empty() {
         Map::new()
     } else {

@@ -92,7 +92,8 @@ pub(super) async fn list_machines(hosts: Hosts, call: ApiRequest) -> Reply<Machi
 }
 
 pub(super) async fn get_machine(hosts: Hosts, call: ApiRequest) -> Reply<SagaDefinition> {
-    let (name, DefinitionQuery { tenant, number }) = (call.path_parameter("name"), call.query()?);
+    let name = call.path_parameter("name");
+    let DefinitionQuery { tenant, number } = call.query()?;
     let first = hosts
         .iter()
         .next()

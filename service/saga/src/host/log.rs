@@ -269,7 +269,8 @@ impl Service for Sagas {
 
     fn snapshot(state: &State<Self>) -> SnapshotWriter {
         let mut sagas = state.lock();
-        let (view, state) = (sagas.freeze(), state.clone());
+        let view = sagas.freeze();
+        let state = state.clone();
         let snapshot = sagas.with_slots(FrozenSagas { view, state });
         Box::new(move |out: &mut dyn Write| {
             serde_json::to_writer(out, &snapshot).map_err(io::Error::other)

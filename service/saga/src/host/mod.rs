@@ -140,10 +140,12 @@ pub fn start_on(
     };
 
     let call = move |host: &diwan_service_host::Host<Sagas>, call: Call| {
-        let (host, id) = (host.clone(), call.id);
+        let host = host.clone();
+        let id = call.id;
         let outcome = invoker.invoke(call);
         tokio::spawn(async move {
-            let (call, outcome) = (id, outcome.await);
+            let call = id;
+            let outcome = outcome.await;
             let returned = Command::Returned { call, outcome };
             host.submit_repeatedly(returned, OUTCOME_TIMEOUT).await
         });

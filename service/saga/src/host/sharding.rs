@@ -199,7 +199,8 @@ impl Hosts {
         limit: usize,
         filter: impl Fn(&Saga, &Sagas) -> bool + Clone + Send + 'static,
     ) -> Result<(Vec<Summary>, bool), HostError> {
-        let (mut summaries, mut more) = (Vec::new(), false);
+        let mut summaries = Vec::new();
+        let mut more = false;
         for host in &*self.hosts {
             let (archived, has_more) = host.ended(limit, filter.clone()).await?.unwrap_or_default();
             summaries.extend(archived);

@@ -161,7 +161,8 @@ mod tests {
         async fn call_concurrently(self: &Rc<Self>, calls: usize) -> (usize, Duration) {
             let started_at = Instant::now();
             let deadline = started_at + Duration::from_secs(60);
-            let (local, mut tasks) = (LocalSet::new(), JoinSet::new());
+            let local = LocalSet::new();
+            let mut tasks = JoinSet::new();
 
             for _ in 0..calls {
                 let service = self.clone();

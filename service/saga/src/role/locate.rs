@@ -141,7 +141,9 @@ impl Locator {
     /// application. The prefix `scheme://host:port/` gives it a binding and an address, and
     /// `scheme:///` only a binding. The default is Bolt.
     pub(super) fn locate(&self, name: &str) -> Result<LocatedService, String> {
-        let (mut binding, mut authority, mut service) = (Binding::Bolt, "", name);
+        let mut binding = Binding::Bolt;
+        let mut authority = "";
+        let mut service = name;
         if let Some((scheme, rest)) = name.split_once("://") {
             binding =
                 binding_of(scheme).ok_or_else(|| format!("`{name}` has an unsupported scheme"))?;
@@ -226,7 +228,8 @@ impl Locator {
     }
 
     fn dubbo_registry(&self, name: &str) -> Result<DubboRegistry, String> {
-        let (url, options) = (&self.discovery.url, DubboOptions::new(APPLICATION));
+        let url = &self.discovery.url;
+        let options = DubboOptions::new(APPLICATION);
         if url.is_empty() {
             return Err(format!(
                 "cannot locate service `{name}`: it has no address, this node has no Nacos port, and saga.discovery is not set"

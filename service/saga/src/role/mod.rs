@@ -196,7 +196,8 @@ impl Role for SagaRole {
             ..engine::Config::default()
         };
 
-        let (mut logs, mut specs) = (Vec::new(), Vec::new());
+        let mut logs = Vec::new();
+        let mut specs = Vec::new();
         for &group in &GROUPS[..self.table.logs] {
             let (shared, signals) = Shared::new(config.clone(), Some(storage.archive(group)?));
             let replica = shared.clone();
@@ -295,7 +296,8 @@ impl Running for RunningSagas {
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
-        let (counts, loads) = (self.hosts.counts(), self.participants.concurrency_counts());
+        let counts = self.hosts.counts();
+        let loads = self.participants.concurrency_counts();
         let rejected_count = self.rejected_count.load(Relaxed);
         Box::pin(async move { metrics::record_metrics(&counts, rejected_count, &loads, readings) })
     }
@@ -342,7 +344,8 @@ mod tests {
 
     #[tokio::test]
     async fn trace_headers_of_any_format_are_translated() {
-        let (trace, span) = ("4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7");
+        let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
+        let span = "00f067aa0ba902b7";
         for (name, value) in [
             ("traceparent", format!("00-{trace}-{span}-01")),
             ("b3", format!("{trace}-{span}-1")),

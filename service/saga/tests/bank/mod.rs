@@ -128,7 +128,8 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
 
     let mut effects = Vec::new();
     for machine in machines {
-        let (tenant, text) = ("t".into(), machine.to_string());
+        let tenant = "t".into();
+        let text = machine.to_string();
         sagas
             .apply(0, Command::Define { tenant, text }, &mut effects)
             .unwrap();
@@ -149,7 +150,8 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
     // Select a permanent rejection: the debit of one account, or the preceding check.
     let rejects = [None, None, None, Some("A"), Some("B"), Some("check")][random.below(6)];
     let mut now_ms = 0;
-    let (mut idle, mut ticks) = (0, 0);
+    let mut idle = 0;
+    let mut ticks = 0;
 
     loop {
         let mut calls: Vec<Call> = effects

@@ -77,7 +77,8 @@ impl SagaHarness {
     }
 
     pub fn define(&mut self, machine: &Value) {
-        let (tenant, text) = (TENANT.into(), machine.to_string());
+        let tenant = TENANT.into();
+        let text = machine.to_string();
         self.apply(Command::Define { tenant, text }).unwrap();
     }
 
@@ -131,7 +132,8 @@ impl SagaHarness {
     }
 
     pub fn forward(&mut self, params: Value) -> Result<Reply, Refused> {
-        let (saga, params) = ("s".into(), json_object(params));
+        let saga = "s".into();
+        let params = json_object(params);
         self.apply(Command::Forward {
             saga,
             params,
@@ -140,7 +142,8 @@ impl SagaHarness {
     }
 
     pub fn skip(&mut self) -> Result<Reply, Refused> {
-        let (saga, params) = ("s".into(), Map::new());
+        let saga = "s".into();
+        let params = Map::new();
         self.apply(Command::Forward {
             saga,
             params,
@@ -149,7 +152,8 @@ impl SagaHarness {
     }
 
     pub fn compensate(&mut self, params: Value) -> Result<Reply, Refused> {
-        let (saga, params) = ("s".into(), json_object(params));
+        let saga = "s".into();
+        let params = json_object(params);
         self.apply(Command::Compensate { saga, params })
     }
 

@@ -240,10 +240,8 @@ fn misspell_key_in(object: &mut Map<String, Value>, key: &str) {
 
 /// Swaps two states, except for the keys in `kept_keys`.
 fn swap_states(machine: &mut Value, first_name: &str, second_name: &str, kept_keys: &[&str]) {
-    let (first, second) = (
-        machine["States"][first_name].clone(),
-        machine["States"][second_name].clone(),
-    );
+    let first = machine["States"][first_name].clone();
+    let second = machine["States"][second_name].clone();
 
     let mixed = |work: &Value, original: &Value| {
         let mut mixed = work.as_object().unwrap().clone();

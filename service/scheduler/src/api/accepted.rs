@@ -51,7 +51,8 @@ pub(super) async fn record_accepted_runs(
                              watch,
                          }| (Command::Sent { run, executor }, watch);
             let (commands, watches): (Vec<_>, Vec<_>) = batch.map(split).unzip();
-            let (host, watched) = (host.clone(), watched.clone());
+            let host = host.clone();
+            let watched = watched.clone();
             tokio::spawn(async move {
                 let _ = host.submit_all_repeatedly(commands, OUTCOME_TIMEOUT).await;
                 // The receiver is dropped when the node shuts down.

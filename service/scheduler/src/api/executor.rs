@@ -127,7 +127,8 @@ impl ExecutorClient {
             path => path,
         };
 
-        let (request, body) = (Request::post(path), body.to_string().into());
+        let request = Request::post(path);
+        let body = body.to_string().into();
         let (status, _) = self
             .0
             .client
@@ -181,7 +182,8 @@ impl ExecutorHandle<'_> {
                 .unwrap_or_else(PoisonError::into_inner)
         };
 
-        let (mut protocol, mut changes) = (*peer_protocol(), 0);
+        let mut protocol = *peer_protocol();
+        let mut changes = 0;
         loop {
             let (status, body) = self.exchange(protocol, method, run, body).await?;
             if run.is_some() && protocol != Protocol::Hessian && is_success(&body) {
@@ -552,8 +554,9 @@ mod tests {
             });
 
             for _ in 0..400 {
-                let (caller, hanging, timed_out) =
-                    (caller.clone(), hanging.clone(), timed_out.clone());
+                let caller = caller.clone();
+                let hanging = hanging.clone();
+                let timed_out = timed_out.clone();
                 tokio::spawn(async move {
                     caller.executor("a", &hanging).is_alive().await;
                     timed_out.fetch_add(1, Relaxed);

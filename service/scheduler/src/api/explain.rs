@@ -18,7 +18,8 @@ async fn find_archived_runs(jobs: &Jobs, job: i32, time: u64) -> Vec<Run> {
     };
 
     let search = move || {
-        let (mut runs, mut before) = (Vec::new(), None);
+        let mut runs = Vec::new();
+        let mut before = None;
         for _ in 0..PAGES_MAX {
             let page = archive.list(before, PAGE_SIZE, |record| {
                 let run: Option<Run> = serde_json::from_slice(&record.value).ok();

@@ -81,7 +81,8 @@ impl HttpClient {
         body: Vec<u8>,
         bytes_max: usize,
     ) -> Result<(StatusCode, Bytes), CallError> {
-        let (origin, host) = (&endpoint.origin, endpoint.origin.address());
+        let origin = &endpoint.origin;
+        let host = endpoint.origin.address();
         let _permit = self.shares.acquire(host).await;
 
         let json = const { header::HeaderValue::from_static("application/json;charset=UTF-8") };

@@ -100,7 +100,9 @@ impl Jobs {
 
         let (watched, watched_runs) = mpsc::unbounded_channel();
         let (accepted, accepted_runs) = mpsc::unbounded_channel();
-        let (recorded, mails, sender) = (watched.clone(), mailer.clone(), OnceLock::new());
+        let recorded = watched.clone();
+        let mails = mailer.clone();
+        let sender = OnceLock::new();
 
         let effects = move |host: &Host<Scheduler>, effect| match effect {
             Effect::Plan(request) => {
@@ -118,7 +120,8 @@ impl Jobs {
                         watched: watched.clone(),
                     })
                 });
-                let (sender, queues) = (sender.clone(), queues.clone());
+                let sender = sender.clone();
+                let queues = queues.clone();
                 // Queue the run before spawning its task, while effects are still in log order.
                 let mut enqueued = queues.enqueue(&trigger);
                 thread.spawn(0, move || async move {
@@ -146,7 +149,9 @@ impl Jobs {
         };
 
         let host = diwan_service_host::start(options, effects, |()| {});
-        let (watching, recording, executor_client) = (host.clone(), host.clone(), caller.clone());
+        let watching = host.clone();
+        let recording = host.clone();
+        let executor_client = caller.clone();
         watcher.spawn(0, move || {
             watch::watch_sent_runs(watching, executor_client, watched_runs)
         });

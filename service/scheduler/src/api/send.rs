@@ -65,7 +65,9 @@ impl RunDispatcher {
             return;
         }
 
-        let (state, run, is_repeated) = (self.host.state(), trigger.run.id, trigger.is_repeated);
+        let state = self.host.state();
+        let run = trigger.run.id;
+        let is_repeated = trigger.is_repeated;
         let decided_ms = state.lock().now_ms();
         let wait_ms = send_delay_ms(trigger.run.send_at_ms, decided_ms, state.wall_ms());
 
@@ -188,9 +190,11 @@ impl RunDispatcher {
         trigger: &RunDispatch,
         search_start: Instant,
     ) -> Option<Command> {
-        let (run, app) = (trigger.run.id, &trigger.spec.app);
+        let run = trigger.run.id;
+        let app = &trigger.spec.app;
         let mut deadline = search_start + Duration::from_millis(LATE_MS);
-        let (mut was_rejected, mut unavailable) = (false, None);
+        let mut was_rejected = false;
+        let mut unavailable = None;
 
         loop {
             if trigger.is_repeated
@@ -354,7 +358,8 @@ mod tests {
     #[test]
     fn send_delay_is_not_affected_by_clock_jumps() {
         const HOUR_MS: u64 = 3_600_000;
-        let (decided_ms, due_ms) = (100 * HOUR_MS, 100 * HOUR_MS + 200);
+        let decided_ms = 100 * HOUR_MS;
+        let due_ms = 100 * HOUR_MS + 200;
 
         for (send_at_ms, wall_ms, expected_ms) in [
             // The time spent writing the log is deducted.

@@ -73,7 +73,8 @@ pub(super) async fn watch_sent_runs(
     let tick =
         |after: Duration| ((started_at.elapsed() + after).as_millis() / TICK.as_millis()) as u64;
 
-    let (mut waiting, mut polls) = (Wheel::new(0), JoinSet::<Option<SentRun>>::new());
+    let mut waiting = Wheel::new(0);
+    let mut polls = JoinSet::<Option<SentRun>>::new();
     let mut timer = interval(TICK);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
 

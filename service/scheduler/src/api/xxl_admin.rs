@@ -172,7 +172,8 @@ struct Registration {
 
 fn parse_registration(body: &[u8], is_registering: bool) -> Result<Command, String> {
     let request: Registration = serde_json::from_slice(body).map_err(|error| error.to_string())?;
-    let (app, address) = (request.registry_key, request.registry_value);
+    let app = request.registry_key;
+    let address = request.registry_value;
 
     if request.registry_group != "EXECUTOR" {
         return Err(format!(

@@ -83,7 +83,8 @@ impl Scheduler {
         while budget > 0
             && let Some(correction) = self.head.corrections.front_mut()
         {
-            let (first, last) = (*correction.remaining.start(), *correction.remaining.end());
+            let first = *correction.remaining.start();
+            let last = *correction.remaining.end();
             let next = self
                 .jobs
                 .pages()

@@ -168,7 +168,8 @@ impl Scheduler {
             return false;
         }
 
-        let (spec, changed_ms) = (job.spec(), job.script_ms());
+        let spec = job.spec();
+        let changed_ms = job.script_ms();
         let withdrawn = self.head.taken_back.values();
         let withdrawn =
             withdrawn.filter(|run| run.job == id && !run.is_orphan && run.due_ms == due_ms);
@@ -263,7 +264,8 @@ impl Scheduler {
         );
 
         let job = self.jobs.get(id)?;
-        let (spec, app) = (job.spec(), &job.template.app);
+        let spec = job.spec();
+        let app = &job.template.app;
         let addresses = self.candidates(app, &new_run.addresses);
         let count = u32::try_from(addresses.len()).unwrap_or(1).max(1);
         let shards: Vec<(u32, u32)> = match (new_run.shard, spec.route) {
@@ -352,8 +354,10 @@ impl Scheduler {
         time: LogTime,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        let (request_id, job) = (&new_run.request_id, self.job_by_name_mut(name)?);
-        let (id, open) = (job.id, job.open);
+        let request_id = &new_run.request_id;
+        let job = self.job_by_name_mut(name)?;
+        let id = job.id;
+        let open = job.open;
 
         if let Some(run) = request_id
             .as_ref()

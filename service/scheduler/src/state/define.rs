@@ -13,7 +13,8 @@ use crate::cron::shorten_names;
 impl Scheduler {
     /// Returns whether a job with this definition would start itself, directly or indirectly.
     fn is_cycle(&self, name: &str, spec: &Spec) -> bool {
-        let (mut pending, mut seen) = (Vec::from_iter(linked_job_names(spec)), BTreeSet::new());
+        let mut pending = Vec::from_iter(linked_job_names(spec));
+        let mut seen = BTreeSet::new();
         while let Some(next) = pending.pop() {
             if next == name {
                 return true;
@@ -95,7 +96,8 @@ impl Scheduler {
 
     /// Replaces the definition of a job. The caller must then plan the job.
     pub(super) fn replace_definition(&mut self, id: i32, spec: Spec) {
-        let (now_ms, has_version_3) = (self.head.now_ms, self.has_version_3());
+        let now_ms = self.head.now_ms;
+        let has_version_3 = self.has_version_3();
         let is_changed = |job: &&Job| job.version == 0 || *job.spec() != spec;
         let Some(job) = self.jobs.get(id).filter(is_changed) else {
             return;
@@ -130,7 +132,8 @@ impl Scheduler {
 
         if is_same_schedule {
             // Runs that were decided ahead keep their time and get the new definition.
-            let (spec, script_ms) = (job.spec(), job.script_ms());
+            let spec = job.spec();
+            let script_ms = job.script_ms();
             let is_early = |run: &Run| run.state == RunState::Decided && run.due_ms > now_ms;
             for run in self.open_runs_of(id, is_early) {
                 if let Some(run) = self.run_mut(run) {

@@ -27,7 +27,8 @@ fn push_number(bytes: &mut Vec<u8>, mut number: u64) {
 }
 
 fn take_number(bytes: &mut &[u8]) -> Option<u64> {
-    let (mut number, mut shift) = (0, 0);
+    let mut number = 0;
+    let mut shift = 0;
     loop {
         let (byte, rest) = bytes.split_first()?;
         *bytes = rest;
@@ -99,7 +100,8 @@ impl DueTimes {
 /// Times that are not later than their predecessor are skipped.
 impl FromIterator<u64> for DueTimes {
     fn from_iter<T: IntoIterator<Item = u64>>(times: T) -> Self {
-        let (mut first_ms, mut last_ms) = (None, 0);
+        let mut first_ms = None;
+        let mut last_ms = 0;
         let mut steps: Vec<(u64, u64)> = Vec::new();
         for at_ms in times {
             if at_ms <= last_ms {

@@ -115,10 +115,8 @@ impl Scheduler {
         renames: Option<String>,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        let (new_app, old_app) = (
-            group.app.clone(),
-            renames.filter(|old_app| *old_app != group.app),
-        );
+        let new_app = group.app.clone();
+        let old_app = renames.filter(|old_app| *old_app != group.app);
 
         // The changes go to a copy, so that an error leaves the stored groups unchanged.
         let mut groups = self.head.groups.clone();

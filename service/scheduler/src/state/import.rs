@@ -164,7 +164,8 @@ impl Scheduler {
         renumber: bool,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        let (name, now_ms) = (&*imported.name, self.head.now_ms);
+        let name = &*imported.name;
+        let now_ms = self.head.now_ms;
         let current = self.job(name);
         let keeps_running = !imported.is_paused && current.is_some_and(|job| !job.is_paused);
 

@@ -114,7 +114,8 @@ impl Jobs {
 
     /// Adds a job with a new ID and a new name.
     pub(super) fn insert(&mut self, job: Job) {
-        let (id, hash) = (job.id, self.hash.hash_one(job.name()));
+        let id = job.id;
+        let hash = self.hash.hash_one(job.name());
         self.insert_unindexed(job);
         let name = |id: &i32| self.pages.get(*id).map_or("", Job::name);
         let hash_of = |id: &i32| self.hash.hash_one(name(id));
@@ -156,7 +157,8 @@ impl Jobs {
             return;
         };
 
-        let (indexed_due, current_due) = (job.armed_ms, job.next_due());
+        let indexed_due = job.armed_ms;
+        let current_due = job.next_due();
         if indexed_due == current_due {
             return;
         }

@@ -69,7 +69,8 @@ impl ArchivedRunSummary {
         let Some(index) = STATES.iter().position(|state| *state == run.state) else {
             return self;
         };
-        let (code, mut last) = (index as u64 + 1, self.codes & !STATES_MASK);
+        let code = index as u64 + 1;
+        let mut last = self.codes & !STATES_MASK;
         if run.state.has_result() && run.id > self.last_run {
             (self.last_run, self.ended_ms) = (run.id, run.ended_ms.unwrap_or(0));
             last = code << (STATE_BITS * STATES_KEPT);
@@ -96,9 +97,10 @@ impl PastRuns {
         if self.summary(job) == past {
             return;
         }
-        let (page_number, empty) = (job.div_euclid(JOBS_PER_PAGE), || {
+        let page_number = job.div_euclid(JOBS_PER_PAGE);
+        let empty = || {
             [ArchivedRunSummary::default(); JOBS_PER_PAGE as usize]
-        });
+        };
         let page = Arc::make_mut(
             self.0
                 .entry(page_number)

@@ -166,7 +166,8 @@ impl TransactionFilter {
         };
 
         // The heap holds only the IDs up to the end of the page.
-        let (mut oldest, mut total) = (BinaryHeap::new(), 0);
+        let mut oldest = BinaryHeap::new();
+        let mut total = 0;
         for global in state.globals() {
             if (!only_stuck || is_stuck(global)) && self.matches(global) {
                 total += 1;
@@ -224,7 +225,8 @@ async fn get_transaction(handle: Handle, call: ApiRequest) -> Reply<Transaction>
     let id = transaction_id_from_path(&call)?;
     let open = {
         let state = handle.state().lock();
-        let (now_us, date_ms) = (now_us(&handle, &state), handle.state().wall_ms());
+        let now_us = now_us(&handle, &state);
+        let date_ms = handle.state().wall_ms();
         let global = state.global(id);
         global.map(|global| with_branches(global, describe_transaction(global, now_us, date_ms)))
     };

@@ -331,7 +331,8 @@ async fn query_locks(State(console): State<Console>, Query(query): Query<LocksQu
 
     let size = query.page_size.clamp(1, 1_000);
     let from = query.page_num.saturating_sub(1).saturating_mul(size);
-    let (mut total, mut items) = (0, Vec::new());
+    let mut total = 0;
+    let mut items = Vec::new();
 
     for lock in state.locks() {
         let (table, key) = lock.row.split_once(':').unwrap_or((&lock.row, ""));

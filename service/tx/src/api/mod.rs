@@ -216,14 +216,13 @@ pub fn start_coordinator(options: Options) -> io::Result<Handle> {
     let mut server = options.server.clone();
     server.workers = Some(1);
 
-    let (listen, shared) = (options.listen, options.shared.clone());
-    let (nodes, ports) = (
-        options.nodes.clone(),
-        Ports {
+    let listen = options.listen;
+    let shared = options.shared.clone();
+    let nodes = options.nodes.clone();
+    let ports = Ports {
             transaction: options.advertise.clone(),
             control: options.control.clone(),
-        },
-    );
+        };
 
     let (leadership, leadership_receiver) = watch::channel(Leadership::default());
     let protocol: Arc<dyn Protocol> = Arc::new(SeataProtocol {

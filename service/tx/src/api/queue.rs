@@ -401,10 +401,8 @@ impl RequestQueue {
     /// Proposes the queued operations and starts a read barrier for the queued reads.
     fn flush(self: &Rc<Self>) {
         while let Some(batch) = self.batcher.borrow_mut().pop() {
-            let (batch_id, entry) = (
-                self.allocate_batch_id(),
-                Coordinator::encode(&batch.commands),
-            );
+            let batch_id = self.allocate_batch_id();
+            let entry = Coordinator::encode(&batch.commands);
             self.proposed.borrow_mut().insert(batch_id, batch);
             let done = self.log_reply_callback(move |result| LogReply::Batch(batch_id, result));
             self.propose.propose_locally(entry, done);

@@ -170,7 +170,8 @@ fn is_within_limits(identify: &IdentifyRequest, resource_ids: &str) -> bool {
 
 impl Session for SeataSession {
     fn receive(&mut self, input: &[u8]) -> Result<Received, CloseReason> {
-        let (mut consumed, mut frames) = (0, 0);
+        let mut consumed = 0;
+        let mut frames = 0;
         let outcome = loop {
             match frame::decode(&input[consumed..], FRAME_BYTES_MAX) {
                 Ok(Decoded::Frame { frame, bytes }) => {

@@ -38,10 +38,8 @@ pub(crate) fn record_metrics(status: &Status, readings: &Readings) {
     add_seata_metric("active", status.open.values().sum());
 
     for (status, count) in &status.open {
-        let (labels, help) = (
-            [("status", status.name())],
-            "Open global transactions, by status",
-        );
+        let labels = [("status", status.name())];
+        let help = "Open global transactions, by status";
         readings.add("diwan_tx_open", help, &labels, *count as f64);
     }
 

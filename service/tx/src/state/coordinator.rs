@@ -584,7 +584,8 @@ impl Coordinator {
                 }
             }
             Some(Decision::FreeRow) => {
-                let (resource, row) = (&operate.resource, &operate.row);
+                let resource = &operate.resource;
+                let row = &operate.row;
                 if !self.locks.is_held_by(resource, row, id) {
                     let reason = format!("transaction {id} has not locked row {row} of {resource}");
                     return CommandResult::rejected(ExceptionCode::Unknown, reason);

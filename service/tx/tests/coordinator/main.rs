@@ -19,7 +19,8 @@ use harness::{COMMITTED, Harness, ROLLBACKED, SECOND, exception_code, global_sta
 #[test]
 fn empty_transactions_end_immediately_and_ids_grow_with_time() {
     let mut world = Harness::new();
-    let (first, second) = (world.begin("a"), world.begin("b"));
+    let first = world.begin("a");
+    let second = world.begin("b");
     assert!(first < second);
 
     assert_eq!(
@@ -174,7 +175,8 @@ fn reconnected_resource_is_retried_immediately() {
 #[test]
 fn timeout_rolls_back_and_is_reported_to_a_late_commit() {
     let mut world = Harness::new();
-    let (first, second) = (world.begin("a"), world.begin("b"));
+    let first = world.begin("a");
+    let second = world.begin("b");
     world.register_tcc(first, "x");
 
     world.now_us += 61 * SECOND;
@@ -197,7 +199,8 @@ fn timeout_rolls_back_and_is_reported_to_a_late_commit() {
 #[test]
 fn rows_are_locked_until_the_commit_or_until_they_are_rolled_back() {
     let mut world = Harness::new();
-    let (first, second) = (world.begin("a"), world.begin("b"));
+    let first = world.begin("a");
+    let second = world.begin("b");
     world.register(first, BranchType::At, "db", "t:1,2;u:1");
     // A second branch of the same transaction locks overlapping rows.
     world.register(first, BranchType::At, "db", "t:2,3");
@@ -238,7 +241,8 @@ fn rows_are_locked_until_the_commit_or_until_they_are_rolled_back() {
 #[test]
 fn conflict_with_a_rollback_fails_fast_without_auto_commit() {
     let mut world = Harness::new();
-    let (first, second) = (world.begin("a"), world.begin("b"));
+    let first = world.begin("a");
+    let second = world.begin("b");
     world.register(first, BranchType::At, "db", "t:1");
     world.apply(Kind::Rollback(first));
 

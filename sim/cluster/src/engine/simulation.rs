@@ -275,7 +275,8 @@ impl Simulation {
             }
 
             Event::Hint { node } => {
-                let (incarnation, now) = (self.nodes[node].incarnation, self.local_time(node));
+                let incarnation = self.nodes[node].incarnation;
+                let now = self.local_time(node);
                 self.drive_node(node, incarnation, |process| process.log.on_change_hint(now));
             }
 
@@ -358,7 +359,8 @@ impl Simulation {
             let Some(process) = &mut self.nodes[node].process else {
                 return;
             };
-            let (requests, steps) = (process.log.take_requests(), process.log.take_steps());
+            let requests = process.log.take_requests();
+            let steps = process.log.take_steps();
             if requests.is_empty() && steps.is_empty() {
                 break;
             }
@@ -691,7 +693,8 @@ impl Simulation {
             }
             9 => {
                 self.counts.add("nodes asked to release the log");
-                let (incarnation, now) = (self.nodes[node].incarnation, self.local_time(node));
+                let incarnation = self.nodes[node].incarnation;
+                let now = self.local_time(node);
                 let pause = Duration::from_micros(self.random.between(0, 2_000_000));
                 self.drive_node(node, incarnation, |process| {
                     process.log.resign_for(pause, now)
@@ -699,7 +702,8 @@ impl Simulation {
             }
             _ => {
                 self.counts.add("nodes that were asked to stop");
-                let (incarnation, now) = (self.nodes[node].incarnation, self.local_time(node));
+                let incarnation = self.nodes[node].incarnation;
+                let now = self.local_time(node);
                 self.drive_node(node, incarnation, |process| {
                     process.is_stopping = true;
                     process.log.retire(now);

@@ -126,7 +126,8 @@ impl<S: Replicated> Group<S> {
     }
 
     fn append(&mut self, leader: usize, now_us: u64, data: Bytes) {
-        let (last, wall_us) = (self.last_log_time(), self.wall_us(now_us));
+        let last = self.last_log_time();
+        let wall_us = self.wall_us(now_us);
         let time = if self.clocks.is_some() {
             let new_clock = || LeaderClock::begin(last, now_us);
             let clock = self.clock.get_or_insert_with(new_clock);

@@ -302,10 +302,8 @@ impl<P: Script> Simulation<P> {
             }
         } else {
             self.counts.add("leaders crashed");
-            let (pause_us, downtime_us) = (
-                self.random.below(SECOND_US),
-                self.random.below(5 * SECOND_US),
-            );
+            let pause_us = self.random.below(SECOND_US);
+            let downtime_us = self.random.below(5 * SECOND_US);
             self.schedule_after(pause_us, Event::Elect);
             let return_event = match downtime_us % 3 {
                 0 => Event::Reconnect(leader, self.group.epoch()),

@@ -82,7 +82,8 @@ impl Log {
         if self.has_unread_blocks() {
             match &self.follower.restore {
                 Some(restore) => {
-                    let (snapshot, piece) = (restore.snapshot.id, restore.chunks.len());
+                    let snapshot = restore.snapshot.id;
+                    let piece = restore.chunks.len();
                     let piece = u32::try_from(piece).unwrap_or(u32::MAX);
                     self.send_request(RequestKind::GetPiece, |_| Request::GetPiece {
                         snapshot,
@@ -90,7 +91,8 @@ impl Log {
                     });
                 }
                 None if self.follower.gap_poll_id.is_none() => {
-                    let (from, bytes_max) = (self.position.next, READ_BYTES);
+                    let from = self.position.next;
+                    let bytes_max = READ_BYTES;
                     if self
                         .send_request(RequestKind::Tail, |_| Request::Read { from, bytes_max })
                         .is_some()
@@ -173,7 +175,8 @@ impl Log {
         }
 
         self.head = Some(head);
-        let (next, applied) = (seen.next, self.follower.next_block_at_last_poll);
+        let next = seen.next;
+        let applied = self.follower.next_block_at_last_poll;
         if next < applied {
             return self.fail(LogError::Rewound { next, applied });
         }

@@ -203,7 +203,8 @@ impl Log {
     }
 
     pub(super) fn drive_leading(&mut self) {
-        let (now, lease) = (self.now, self.config.lease);
+        let now = self.now;
+        let lease = self.config.lease;
         let applied = self.position.next;
 
         if self.no_space_until.is_some_and(|until| now >= until) {
@@ -239,7 +240,8 @@ impl Log {
         let is_idle = lead.in_flight.is_none() && lead.queue.is_empty();
         let is_beat_due = now >= lead.next_beat_at(lease) && lead.stage != LeaderStage::Deposed;
         if let Some(in_flight) = &lead.in_flight {
-            let (number, block) = (in_flight.block.number, in_flight.bytes.clone());
+            let number = in_flight.block.number;
+            let block = in_flight.bytes.clone();
             match in_flight.next_action {
                 AppendAction::Append => {
                     self.send_request(RequestKind::Append, |term| Request::Append {
@@ -490,7 +492,8 @@ fn build_next_block(
     block_bytes_max: usize,
 ) -> Option<InFlightBlock> {
     let mut bytes = EMPTY_BLOCK_BYTES;
-    let (mut tickets, mut commands) = (Vec::new(), Vec::new());
+    let mut tickets = Vec::new();
+    let mut commands = Vec::new();
     while let Some((ticket, command)) = lead.queue.pop_front_if(|(_, command)| {
         bytes + COMMAND_PREFIX_BYTES + command.len() <= block_bytes_max
     }) {

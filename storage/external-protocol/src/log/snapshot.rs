@@ -100,7 +100,8 @@ impl Log {
                 stored_chunks,
             }) => match pieces.get(*stored_chunks as usize).cloned() {
                 Some(data) => {
-                    let (snapshot, piece) = (snapshot.id, *stored_chunks);
+                    let snapshot = snapshot.id;
+                    let piece = *stored_chunks;
                     self.send_request(RequestKind::PutPiece, |term| Request::PutPiece {
                         term,
                         snapshot,
@@ -125,7 +126,8 @@ impl Log {
             }) => match after {
                 Some(_) => self.follower.must_poll = true,
                 None => {
-                    let (snapshot, over) = (snapshot.to_string(), over.clone());
+                    let snapshot = snapshot.to_string();
+                    let over = over.clone();
                     self.send_request(RequestKind::Seal, |term| Request::Seal {
                         term,
                         over,
@@ -134,7 +136,8 @@ impl Log {
                 }
             },
             Some(UploadStage::Cleaning(snapshot)) => {
-                let (keep, next) = (snapshot.id, snapshot.position.next);
+                let keep = snapshot.id;
+                let next = snapshot.position.next;
                 let below = next.saturating_sub(self.config.keep_blocks);
                 self.send_request(RequestKind::Clean, |term| Request::Clean {
                     term,

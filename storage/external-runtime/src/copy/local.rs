@@ -400,16 +400,14 @@ fn ensure_summaries_match(
     copy_summary: Copied,
 ) -> Result<Copied, CopyError> {
     let blocks = source_summary.blocks.max(copy_summary.blocks);
-    let (source_summary, copy_summary) = (
-        Copied {
+    let source_summary = Copied {
             blocks,
             ..source_summary
-        },
-        Copied {
+        };
+    let copy_summary = Copied {
             blocks,
             ..copy_summary
-        },
-    );
+        };
     if source_summary == copy_summary {
         Ok(copy_summary)
     } else {

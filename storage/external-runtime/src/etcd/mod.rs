@@ -227,7 +227,8 @@ impl Etcd {
     pub(crate) fn watch_changes(&self, log: &str) -> watch::Receiver<()> {
         let keys = self.keys(log);
         // `head` and `owner` are adjacent keys, so one range covers both.
-        let (from, end) = (keys.key("head"), keys.key("owner\0"));
+        let from = keys.key("head");
+        let end = keys.key("owner\0");
 
         let (sender, receiver) = watch::channel(());
         let transport = self.transport.clone();
@@ -293,11 +294,9 @@ impl Etcd {
         let ranges = names.map(|name| RequestOp::range(keys.key(name)));
         let entries = self.get_ranges(ranges.into()).await?;
         let mut entries = entries.into_iter().map(|mut range| range.kvs.pop());
-        let (owner, head, snapshot) = (
-            entries.next().flatten(),
-            entries.next().flatten(),
-            entries.next().flatten(),
-        );
+        let owner = entries.next().flatten();
+        let head = entries.next().flatten();
+        let snapshot = entries.next().flatten();
 
         let foreign_data = |problem: &str| Failure::Foreign(format!("{}{problem} in etcd", keys.0));
         let head = head.ok_or_else(|| foreign_data("head is missing"))?;
@@ -396,8 +395,10 @@ impl Etcd {
         bytes_max: usize,
     ) -> Result<Reply, Failure> {
         let mut blocks: Vec<Bytes> = Vec::new();
-        let (mut next, mut limit) = (from, READ_BLOCKS_INITIAL);
-        let (mut bytes, mut largest) = (0, 1);
+        let mut next = from;
+        let mut limit = READ_BLOCKS_INITIAL;
+        let mut bytes = 0;
+        let mut largest = 1;
 
         loop {
             let range = RangeRequest {
@@ -444,14 +445,17 @@ impl Etcd {
             }))
         };
 
-        let (first, first_chunk_key) = (keys.block(0), keys.piece(0, 0));
-        let (end, chunks_end_key) = (keys.block(below), keys.piece(keep, 0));
+        let first = keys.block(0);
+        let first_chunk_key = keys.piece(0, 0);
+        let end = keys.block(below);
+        let chunks_end_key = keys.piece(keep, 0);
         let listings = self.get_ranges(vec![
             list(first.clone(), end.clone(), 1),
             list(first_chunk_key.clone(), chunks_end_key, CLEAN_CHUNKS_MAX),
         ]);
         let mut listings = listings.await?.into_iter();
-        let (blocks, pieces) = (listings.next(), listings.next());
+        let blocks = listings.next();
+        let pieces = listings.next();
 
         let mut more = false;
         let mut changes = Vec::new();

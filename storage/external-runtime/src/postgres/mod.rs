@@ -135,7 +135,8 @@ impl Postgres {
     /// Creates the log at `origin` if it does not exist. Returns whether the log was created.
     pub(crate) async fn open(&self, log: &str, origin: LogOrigin) -> Result<bool, Failure> {
         let to_i64 = |number| i64::try_from(number).unwrap_or(i64::MAX);
-        let (term, next) = (to_i64(origin.term), to_i64(origin.next));
+        let term = to_i64(origin.term);
+        let next = to_i64(origin.next);
         let inserted_rows = self.execute(&OPEN, &[&log, &term, &next]).await?;
         Ok(inserted_rows > 0)
     }
@@ -239,7 +240,8 @@ impl Postgres {
                     return Ok(Reply::Refused);
                 };
 
-                let (piece, data): (i64, &[u8]) = (piece.into(), &data);
+                let piece: i64 = piece.into();
+                let data: &[u8] = &data;
                 self.execute(&PUT_PIECE, &[&log, &term, &snapshot, &piece, &data])
                     .await
                     .map(reply_for_row_count)
@@ -327,7 +329,8 @@ impl Postgres {
             return;
         }
 
-        let (client, log) = (self.clone(), log.to_owned());
+        let client = self.clone();
+        let log = log.to_owned();
         tokio::spawn(async move {
             loop {
                 // Ignore errors, because the other nodes also poll.

@@ -38,7 +38,9 @@ fn decode_numeric(raw: &[u8]) -> Option<i64> {
     };
 
     let mut words = words.iter().map(|word| i16::from_be_bytes(*word));
-    let (count, weight, sign) = (words.next()?, words.next()?, words.next()?);
+    let count = words.next()?;
+    let weight = words.next()?;
+    let sign = words.next()?;
     let _scale = words.next()?;
 
     let mut number = 0_i64;

@@ -150,10 +150,8 @@ impl Dialer {
 
         let begin_result = other_client.batch_execute("BEGIN").await;
         begin_result.map_err(|error| classify_error(&error))?;
-        let (other_pid, pid_after) = (
-            backend_pid(&other_client).await?,
-            backend_pid(&session.client).await?,
-        );
+        let other_pid = backend_pid(&other_client).await?;
+        let pid_after = backend_pid(&session.client).await?;
 
         // A database without backend processes reports the same ID for all connections.
         let has_processes = pid_before > 0 && other_pid > 0;

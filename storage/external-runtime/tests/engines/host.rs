@@ -40,7 +40,8 @@ async fn start_host(url: &str, node: &str) -> (Host, mpsc::Receiver<Event>, mpsc
         (log, events, finish_load)
     };
 
-    let ((log, events, finish_load), (other_log, ..)) = (slow("slow"), slow("other"));
+    let (log, events, finish_load) = slow("slow");
+    let (other_log, ..) = slow("other");
     let failed = |reason| panic!("{reason}");
     let host = Host::start(client, options, vec![log, other_log], failed).await;
     (host.unwrap(), events, finish_load)

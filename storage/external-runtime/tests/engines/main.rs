@@ -89,10 +89,8 @@ fn wait_for_reply(client: &Client, log: &str, request: Request) -> impl Future<O
 /// If the connection breaks between request and response, the outcome is unknown although the
 /// request was executed.
 async fn check_lost_reply_has_unknown_outcome(url: &str, port: u16) {
-    let (proxy, witness) = (
-        Proxy::start(port).await,
-        connect_and_open(url, "lost").await,
-    );
+    let proxy = Proxy::start(port).await;
+    let witness = connect_and_open(url, "lost").await;
     let url = url.replace(&format!(":{port}/"), &format!(":{}/", proxy.port));
     let client = connect_and_open(&url, "lost").await;
     let term = take_ownership(&client, "lost").await;
@@ -369,11 +367,10 @@ async fn etcd_rejects_large_requests_foreign_logs_and_bad_credentials() {
 #[ignore = "needs etcd and PostgreSQL"]
 async fn client_logs_in_again_when_its_etcd_token_expires() {
     let directory = tempfile::tempdir().unwrap();
-    let (private, public) = (
-        directory.path().join("private.pem"),
-        directory.path().join("public.pem"),
-    );
-    let (private, public) = (private.to_str().unwrap(), public.to_str().unwrap());
+    let private = directory.path().join("private.pem");
+    let public = directory.path().join("public.pem");
+    let private = private.to_str().unwrap();
+    let public = public.to_str().unwrap();
     for arguments in [
         &["genrsa", "-out", private, "2048"][..],
         &["rsa", "-in", private, "-pubout", "-out", public],
@@ -673,11 +670,10 @@ async fn postgres_tls_verification_follows_sslmode() {
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
 async fn log_copied_between_stores_and_back_is_unchanged() {
-    let (etcd, postgres) = (Etcd::start(&[]), Postgres::start(""));
-    let (etcd_client, postgres_client) = (
-        connect_client(&etcd.url()).await.unwrap(),
-        connect_client(&postgres.url()).await.unwrap(),
-    );
+    let etcd = Etcd::start(&[]);
+    let postgres = Postgres::start("");
+    let etcd_client = connect_client(&etcd.url()).await.unwrap();
+    let postgres_client = connect_client(&postgres.url()).await.unwrap();
     let return_client = connect_client(&format!("{}-back", etcd.url()))
         .await
         .unwrap();

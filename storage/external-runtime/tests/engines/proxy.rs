@@ -47,8 +47,8 @@ async fn forward_connection(
     mut store: TcpStream,
     drops_responses: Arc<AtomicBool>,
 ) {
-    let ((mut client_in, mut client_out), (mut store_in, mut store_out)) =
-        (client.split(), store.split());
+    let (mut client_in, mut client_out) = client.split();
+    let (mut store_in, mut store_out) = store.split();
     let forward_responses = async {
         let mut buffer = [0; 4096];
         while let Ok(bytes @ 1..) = store_in.read(&mut buffer).await {

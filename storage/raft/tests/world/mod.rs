@@ -304,8 +304,8 @@ impl TestCluster {
             let (first_member, earlier_entry) =
                 self.applied.entry(entry.id.index).or_insert(applied_entry);
             if earlier_entry != entry {
-                let (first_member, earlier_entry) =
-                    (*first_member, format_log_id(earlier_entry.id));
+                let first_member = *first_member;
+                let earlier_entry = format_log_id(earlier_entry.id);
                 let applied_entry = format_log_id(entry.id);
                 self.record_violation(format!(
                     "{name} applies {applied_entry} where {first_member} applied {earlier_entry}"
@@ -436,7 +436,8 @@ impl TestCluster {
                     .and_then(|member| member.raft.as_mut())
                 {
                     if self.prints_messages {
-                        let (now_ms, text) = (self.now_ms, describe_message(&message.body));
+                        let now_ms = self.now_ms;
+                        let text = describe_message(&message.body);
                         writeln!(out, "{now_ms:>6} {from}->{to} {text}").unwrap();
                     }
 
@@ -575,7 +576,9 @@ impl TestCluster {
     fn print_progress(&self, name: u16, out: &mut String) {
         let raft = self.members[&name].raft.as_ref().unwrap();
         for peer in raft.status().peers {
-            let (port, matched, inflight) = (peer.peer.port(), peer.matched, peer.inflight);
+            let port = peer.peer.port();
+            let matched = peer.matched;
+            let inflight = peer.inflight;
             writeln!(
                 out,
                 "{port} {} holds {matched}, {inflight} on the way",
@@ -688,7 +691,8 @@ fn describe_message(body: &Body) -> String {
 
 impl Member {
     fn finish_fetch(&mut self, fetch: &Fetch, failure: Option<&str>, out: &mut String) {
-        let (name, meta) = (self.id.port(), fetch.request.meta.clone());
+        let name = self.id.port();
+        let meta = fetch.request.meta.clone();
         let raft = self.raft.as_mut().unwrap();
         if failure.is_some() {
             writeln!(out, "{name} gets no snapshot at {}", meta.last.index).unwrap();

@@ -195,13 +195,15 @@ impl Node {
                     } else {
                         self.admission
                             .record_unauthenticated_request(requester.addr(), false);
-                        let (code, message) = (UNAUTHENTICATED_CODE, UNPROVED_TEXT.to_owned());
+                        let code = UNAUTHENTICATED_CODE;
+                        let message = UNPROVED_TEXT.to_owned();
                         self.send_reply(reply, diwan_raft::Body::Error { code, message }, None);
                     }
                 }
                 Err(error) => {
                     self.count_unreadable_request(&error);
-                    let (code, message) = (ErrorCode::Invalid, error.to_string());
+                    let code = ErrorCode::Invalid;
+                    let message = error.to_string();
                     self.send_reply(reply, diwan_raft::Body::Error { code, message }, None);
                 }
             }

@@ -177,7 +177,8 @@ impl Node {
                 .machine
                 .first_command(epoch, self.clock.read().wall_us)
             {
-                let (node, group) = (self.clone(), hosted.name.clone());
+                let node = self.clone();
+                let group = hosted.name.clone();
                 // Run this before the other callbacks of this round, because they may propose
                 // commands.
                 callbacks.insert(

@@ -28,7 +28,8 @@ pub(crate) fn derive_enum(input: &DeriveInput, data: &DataEnum) -> Result<TokenS
 fn derive_java_enum(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
     let attributes = TypeAttributes::parse(input)?;
     let class = attributes.required_class(input)?;
-    let (ident, krate) = (&input.ident, &attributes.krate);
+    let ident = &input.ident;
+    let krate = &attributes.krate;
     let variants: Vec<&Ident> = data.variants.iter().map(|variant| &variant.ident).collect();
 
     let mut constant_names = Vec::new();
@@ -98,7 +99,8 @@ fn derive_class_dispatch(input: &DeriveInput, data: &DataEnum) -> Result<TokenSt
         .class
         .clone()
         .unwrap_or_else(|| "java.lang.Object".into());
-    let (ident, krate) = (&input.ident, &attributes.krate);
+    let ident = &input.ident;
+    let krate = &attributes.krate;
 
     let mut variants: Vec<&Ident> = Vec::new();
     let mut types: Vec<&Type> = Vec::new();

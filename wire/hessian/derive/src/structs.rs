@@ -241,7 +241,8 @@ fn generate_slots_struct(
         .parent
         .map(|_| quote!(__parent: ::std::default::Default::default(),));
 
-    let (mut special, mut special_default) = (TokenStream::new(), TokenStream::new());
+    let mut special = TokenStream::new();
+    let mut special_default = TokenStream::new();
     if is_base_throwable(members, throwable) {
         special = quote! {
             __message: ::std::option::Option<::std::string::String>,
@@ -519,8 +520,10 @@ fn generate_read_field(members: &StructFields<'_>, throwable: bool) -> TokenStre
 
 fn generate_finish(members: &StructFields<'_>, class: &str, has_defaults: bool) -> TokenStream {
     let fields = members.fields.iter().map(|field| {
-        let (ident, ty, name, prefixed) =
-            (field.ident, field.ty, &field.name, slot_ident(field.ident));
+        let ident = field.ident;
+        let ty = field.ty;
+        let name = &field.name;
+        let prefixed = slot_ident(field.ident);
         let missing = if field.default {
             quote!(::std::default::Default::default())
         } else {

@@ -215,7 +215,8 @@ impl<'de> Decoder<'de> {
         surrogates: &mut bool,
     ) -> Result<usize> {
         let start = self.position;
-        let (cost, mut saw_beyond_bmp) = (self.beyond_bmp_units.unwrap_or(2), false);
+        let cost = self.beyond_bmp_units.unwrap_or(2);
+        let mut saw_beyond_bmp = false;
         let len_if_two_units = utf8_len(
             remaining,
             units,
@@ -228,7 +229,8 @@ impl<'de> Decoder<'de> {
             return len_if_two_units;
         }
 
-        let (mut once_surrogates, mut saw_beyond_bmp) = (false, false);
+        let mut once_surrogates = false;
+        let mut saw_beyond_bmp = false;
         let len_if_one_unit = utf8_len(
             remaining,
             units,
@@ -470,7 +472,8 @@ fn utf8_len(
     surrogates: &mut bool,
     saw_beyond_bmp: &mut bool,
 ) -> Result<usize> {
-    let (mut position, mut remaining) = (0, units);
+    let mut position = 0;
+    let mut remaining = units;
     while remaining > 0 {
         let Some(&lead) = bytes.get(position) else {
             return Err(Error::Eof {
@@ -513,7 +516,8 @@ fn utf8_len(
 /// Returns the byte length of `units` characters, assuming valid UTF-8 within the BMP. For other
 /// input, the result is `None` or unspecified.
 fn bmp_byte_len(bytes: &[u8], units: usize) -> Option<usize> {
-    let (mut position, mut remaining) = (0, units);
+    let mut position = 0;
+    let mut remaining = units;
     while remaining >= 8
         && let Some(block) = bytes
             .get(position..)

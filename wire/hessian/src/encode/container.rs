@@ -309,7 +309,8 @@ impl Encoder<'_> {
         let start = self.out.len();
         self.write_cesu8(name, units);
         if self.types.len() >= LINEAR_SEARCH_MAX {
-            let (name, index) = (self.out[start..].into(), self.types.len() as u32);
+            let name = self.out[start..].into();
+            let index = self.types.len() as u32;
             self.rare_state_mut().type_numbers.insert(name, index);
         }
         self.types.push(OutputRange {

@@ -131,11 +131,9 @@ impl Encoder<'_> {
 
     fn write_utf16_as_cesu8(&mut self, units: &[u16]) {
         for &unit in units {
-            let (high, middle, low) = (
-                (unit >> 12) as u8,
-                (unit >> 6) as u8 & 0x3f,
-                unit as u8 & 0x3f,
-            );
+            let high = (unit >> 12) as u8;
+            let middle = (unit >> 6) as u8 & 0x3f;
+            let low = unit as u8 & 0x3f;
 
             match unit {
                 0..=0x7f => self.out.push(unit as u8),

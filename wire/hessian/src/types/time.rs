@@ -188,7 +188,8 @@ fn decode_zone_id(d: &mut Decoder<'_>) -> Result<ZoneId> {
 
     let seconds = ZoneOffset::decode_handle(d)?.seconds;
     let sign = if seconds < 0 { '-' } else { '+' };
-    let (minutes, extra_seconds) = (seconds.unsigned_abs() / 60, seconds.unsigned_abs() % 60);
+    let minutes = seconds.unsigned_abs() / 60;
+    let extra_seconds = seconds.unsigned_abs() % 60;
     let mut id = format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60);
     match (seconds, extra_seconds) {
         (0, _) => id = "Z".to_owned(),

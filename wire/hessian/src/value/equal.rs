@@ -61,7 +61,8 @@ impl DisjointSets {
 
     /// Merges the sets of `a` and `b`, and returns whether they were distinct.
     fn merge(&mut self, a: Member, b: Member) -> bool {
-        let (a, b) = (self.find_root(a), self.find_root(b));
+        let a = self.find_root(a);
+        let b = self.find_root(b);
         if a != b {
             self.0.insert(a, b);
         }

@@ -176,21 +176,19 @@ fn jdk_object_to_json(class: &str, node: ValueRef<'_>) -> Option<Json> {
             Some(single_key_object("$integer", text.into()))
         }
         "java.util.UUID" => {
-            let (high_bits, low_bits) = (
-                number("mostSigBits")? as u64,
-                number("leastSigBits")? as u64,
-            );
-            let (high, middle, low) = (
-                high_bits >> 32,
-                high_bits >> 16 & 0xffff,
-                high_bits & 0xffff,
-            );
-            let (clock, node) = (low_bits >> 48, low_bits & 0xffff_ffff_ffff);
+            let high_bits = number("mostSigBits")? as u64;
+            let low_bits = number("leastSigBits")? as u64;
+            let high = high_bits >> 32;
+            let middle = high_bits >> 16 & 0xffff;
+            let low = high_bits & 0xffff;
+            let clock = low_bits >> 48;
+            let node = low_bits & 0xffff_ffff_ffff;
             let text = format!("{high:08x}-{middle:04x}-{low:04x}-{clock:04x}-{node:012x}");
             Some(single_key_object("$uuid", text.into()))
         }
         "java.lang.StringBuilder" | "java.lang.StringBuffer" => {
-            let (count, text) = (usize::try_from(number("count")?).ok()?, node.get("value")?);
+            let count = usize::try_from(number("count")?).ok()?;
+            let text = node.get("value")?;
             // The content is Latin-1, or UTF-16 if `coder` is 1.
             let bytes: Vec<u8> = match text.kind() {
                 Kind::Bytes(bytes) => bytes.to_vec(),

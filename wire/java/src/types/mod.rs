@@ -109,7 +109,9 @@ pub fn raw_type_name(type_name: &str) -> &str {
 /// Returns the type argument at `index`, such as `V` in `Map<K,V>` for index 1.
 pub fn type_argument(type_name: &str, index: usize) -> Option<&str> {
     let inner = type_name.split_once('<')?.1.strip_suffix('>')?;
-    let (mut depth, mut start, mut argument_index) = (0_usize, 0, 0);
+    let mut depth = 0_usize;
+    let mut start = 0;
+    let mut argument_index = 0;
     for (offset, character) in inner.char_indices().chain([(inner.len(), ',')]) {
         match character {
             '<' => depth += 1,
@@ -131,7 +133,8 @@ impl Types {
     /// Adds the classes of a jar that are in one of `packages`, or all classes if it is empty.
     pub fn add_jar(&mut self, jar: &[u8], packages: &[String]) -> Result<(), JarError> {
         let add = &mut |declaration: ClassDeclaration| {
-            let (name, class) = (declaration.name.clone(), Class::from(declaration));
+            let name = declaration.name.clone();
+            let class = Class::from(declaration);
             let is_wanted = packages.is_empty()
                 || packages
                     .iter()

@@ -110,8 +110,10 @@ pub(super) fn decompress_blocks(bytes: &[u8]) -> Result<Vec<u8>, CompressionErro
                 header[index + 3],
             ])
         };
-        let (token, compressed, length, checksum) =
-            (header[8], read_u32(9), read_u32(13), read_u32(17));
+        let token = header[8];
+        let compressed = read_u32(9);
+        let length = read_u32(13);
+        let checksum = read_u32(17);
         let block_max = 1_u32 << (LEVEL_ZERO_BITS + (token & 0x0f));
         let method = token & 0xf0;
         let is_consistent = match method {

@@ -209,7 +209,8 @@ fn decode_proto<T: prost::Message + Default>(name: &str, content: &[u8]) -> Read
 
 fn decode_merged(name: &str, content: &[u8]) -> ReadResult<Merged> {
     // Count before decoding: an empty message takes two bytes on the wire and 48 in memory.
-    let (mut messages, mut ids) = (0, 0);
+    let mut messages = 0;
+    let mut ids = 0;
     for (number, bytes) in diwan_limits::protobuf_fields(content) {
         match number {
             2 => messages += 1,

@@ -15,7 +15,9 @@ pub fn parse_json(text: &str) -> Result<Json, RuleError> {
     serde_json::from_str(text)
         .or_else(|_| serde_json::from_slice(&to_strict_json(text)))
         .map_err(|error| {
-            let (line, column, message) = (error.line(), error.column(), error.to_string());
+            let line = error.line();
+            let column = error.column();
+            let message = error.to_string();
             let reason = message.trim_end_matches(&format!(" at line {line} column {column}"));
             RuleError::whole(format!(
                 "invalid JSON at line {line}, column {column}: {reason}"

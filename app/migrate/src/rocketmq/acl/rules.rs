@@ -91,7 +91,8 @@ impl Account {
 
         let mut permissions = BTreeSet::new();
         for (index, rule) in self.rules.iter().enumerate() {
-            let (keyword, pattern) = (rule.right.keyword(), &*rule.pattern);
+            let keyword = rule.right.keyword();
+            let pattern = &*rule.pattern;
             let earlier = self.rules[..index].iter();
             let denied = earlier.filter(|denial| denial.right == rule.right && !denial.allows);
             let mut denied = denied.map(|denial| &*denial.pattern);

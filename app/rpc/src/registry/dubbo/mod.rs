@@ -124,7 +124,8 @@ impl DubboRegistry {
         client: &diwan_nacos_client::NacosClient,
         options: DubboOptions,
     ) -> Result<Self, SetupError> {
-        let (client, group) = (client.clone(), options.group.clone());
+        let client = client.clone();
+        let group = options.group.clone();
         Self::new(|_| Box::new(nacos::NacosStore { client, group }), options)
     }
 

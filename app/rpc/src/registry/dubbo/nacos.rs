@@ -20,11 +20,9 @@ pub(super) struct NacosStore {
 
 impl NacosStore {
     fn providers_key(&self, service: ServiceKey<'_>) -> Key {
-        let (interface, version, group) = (
-            service.interface,
-            service.version.unwrap_or_default(),
-            service.group,
-        );
+        let interface = service.interface;
+        let version = service.version.unwrap_or_default();
+        let group = service.group;
         Key::new(
             &self.group,
             format!("providers:{interface}:{version}:{group}"),

@@ -63,11 +63,9 @@ impl RegistryState {
             return;
         }
 
-        let (application, protocol, port) = (
-            &self.options.application,
-            self.options.binding.scheme(),
-            address.1,
-        );
+        let application = &self.options.application;
+        let protocol = self.options.binding.scheme();
+        let port = address.1;
 
         let revision = format!(
             "{:x}",

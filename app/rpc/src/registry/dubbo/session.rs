@@ -159,7 +159,8 @@ async fn run_session(ensemble: &ZooKeeper, shared: &SharedSession) {
         password: Buffer(vec![0; 16]),
         ..ConnectRequest::default()
     };
-    let (mut session, mut last_error) = (fresh.clone(), String::new());
+    let mut session = fresh.clone();
+    let mut last_error = String::new();
 
     let first = diwan_random::random() as usize % ensemble.servers.len().max(1);
     for server in ensemble.servers.iter().cycle().skip(first) {
@@ -295,7 +296,8 @@ impl<'s> SessionLink<'s> {
                 continue;
             }
 
-            let (shared, ping_interval) = (self.shared, self.ping_interval);
+            let shared = self.shared;
+            let ping_interval = self.ping_interval;
             let woken = tokio::select! {
                 () = shared.has_work.notified() => Ok(None),
                 received = self.receive(None) => received,
@@ -386,7 +388,8 @@ impl<'s> SessionLink<'s> {
             .nodes
             .get(path)
             .map(|(_, data)| data.clone());
-        let (owned, version) = (path.to_owned(), -1);
+        let owned = path.to_owned();
+        let version = -1;
 
         let is_owned_by_session = match self
             .call(&Request::Exists(PathRequest {

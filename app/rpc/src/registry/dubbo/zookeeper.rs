@@ -155,7 +155,9 @@ impl Store for ZooKeeperStore {
             .iter()
             .map(|(key, value)| format!("{key}={value}"))
             .collect();
-        let (protocol, host, port) = (provider.get("protocol"), &provider.host, provider.port);
+        let protocol = provider.get("protocol");
+        let host = &provider.host;
+        let port = provider.port;
         let url = format!(
             "{protocol}://{host}:{port}/{}?{}",
             service.interface,

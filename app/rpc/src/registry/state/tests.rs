@@ -429,7 +429,8 @@ fn a_list_that_loses_too_much_after_a_reconnect_is_held_back() {
         let mut harness = Harness::new();
         harness.subscribe();
         harness.connect();
-        let (old, new) = (instances(0..before), instances(0..after));
+        let old = instances(0..before);
+        let new = instances(0..after);
         harness.push(1, old.clone());
         harness.advance_ms(1000);
         assert_eq!(harness.delivered_list(), Some(old.clone()));

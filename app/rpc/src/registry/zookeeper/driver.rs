@@ -297,7 +297,8 @@ impl Driver {
         let LinkState::Connected(connection) = &self.link else {
             return;
         };
-        let (addr, was_open) = (connection.addr, self.state.is_open());
+        let addr = connection.addr;
+        let was_open = self.state.is_open();
         self.state.on_closed();
         if !was_open {
             return self

@@ -420,7 +420,8 @@ impl SessionStateMachine {
 
     fn report_registered(&mut self, id: &RegistId) {
         if let Some(registration) = self.registrations.get(id) {
-            let (service, regist_id) = (registration.service.clone(), id.0.clone());
+            let service = registration.service.clone();
+            let regist_id = id.0.clone();
             self.events
                 .push(RegistryEvent::Registered { service, regist_id });
         }

@@ -100,7 +100,8 @@ impl ModelServer {
     }
 
     fn expire(&mut self) {
-        let (session, nodes) = (self.session, self.nodes.clone());
+        let session = self.session;
+        let nodes = self.nodes.clone();
         self.sessions.clear();
         let is_of_session = |owner: i64| owner != 0 && owner == session;
         for (path, _) in nodes.iter().filter(|(_, owner)| is_of_session(**owner)) {

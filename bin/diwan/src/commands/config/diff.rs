@@ -109,7 +109,9 @@ fn compare_namespaces(api: Api<'_>, first: &str, second: &str) -> Result<Vec<Con
         Ok(items.filter_map(md5).collect())
     };
 
-    let (old, new, mut pairs) = (md5s(first)?, md5s(second)?, Vec::new());
+    let old = md5s(first)?;
+    let new = md5s(second)?;
+    let mut pairs = Vec::new();
     for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
         let content = |namespace| {
             let request = api.get(&path(&format!("{namespace}/{name}")));

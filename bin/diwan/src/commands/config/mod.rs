@@ -179,7 +179,8 @@ impl Audience {
             (_, [_, ..], _) => Some(config::Audience::Ips(self.ips.clone())),
             (_, _, Some(label)) => {
                 let (name, value) = label.split_once('=').ok_or("--label must be NAME=VALUE")?;
-                let (name, value) = (name.to_owned(), value.to_owned());
+                let name = name.to_owned();
+                let value = value.to_owned();
                 Some(config::Audience::Label { name, value })
             }
             _ => None,
@@ -281,7 +282,8 @@ impl RunCommand for Config {
 
 impl Put {
     fn run(self, api: Api<'_>) -> Result {
-        let (name, audience) = (self.name.qualified()?, self.audience.parse()?);
+        let name = self.name.qualified()?;
+        let audience = self.audience.parse()?;
         if self.dry_run {
             let audience = json!(audience.unwrap_or(config::Audience::Percent(100))).to_string();
             let request = api.get(&action_path(&name, "watchers"));
@@ -415,7 +417,8 @@ fn format_listeners(list: WatcherList) -> String {
         text += "A Java client reports its application only if it runs with -Dproject.name=NAME.\n";
     }
     for entry in list.silent {
-        let (node, error) = (entry.node, entry.error);
+        let node = entry.node;
+        let error = entry.error;
         text += &format!("{node} did not respond, so its clients are not listed: {error}\n");
     }
     text

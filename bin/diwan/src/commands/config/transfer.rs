@@ -34,7 +34,8 @@ pub(super) enum Existing {
 
 impl Archive {
     pub(super) fn import(&self, api: Api<'_>, policy: Existing) -> Result {
-        let (file, namespace) = (self.file.display(), &self.namespace);
+        let file = self.file.display();
+        let namespace = &self.namespace;
         let bytes = std::fs::read(&self.file).map_err(|error| format!("{file}: {error}"))?;
         let export = export_format::read_export(&bytes, export_format::BYTES_MAX);
         let export = export.map_err(|error| format!("{file}: {error}"))?;
@@ -87,7 +88,8 @@ impl Archive {
         let published = entries.len();
         let bar = progress::start_item_bar("Importing", published);
         for (done, entry) in entries.into_iter().enumerate() {
-            let (name, release) = (name(&entry), entry.publish_request(None));
+            let name = name(&entry);
+            let release = entry.publish_request(None);
             let result = api.put(&path(&name)).json(&release).fetch::<Revision>();
             result.map_err(|error| format!("{name}: {error} (imported {done} of {published})"))?;
             bar.inc(1);
@@ -97,8 +99,8 @@ impl Archive {
         api.node.print(
             &json!({ "published": published, "existing": existing }),
             || {
-                let (published, existing) =
-                    (format_count(published, "configuration"), existing.len());
+                let published = format_count(published, "configuration");
+                let existing = existing.len();
                 format!(
                     "Imported {published} into namespace {namespace}; {existing} already existed.\n"
                 )
@@ -108,7 +110,8 @@ impl Archive {
     }
 
     pub(super) fn export(&self, api: Api<'_>) -> Result {
-        let (file, namespace) = (self.file.display(), &self.namespace);
+        let file = self.file.display();
+        let namespace = &self.namespace;
         let mut items = namespace_items(api, namespace)?;
         items.retain(|item| item.live.is_some() && item.group != NAMESPACES_GROUP);
         let written = items.len();

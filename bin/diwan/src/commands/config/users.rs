@@ -75,7 +75,8 @@ impl UserCommand {
                 columns!(for user in list.users; "USER" => user.name, "PERMISSIONS" => rights(&user))
             }),
             &Self::Put { ref name, superuser, allow_short_password } => {
-                let (password, admin) = (Some(read_password("password")?), superuser);
+                let password = Some(read_password("password")?);
+                let admin = superuser;
                 let user = PutUser { password, admin, allow_short_password, ..PutUser::default() };
                 api.put(&["users", name]).json(&user).print_confirmation(format!("Saved user {name}."))
             }

@@ -229,7 +229,8 @@ struct NextDueTimes {
 impl NextDueTimes {
     fn run(self, node: &Node) -> Result {
         // This reports errors in the same way as the schedule of a job.
-        let (cron, zone) = (Some(self.expression.clone()), Some(self.zone.clone()));
+        let cron = Some(self.expression.clone());
+        let zone = Some(self.zone.clone());
         Schedule {
             cron,
             zone,
@@ -237,10 +238,8 @@ impl NextDueTimes {
         }
         .timing()?;
 
-        let (cron, zone) = (
-            self.expression.parse::<Cron>()?,
-            jiff::tz::TimeZone::get(&self.zone)?,
-        );
+        let cron = self.expression.parse::<Cron>()?;
+        let zone = jiff::tz::TimeZone::get(&self.zone)?;
 
         let after = self.after.unwrap_or_else(diwan_clock::unix_ms);
         let after = Timestamp::from_millisecond(after.try_into()?)?;
@@ -325,7 +324,8 @@ fn format_name_lines(names: &[String], total: usize) -> String {
 
 fn format_scripts(list: ScriptList) -> String {
     let scripts = list.scripts.iter().map(|script| {
-        let (changed, source) = (format_time(script.changed), script.source.cell());
+        let changed = format_time(script.changed);
+        let source = script.source.cell();
         format!("# {changed} {}\n{}\n", script.kind, source.trim_end())
     });
     scripts.collect()

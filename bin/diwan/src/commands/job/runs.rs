@@ -59,10 +59,8 @@ impl Trigger {
         }
 
         let id = id(request.fetch()?);
-        let (started, spinner) = (
-            Instant::now(),
-            progress::start_elapsed_timer(&format!("Run {id}:")),
-        );
+        let started = Instant::now();
+        let spinner = progress::start_elapsed_timer(&format!("Run {id}:"));
         let runs = loop {
             let runs = last_attempts(api, &name, id)?;
             let is_open = runs.is_empty() || runs.iter().any(|run| run.state.is_open());
@@ -103,7 +101,8 @@ fn last_attempts(api: Api<'_>, name: &str, id: u64) -> Result<Vec<Run>> {
         return Ok(Vec::new());
     };
 
-    let (due, mut after) = (first.due, Some(id));
+    let due = first.due;
+    let mut after = Some(id);
     let mut by_shard = BTreeMap::from([(first.shard, first)]);
     while let Some(last) = after {
         let query = RunQuery {

@@ -129,7 +129,9 @@ impl JobFields {
                 ..JobSchedule::default()
             };
         } else if self.every.or(self.delay).or(self.at).is_some() {
-            let (every_ms, delay_ms, at) = (self.every, self.delay, self.at.map(JobTime::Millis));
+            let every_ms = self.every;
+            let delay_ms = self.delay;
+            let at = self.at.map(JobTime::Millis);
             spec.schedule = JobSchedule {
                 every_ms,
                 delay_ms,
@@ -210,7 +212,9 @@ fn describe_changes(old: &JobSpec, new: &JobSpec) -> String {
         fields.extend(schedule.as_object().cloned().unwrap_or_default());
         fields
     };
-    let (old, new, default) = (fields(old), fields(new), fields(&JobSpec::default()));
+    let old = fields(old);
+    let new = fields(new);
+    let default = fields(&JobSpec::default());
 
     let show = |value: Option<&Value>| match value {
         None => "none".to_owned(),

@@ -113,20 +113,17 @@ impl Reset {
             dry_run,
             yes,
         } = self;
-        let (path, reset) = (
-            ["groups", &group, "reset"],
-            ResetOffsets {
+        let path = ["groups", &group, "reset"];
+        let reset = ResetOffsets {
                 topic,
                 from_ms: from,
-            },
-        );
+            };
 
         let summary = |verb: &str, list: &NewOffsets| {
-            let (topic, (skipped, repeated)) = (&reset.topic, list.skipped_and_repeated());
-            let (skipped, repeated) = (
-                format_count(skipped, "message"),
-                format_count(repeated, "message"),
-            );
+            let topic = &reset.topic;
+            let (skipped, repeated) = list.skipped_and_repeated();
+            let skipped = format_count(skipped, "message");
+            let repeated = format_count(repeated, "message");
             format!(
                 "{verb} group {group} in topic {topic}: {skipped} skipped, {repeated} to consume again."
             )

@@ -89,7 +89,9 @@ pub(super) struct Tail {
 
 impl Tail {
     pub(super) fn run(self, api: Api<'_>) -> Result {
-        let (tag, key, from_ms) = (self.tag, self.key, self.from.or(self.once.then_some(0)));
+        let tag = self.tag;
+        let key = self.key;
+        let from_ms = self.from.or(self.once.then_some(0));
         let mut query = TailQuery {
             tag,
             key,
@@ -148,9 +150,13 @@ impl HalfMessages {
 }
 
 pub(super) fn format_message(message: &Message) -> String {
-    let (id, topic, queue, body) = (&message.id, &message.topic, message.queue, &message.body);
+    let id = &message.id;
+    let topic = &message.topic;
+    let queue = message.queue;
+    let body = &message.body;
     let [tag, keys] = ["TAGS", "KEYS"].map(|name| message.properties.get(name).cell());
-    let (stored_at, offset) = (format_time(message.stored_ms), message.offset.cell());
+    let stored_at = format_time(message.stored_ms);
+    let offset = message.offset.cell();
     format!("{stored_at} {id} {topic}/{queue}:{offset} tag {tag} keys {keys}: {body}\n")
 }
 

@@ -78,7 +78,8 @@ impl Topic {
                 durability,
                 keep_hours,
             }) => {
-                let (path, kind) = (["topics", &topic], r#type.map(|it| it.to_ascii_uppercase()));
+                let path = ["topics", &topic];
+                let kind = r#type.map(|it| it.to_ascii_uppercase());
                 let old: Option<TopicDetails> = api.get(&path).fetch_if_exists()?;
 
                 let request = api.put(&path).json(&PutTopic {
@@ -109,11 +110,10 @@ impl Topic {
 
 fn describe_topic(topic: &TopicSettings) -> String {
     let attribute = |name, default| topic.attributes.get(name).map_or(default, String::as_str);
-    let (kind, durability) = (
-        attribute("message.type", "any"),
-        attribute("durability", "default"),
-    );
-    let (queues, perm) = (topic.write_queues, topic.perm);
+    let kind = attribute("message.type", "any");
+    let durability = attribute("durability", "default");
+    let queues = topic.write_queues;
+    let perm = topic.perm;
     let retention = topic
         .keep_hours
         .map(|hours| format!(", retention {hours} h"));

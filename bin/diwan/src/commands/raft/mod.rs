@@ -173,7 +173,8 @@ async fn execute_command(arguments: Raft) -> Result<CommandOutput> {
     let Raft { target, command } = arguments;
     let security = target.config.as_deref().map(diwan_node::security);
     let security = security.transpose()?.unwrap_or_default();
-    let (group, timeout) = (target.group, Duration::from_millis(target.request_timeout));
+    let group = target.group;
+    let timeout = Duration::from_millis(target.request_timeout);
     let client = CliClient::new(timeout, security.token, security.tls.as_ref())?;
     let mut client = RaftClient::new(
         client,
@@ -246,7 +247,8 @@ async fn execute_command(arguments: Raft) -> Result<CommandOutput> {
 
 /// Shows the group as the local nodes see it.
 fn local_status(target: &Target) -> Result<CommandOutput> {
-    let (mut responses, mut views) = (Vec::new(), Vec::new());
+    let mut responses = Vec::new();
+    let mut views = Vec::new();
     for admin in target.admin.iter().cloned() {
         let node = Node {
             admin,
@@ -274,7 +276,8 @@ async fn list_members(
         voters,
         learners,
     } = client.members(false).await?;
-    let (leader, live) = (leader.to_string(), client.members(true).await?);
+    let leader = leader.to_string();
+    let live = client.members(true).await?;
 
     let voters = voters
         .iter()

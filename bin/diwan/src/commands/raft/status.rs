@@ -9,7 +9,8 @@ pub(super) fn format_status(group: &str, views: &[RaftGroup]) -> String {
         return String::new();
     };
 
-    let (version, term) = (newest.version, newest.term);
+    let version = newest.version;
+    let term = newest.term;
     let leader = newest.leader.as_deref().unwrap_or("none");
     let mut out = format!("group {group}, version {version}, term {term}, leader {leader}\n\n");
     out += &columns!(for view in views;

@@ -83,8 +83,11 @@ async fn handle_request(
     Json(request): Json<Value>,
 ) -> Json<Value> {
     let number = |key: &str| request[key].as_u64().unwrap_or(0);
-    let (job, id, mut runs) = (number("jobId"), number("logId"), executor.runs());
-    let (mut code, mut content) = (200, Value::Null);
+    let job = number("jobId");
+    let id = number("logId");
+    let mut runs = executor.runs();
+    let mut code = 200;
+    let mut content = Value::Null;
 
     match &*route {
         "run" => {

@@ -73,7 +73,8 @@ async fn send_with_retries(address: SocketAddr, request: &str, body: Value) -> i
         body.to_string().into_bytes()
     };
 
-    let (mut http, started) = (JsonClient::new(address), Instant::now());
+    let mut http = JsonClient::new(address);
+    let started = Instant::now();
     loop {
         let error = match http.request_raw(method.clone(), path, body.clone()).await {
             Ok((status, _)) if status.is_success() => return Ok(()),

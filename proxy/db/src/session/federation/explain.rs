@@ -23,7 +23,8 @@ impl ExplainSteps {
     fn add(&mut self, step: &str, target: Option<&str>, mut sources: Vec<String>, sql: &[u8]) {
         sources.sort();
         sources.dedup();
-        let (id, sources) = ((self.0.len() + 1).to_string(), sources.join(", "));
+        let id = (self.0.len() + 1).to_string();
+        let sources = sources.join(", ");
         let values = [
             Some(id.as_bytes()),
             Some(step.as_bytes()),
@@ -66,10 +67,8 @@ impl Session {
                 break;
             };
 
-            let (name, query) = (
-                format!("@subquery_{number}"),
-                statement.derived(&subquery.query),
-            );
+            let name = format!("@subquery_{number}");
+            let query = statement.derived(&subquery.query);
             steps.add(
                 "subquery",
                 Some(&name),

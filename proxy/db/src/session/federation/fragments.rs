@@ -149,7 +149,8 @@ impl Session {
     }
 
     async fn finish_rows(&self, scratch: &mut ScratchConnection) -> Result<(), FederationError> {
-        let (outcome, counters) = (scratch.finish_rows().await, &self.cluster.counters);
+        let outcome = scratch.finish_rows().await;
+        let counters = &self.cluster.counters;
         counters
             .copied_rows
             .fetch_add(scratch.take_new_rows(), Relaxed);

@@ -267,7 +267,8 @@ impl Session {
         statement: &LogicalStatement,
     ) -> Result<Option<Written>, CommandError> {
         let query = statement.derived(&subquery.query);
-        let (plan, previous) = (self.plan_inner(&query), self.start_collecting());
+        let plan = self.plan_inner(&query);
+        let previous = self.start_collecting();
         let outcome = self
             .try_plan(plan, &query.sql, Some(&query.parameters))
             .await;

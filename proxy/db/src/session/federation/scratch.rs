@@ -494,8 +494,9 @@ impl ScratchConnection {
             return Ok(None);
         };
 
-        let (literals, mut values, mut bytes) =
-            (RowLiterals::new(&definitions), Some(Vec::new()), 0);
+        let literals = RowLiterals::new(&definitions);
+        let mut values = Some(Vec::new());
+        let mut bytes = 0;
         while let Row::Row(row) = self.backend.read_row().await? {
             let mut literal = Vec::new();
             bytes += row.len();

@@ -216,13 +216,15 @@ impl LogDriver {
     /// Processes the log's pending requests and steps. Returns the reason if the log has closed.
     fn process_pending(&mut self) -> Option<String> {
         loop {
-            let (requests, steps) = (self.log.take_requests(), self.log.take_steps());
+            let requests = self.log.take_requests();
+            let steps = self.log.take_steps();
             if requests.is_empty() && steps.is_empty() {
                 return None;
             }
 
             for (id, request) in requests {
-                let (logs, name) = (self.logs.clone(), self.name.clone());
+                let logs = self.logs.clone();
+                let name = self.name.clone();
                 self.calls.spawn(async move {
                     let reply = timeout(CALL_TIMEOUT, logs.call(&name, request)).await;
                     let timed_out =
@@ -343,7 +345,10 @@ mod tests {
     struct NodeStore(NodeLogs);
 
     fn apply(logs: &NodeLogs, data: &Bytes) -> Bytes {
-        let (index, epoch, time, version) = (1, 1, LogTime(0), 1);
+        let index = 1;
+        let epoch = 1;
+        let time = LogTime(0);
+        let version = 1;
         logs.machine().apply(diwan_log::Command {
             index,
             epoch,
@@ -401,9 +406,11 @@ mod tests {
                 .to_vec()
         };
 
-        let (logs, mut backup) = (NodeLogs::default(), Vec::new());
+        let logs = NodeLogs::default();
+        let mut backup = Vec::new();
         let lost = take_over_log(&logs).await;
-        let (mut before, mut after) = (lost.begin(), lost.begin());
+        let mut before = lost.begin();
+        let mut after = lost.begin();
         before.log_commit_decision(participants()).await.unwrap();
         logs.machine().snapshot()(&mut backup).unwrap();
         after.log_commit_decision(participants()).await.unwrap();

@@ -157,11 +157,9 @@ impl Filter for JwtAuthn {
             .iter()
             .map(|provider| provider.extract_tokens(request))
             .collect();
-        let (providers, target, metrics) = (
-            self.providers.clone(),
-            request.target(),
-            request.listener().metrics.clone(),
-        );
+        let providers = self.providers.clone();
+        let target = request.target();
+        let metrics = request.listener().metrics.clone();
 
         Verdict::Wait(Box::pin(async move {
             let mut result = requirement.check(&providers, &tokens, &mut edits).await;

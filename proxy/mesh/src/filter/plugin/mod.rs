@@ -104,8 +104,11 @@ impl Filter for Plugin {
     }
 
     fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
-        let (process, timeout, allow) = (self.process.clone(), self.timeout, self.allow_on_failure);
-        let (target, headers) = (request.target(), request.headers());
+        let process = self.process.clone();
+        let timeout = self.timeout;
+        let allow = self.allow_on_failure;
+        let target = request.target();
+        let headers = request.headers();
         Verdict::Wait(Box::pin(async move {
             match client::call_plugin(&process, &headers, timeout).await {
                 // MOSN's example plugin returns -1 to reject. Any other status allows the request.

@@ -121,7 +121,8 @@ impl Process {
                 let output = child.take_stdout();
                 state.child = Some(child);
 
-                let (process, incarnation) = (Arc::downgrade(self), state.incarnation);
+                let process = Arc::downgrade(self);
+                let incarnation = state.incarnation;
                 thread::spawn(move || {
                     let Some(output) = output else { return };
                     let mut output = BufReader::new(output);
@@ -139,7 +140,8 @@ impl Process {
                     }
                 });
 
-                let (process, incarnation) = (Arc::downgrade(self), state.incarnation);
+                let process = Arc::downgrade(self);
+                let incarnation = state.incarnation;
                 thread::spawn(move || {
                     thread::sleep(START_TIMEOUT);
                     if let Some(process) = process.upgrade()

@@ -121,10 +121,8 @@ pub(super) fn parse_request(input: &mut BytesMut) -> Result<Option<ParsedRequest
         return Err(ParseError(501, "CONNECT is not supported"));
     }
 
-    let (is_http_1_0, mut headers) = (
-        request.version == Some(0),
-        collect_headers(request.headers, bytes),
-    );
+    let is_http_1_0 = request.version == Some(0);
+    let mut headers = collect_headers(request.headers, bytes);
     if headers.get_all("host").count() > 1 {
         return Err(ParseError(400, "there is more than one Host header"));
     }
@@ -207,10 +205,8 @@ pub(super) fn parse_response(
         .code
         .filter(|code| *code >= 100)
         .ok_or(ParseError(400, "invalid status"))?;
-    let (is_http_1_0, mut headers) = (
-        parsed.version == Some(0),
-        collect_headers(parsed.headers, bytes),
-    );
+    let is_http_1_0 = parsed.version == Some(0);
+    let mut headers = collect_headers(parsed.headers, bytes);
     let is_websocket = status == 101 && upgrades_to_websocket(&headers);
     let framing = match status {
         101 if is_websocket => Framing::UntilClose,
@@ -274,10 +270,8 @@ fn upgrades_to_websocket(headers: &Headers) -> bool {
 }
 
 fn declared_framing(headers: &Headers, is_http_1_0: bool) -> Result<Option<Framing>, ParseError> {
-    let (mut lengths, mut codings) = (
-        headers.get_all("content-length").map(parse_decimal),
-        headers.get_all("transfer-encoding"),
-    );
+    let mut lengths = headers.get_all("content-length").map(parse_decimal);
+    let mut codings = headers.get_all("transfer-encoding");
 
     match (lengths.next(), codings.next()) {
         (None, None) => Ok(None),
@@ -304,8 +298,9 @@ fn declared_framing(headers: &Headers, is_http_1_0: bool) -> Result<Option<Frami
 
 /// Removes the headers that concern only this connection, and returns whether it stays open.
 fn remove_hop_by_hop(headers: &mut Headers, is_http_1_0: bool, is_websocket: bool) -> bool {
-    let (mut wants_keep_alive, mut wants_close, mut connection_headers) =
-        (!is_http_1_0, false, std::collections::BTreeSet::new());
+    let mut wants_keep_alive = !is_http_1_0;
+    let mut wants_close = false;
+    let mut connection_headers = std::collections::BTreeSet::new();
 
     for option in headers.list_elements("connection") {
         if option.eq_ignore_ascii_case(b"close") {

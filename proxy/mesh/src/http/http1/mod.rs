@@ -41,7 +41,8 @@ fn encode_request_head(request: &head::ParsedRequest) -> Vec<u8> {
 
 /// Returns the head and content of each complete request, for input that arrives in `step` bytes.
 fn parse_requests(data: &[u8], step: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let (mut input, mut chunks) = (BytesMut::new(), data.chunks(step));
+    let mut input = BytesMut::new();
+    let mut chunks = data.chunks(step);
     let mut fill = |input: &mut BytesMut| chunks.next().map(|chunk| input.extend_from_slice(chunk));
 
     let next_request = || {
@@ -52,7 +53,8 @@ fn parse_requests(data: &[u8], step: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
             }
         };
 
-        let (head, mut content) = (encode_request_head(&request), Vec::new());
+        let head = encode_request_head(&request);
+        let mut content = Vec::new();
         while request.framing != framing::Framing::Done {
             match request.framing.decode(&mut input).ok()? {
                 Some(Chunk::Data(data)) => content.extend_from_slice(&data),

@@ -83,10 +83,8 @@ pub(in crate::http) async fn serve_connection(caller: Rc<Caller>, socket: Socket
 
     let mut timer = pin!(sleep(caller.listener.idle_timeout));
     let reason = loop {
-        let (deadline, mut search) = (
-            Instant::now() + caller.listener.idle_timeout,
-            HeadSearch::default(),
-        );
+        let deadline = Instant::now() + caller.listener.idle_timeout;
+        let mut search = HeadSearch::default();
         let request = match poll_fn(|cx| {
             connection.poll_request(cx, &caller, &mut search, timer.as_mut(), deadline)
         })
@@ -174,10 +172,8 @@ impl Connection {
     }
 
     async fn reject(&self, caller: &Caller, error: ParseError) -> CloseReason {
-        let (mut response, mut out) = (
-            local::text_response(error.0, format!("{error}\n")),
-            Vec::new(),
-        );
+        let mut response = local::text_response(error.0, format!("{error}\n"));
+        let mut out = Vec::new();
         let encoding = response
             .body
             .length()
@@ -240,7 +236,8 @@ impl Connection {
             ..
         } = request;
 
-        let (method, is_websocket) = (head.method.clone(), head.is_websocket);
+        let method = head.method.clone();
+        let is_websocket = head.is_websocket;
         let mut exchange = Exchange::begin(caller);
         let response = exchange.run(head, body).await;
 
@@ -252,10 +249,8 @@ impl Connection {
             None => BodyEncoding::Chunked,
         };
 
-        let (mut out, interim) = (
-            allocate_output(&response.headers, &response.body),
-            self.interim.take(),
-        );
+        let mut out = allocate_output(&response.headers, &response.body);
+        let interim = self.interim.take();
         out.extend_from_slice(
             interim
                 .filter(|unsent| *unsent != CONTINUE)

@@ -50,11 +50,13 @@ pub(in crate::http) async fn serve_connection(caller: Rc<Caller>, socket: Socket
 
     let mut timer = pin!(sleep(idle_timeout));
     // `closing` is set once the timer counts down to a forced close.
-    let (mut is_draining, mut closing) = (false, None);
+    let mut is_draining = false;
+    let mut closing = None;
     poll_fn(|cx| {
         let instruction = caller.connection.poll_instruction(cx);
         while closing.is_none() {
-            let (is_due, now) = (timer.as_mut().poll(cx).is_ready(), Instant::now);
+            let is_due = timer.as_mut().poll(cx).is_ready();
+            let now = Instant::now;
             let idle_at = || caller.connection.last_read() + idle_timeout;
             if instruction == Some(Instruction::Close) {
                 closing = Some(CloseReason::Drained);
@@ -159,7 +161,8 @@ async fn serve_stream(
         return respond.send_reset(Reason::PROTOCOL_ERROR);
     };
 
-    let (method, is_websocket) = (head.method.clone(), head.is_websocket);
+    let method = head.method.clone();
+    let is_websocket = head.is_websocket;
     let mut body = Body::streaming(
         IncomingBody {
             stream: Receiver::new(stream),

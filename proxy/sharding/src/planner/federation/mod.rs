@@ -391,7 +391,8 @@ impl QueryAnalysis<'_, '_> {
     }
 
     fn build_federation(&self, uses_subqueries: bool) -> Result<Federation, Rejection> {
-        let (request, lexed) = (self.request, self.request.lexed);
+        let request = self.request;
+        let lexed = self.request.lexed;
         let query_range = lexed.byte_range(self.query.span.from, self.query.span.to);
         let required = self.required_source()?;
         let described = request.rewrite_for_any_shard(self.query, query_range, required)?;
@@ -404,7 +405,8 @@ impl QueryAnalysis<'_, '_> {
             .unwrap_or_else(|| request.available_source(request.rules.default_source));
         request.require_functions(&request.rules.sources[source])?;
 
-        let (mut fragments, mut edits) = (Vec::new(), request.session_edits()?);
+        let mut fragments = Vec::new();
+        let mut edits = request.session_edits()?;
         // The subqueries that are fragments, each with its table.
         let mut replaced: Vec<(&Query, String)> = Vec::new();
         for &(query, role) in self.trace.queries.iter().filter(|_| uses_subqueries) {

@@ -247,7 +247,8 @@ impl<'s> QueryAnalysis<'_, 's> {
 
     /// Returns whether a query reads a sharded or single table and refers to nothing outside itself.
     fn is_independent(&self, query: &Query) -> bool {
-        let (names, span) = (&self.names, query.span);
+        let names = &self.names;
+        let span = query.span;
         let is_inner_column = |&(block, column): &(usize, &crate::syntax::Column)| match names
             .resolve_column(block, column)
         {
@@ -277,7 +278,8 @@ impl<'s> QueryAnalysis<'_, 's> {
     }
 
     fn subquery_usage(&self, query: &Query, role: BlockRole) -> SubqueryUsage {
-        let (lexed, span) = (self.request.lexed, query.span);
+        let lexed = self.request.lexed;
+        let span = query.span;
         let is_operand = role == BlockRole::Expression
             && span.from >= 2
             && lexed.token_is(span.from - 1, "(")
@@ -300,7 +302,8 @@ impl<'s> QueryAnalysis<'_, 's> {
 
     /// Returns whether a query's values may have more digits inside a server than in a result.
     pub(super) fn has_hidden_digits(&self, query: &Query) -> bool {
-        let (lexed, mut tokens) = (self.request.lexed, query.span.from..query.span.to);
+        let lexed = self.request.lexed;
+        let mut tokens = query.span.from..query.span.to;
         tokens.any(|index| {
             lexed.token_is(index, "/")
                 || lexed.token_is(index, "AVG") && lexed.token_is(index + 1, "(")
@@ -412,7 +415,8 @@ impl<'s> QueryAnalysis<'_, 's> {
         query: &'s Query,
         destination: ValueDestination,
     ) -> Option<Subquery> {
-        let (lexed, span) = (self.request.lexed, query.span);
+        let lexed = self.request.lexed;
+        let span = query.span;
         // Elsewhere, a literal would change the type of a result column or denote a position.
         let is_in_result = self.names.blocks.iter().any(|block| {
             let items = block.select.iter().flat_map(|select| {
@@ -514,7 +518,8 @@ impl<'s> QueryAnalysis<'_, 's> {
         source: usize,
         table: &str,
     ) -> Result<Option<Fragment>, Rejection> {
-        let (request, lexed) = (self.request, self.request.lexed);
+        let request = self.request;
+        let lexed = self.request.lexed;
         let usage = self.subquery_usage(query, role);
 
         let is_grouped = |select: &Select| {

@@ -88,7 +88,8 @@ impl<'s> QueryAnalysis<'_, 's> {
         fragments: &mut Vec<Fragment>,
         edits: &mut Vec<Edit>,
     ) -> Result<(), Rejection> {
-        let (names, lexed) = (&self.names, self.request.lexed);
+        let names = &self.names;
+        let lexed = self.request.lexed;
         let filters = self.collect_filters();
 
         // The temporary table and the selectivity of each member that can supply join keys.
@@ -298,7 +299,8 @@ impl<'s> QueryAnalysis<'_, 's> {
 
     /// Returns the columns of a member that the query may read.
     fn needed_columns<'t>(&self, member: usize, table: &'t Table) -> Vec<&'t Column> {
-        let (lexed, from_member) = (self.request.lexed, &self.names.members[member]);
+        let lexed = self.request.lexed;
+        let from_member = &self.names.members[member];
         let identifiers = (0..lexed.tokens.len()).filter(|&index| lexed.is_identifier(index));
         let words: HashSet<String> = identifiers
             .map(|index| lexed.unquoted_name(index).to_lowercase())

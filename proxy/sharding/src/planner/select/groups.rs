@@ -364,7 +364,8 @@ impl<'r> MergeBuilder<'r, '_, '_> {
     }
 
     pub(super) fn plan_group_by(&mut self, mode: MergeMode) -> Result<(), Rejection> {
-        let (select, query) = (self.select, self.query);
+        let select = self.select;
+        let query = self.query;
         let mut number = 0;
         let mut keys = Vec::new();
         let may_add = mode == MergeMode::Grouped || self.splits_groups;

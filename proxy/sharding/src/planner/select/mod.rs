@@ -243,7 +243,8 @@ impl MergeBuilder<'_, '_, '_> {
     }
 
     fn choose_mode(&self, root: usize) -> Result<MergeMode, Rejection> {
-        let (select, lexed) = (self.select, self.names.lexed);
+        let select = self.select;
+        let lexed = self.names.lexed;
 
         let is_grouped = !select.group.is_empty();
         let has_aggregates = select.values().any(|value| has_aggregate(lexed, value))
@@ -290,7 +291,9 @@ impl MergeBuilder<'_, '_, '_> {
             };
         }
 
-        let (mut unmergeable_count, mut plain_count, mut constants) = (0, 0, 0);
+        let mut unmergeable_count = 0;
+        let mut plain_count = 0;
+        let mut constants = 0;
         for value in select.values() {
             let is_aggregate = has_aggregate(lexed, value);
             let is_known = || {

@@ -33,7 +33,8 @@ pub(super) async fn list_item_watchers(
     call: ApiRequest,
 ) -> Reply<WatcherList> {
     let key = call.extension::<Principal>()?.read(key_from_path(&call)?)?;
-    let (query, WatcherQuery { audience }) = (call.list_query()?, call.query()?);
+    let query = call.list_query()?;
+    let WatcherQuery { audience } = call.query()?;
 
     let audience = if audience.is_empty() {
         None
@@ -50,7 +51,8 @@ pub(super) async fn list_item_watchers(
         .map(|entry| (entry.md5.clone(), entry.number))
         .collect();
 
-    let (mut watchers, mut unreachable) = (Vec::new(), Vec::new());
+    let mut watchers = Vec::new();
+    let mut unreachable = Vec::new();
     for (node, result) in configuration.watchers_on_all_nodes(&key).await {
         let clients = match result {
             Ok(clients) => clients,
@@ -117,7 +119,8 @@ pub(super) async fn list_client_listeners(
     configuration: Configuration,
     call: ApiRequest,
 ) -> Reply<ListenedList> {
-    let (caller, query) = (call.extension::<Principal>()?, call.list_query()?);
+    let caller = call.extension::<Principal>()?;
+    let query = call.list_query()?;
     let ListenerQuery { ip } = call.query()?;
 
     let mut watched = configuration.watched_by(caller, &ip).await;

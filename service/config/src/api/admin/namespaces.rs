@@ -22,7 +22,8 @@ pub(super) async fn list_namespaces(
     configuration: Configuration,
     call: ApiRequest,
 ) -> Reply<NamespaceList> {
-    let (caller, query) = (call.extension::<Principal>()?, call.list_query()?);
+    let caller = call.extension::<Principal>()?;
+    let query = call.list_query()?;
     let mut namespaces = configuration.namespaces(caller);
     // A limited viewer sees exactly its namespaces, whichever descriptions it may read.
     namespaces.retain(|id, (_, configs)| {
@@ -79,7 +80,8 @@ pub(super) async fn put_namespace(
     configuration: Configuration,
     call: ApiRequest,
 ) -> Reply<Revision> {
-    let (caller, key) = (call.extension::<Principal>()?, description_key(&call)?);
+    let caller = call.extension::<Principal>()?;
+    let key = description_key(&call)?;
     let PutNamespace {
         name,
         description,
@@ -118,7 +120,8 @@ pub(super) async fn remove_namespace(
     configuration: Configuration,
     call: ApiRequest,
 ) -> Reply<Revision> {
-    let (caller, key) = (call.extension::<Principal>()?, description_key(&call)?);
+    let caller = call.extension::<Principal>()?;
+    let key = description_key(&call)?;
     let id = &key.data_id;
     let lookup = || Some(configuration.namespaces(caller).remove(id)?.1);
     let count = configuration

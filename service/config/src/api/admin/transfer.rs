@@ -42,10 +42,8 @@ pub(super) async fn export_items(
     configuration: Configuration,
     call: ApiRequest,
 ) -> Result<impl IntoResponse, ApiError> {
-    let (caller, namespace) = (
-        call.extension::<Principal>()?.clone(),
-        stored_namespace(call.path_parameter("namespace")),
-    );
+    let caller = call.extension::<Principal>()?.clone();
+    let namespace = stored_namespace(call.path_parameter("namespace"));
     caller.read(Items::all(ItemKind::Config, &namespace))?;
 
     let ExportQuery { group, items } = call.query()?;
@@ -129,7 +127,8 @@ pub(super) async fn clone_items(
     configuration: Configuration,
     call: ApiRequest,
 ) -> Reply<TransferReport> {
-    let (caller, CloneItems { items }) = (call.extension::<Principal>()?, call.json()?);
+    let caller = call.extension::<Principal>()?;
+    let CloneItems { items } = call.json()?;
     if items.is_empty() || items.len() > CLONE_ITEMS_MAX {
         return Err(ApiError::invalid_field(
             "items",
@@ -186,11 +185,13 @@ async fn publish_candidates(
     candidates: Vec<TransferCandidate>,
     mut report: TransferReport,
 ) -> Reply<TransferReport> {
-    let (caller, namespace) = (call.extension::<Principal>()?, namespace_from_path(call)?);
+    let caller = call.extension::<Principal>()?;
+    let namespace = namespace_from_path(call)?;
     caller.write(Items::all(ItemKind::Config, &namespace))?;
     let TransferQuery { policy, dry_run } = call.query()?;
 
-    let (mut publishes, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut publishes = Vec::new();
+    let mut seen = BTreeSet::new();
     for mut candidate in candidates {
         let mut entry = TransferEntry {
             group: candidate.group.clone(),

@@ -224,7 +224,8 @@ async fn assign_role(call: OpenApiCall) -> Reply {
 }
 
 async fn unassign_role(call: OpenApiCall) -> Reply {
-    let (role, name) = (requested_role(&call)?, call.parameter("username"));
+    let role = requested_role(&call)?;
+    let name = call.parameter("username");
     let success_message = format!("delete role of user {name} ok!");
     let name = (!name.is_empty()).then(|| name.to_owned());
     apply_user_change(&call, UserChange::Unassign { role, name }, &success_message).await
@@ -264,7 +265,8 @@ fn requested_permission(call: &OpenApiCall) -> Result<(String, Permission), Erro
 }
 
 async fn has_permission(call: OpenApiCall) -> Reply {
-    let (users, (role, permission)) = (require_user_admin(&call)?, requested_permission(&call)?);
+    let users = require_user_admin(&call)?;
+    let (role, permission) = requested_permission(&call)?;
     let role = users.named_roles().get(&role);
     let exists = role.is_some_and(|role| role.permissions.contains(&permission));
     Ok(call.version.respond(exists))

@@ -21,7 +21,8 @@ use crate::state::{Audience, Item, Key, Publish, Release};
 
 /// Returns the release that the client receives.
 async fn find_release(call: &OpenApiCall) -> Result<Option<Release>, Error> {
-    let (key, client) = (call.readable_key()?, call.client());
+    let key = call.readable_key()?;
+    let client = call.client();
     let lookup = || call.configuration.release(&key, &client);
     Ok(call.configuration.find(lookup).await?)
 }
@@ -214,7 +215,8 @@ pub(super) async fn publish_config(call: OpenApiCall) -> Reply {
 
 pub(super) async fn remove_config(call: OpenApiCall) -> Reply {
     call.reject_other_operations("")?;
-    let (key, tag) = (call.key()?, call.parameter("tag"));
+    let key = call.key()?;
+    let tag = call.parameter("tag");
     remove_tagged(&call.configuration, &call.caller, key, tag).await?;
     Ok(call.version.respond(true))
 }

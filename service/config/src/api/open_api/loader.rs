@@ -173,7 +173,8 @@ async fn list_node_loads(call: OpenApiCall) -> Reply {
     let is_v3 = call.version == ApiVersion::V3;
 
     let describe = |load: &NodeLoad| {
-        let (address, count) = (&load.address, load.connections);
+        let address = &load.address;
+        let count = load.connections;
         if is_v3 {
             return json!({ "address": address, "sdkConCount": count, "conCount": count });
         }

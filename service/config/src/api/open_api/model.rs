@@ -65,7 +65,8 @@ pub(super) struct ReleaseSummary<'a> {
 
 impl<'a> ReleaseSummary<'a> {
     pub(super) fn new(version: ApiVersion, key: &'a Key, release: &'a Release) -> Self {
-        let (group, namespace) = (&*key.group, version.display_namespace(&key.namespace));
+        let group = &*key.group;
+        let namespace = version.display_namespace(&key.namespace);
 
         Self {
             id: config_id(key).to_string(),

@@ -133,7 +133,9 @@ async fn check_namespace_exists(call: OpenApiCall) -> Reply {
 /// Returns a random UUID, which is the ID that Nacos generates.
 fn random_namespace_id() -> String {
     let hex = format!("{:032x}", u128::from_be_bytes(random_bytes()));
-    let (a, b, c) = (&hex[..8], &hex[8..12], &hex[13..16]);
+    let a = &hex[..8];
+    let b = &hex[8..12];
+    let c = &hex[13..16];
     format!("{a}-{b}-4{c}-8{}-{}", &hex[17..20], &hex[20..])
 }
 

@@ -44,7 +44,8 @@ pub(super) async fn long_poll(call: OpenApiCall) -> Reply {
     let may_wait =
         call.header("Long-Pulling-Timeout-No-Hangup") != "true" && !client_timeout.is_zero();
 
-    let (configuration, client) = (&call.configuration, call.client());
+    let configuration = &call.configuration;
+    let client = call.client();
 
     // The watcher is registered before the values are compared, so that a change in between is not
     // missed.

@@ -295,7 +295,8 @@ fn validate_candidates(
 
     let mut publishes = Vec::new();
     for candidate in candidates {
-        let (group, data_id) = (&candidate.group, &candidate.data_id);
+        let group = &candidate.group;
+        let data_id = &candidate.data_id;
         let key = match Key::new(namespace, group, data_id) {
             Ok(key) => key,
             Err(error) => {
@@ -335,10 +336,8 @@ async fn publish_candidates(
     candidates: Vec<ImportCandidate>,
     mut report: ImportReport,
 ) -> Reply {
-    let (publishes, policy) = (
-        validate_candidates(call, target, candidates, &mut report),
-        target.1,
-    );
+    let publishes = validate_candidates(call, target, candidates, &mut report);
+    let policy = target.1;
 
     if !report.fail_data.is_empty() {
         let failed = report.fail_data.iter();
@@ -367,7 +366,8 @@ async fn publish_candidates(
         if !report.fail_data.is_empty() {
             break;
         }
-        let (conflict, command) = (existing(&publish.key), Command::Publish(publish));
+        let conflict = existing(&publish.key);
+        let command = Command::Publish(publish);
         match call.configuration.apply_change(&call.caller, command).await {
             Ok(_) => report.succ_count += 1,
             Err(ChangeError::Refused(Rejection::Changed(_))) => match policy {

@@ -110,7 +110,8 @@ pub(super) fn webhook_body(receiver: &str, notifications: &[&Notification]) -> V
 /// Even in plain text messages, Feishu and WeCom interpret tags such as `<at user_id="all">`,
 /// `<@user>` and `<a href>`, and Feishu interprets `[text](url)`.
 fn sanitize_line(text: &str) -> String {
-    let (mut line, mut characters) = (String::new(), text.chars().peekable());
+    let mut line = String::new();
+    let mut characters = text.chars().peekable();
     while let Some(character) = characters.next() {
         match (character, characters.peek()) {
             _ if line.len() >= LINE_BYTES_MAX => return line + "...\n",
@@ -139,10 +140,8 @@ fn describe_alert(Notification { alert, .. }: &Notification) -> String {
 /// Returns a chat message with a heading for each alert name, and as many alerts as fit.
 pub(in crate::rules) fn chat_text(notifications: &[&Notification]) -> String {
     // An alert that fired again after it was resolved is listed only as firing.
-    let (mut groups, mut firing) = (
-        BTreeMap::<_, Vec<&Notification>>::new(),
-        std::collections::BTreeSet::new(),
-    );
+    let mut groups = BTreeMap::<_, Vec<&Notification>>::new();
+    let mut firing = std::collections::BTreeSet::new();
     for notification in notifications.iter().rev() {
         if notification.resolved_ms.is_none() {
             firing.insert(&notification.alert.labels);

@@ -44,7 +44,8 @@ impl Leader {
         };
 
         let is_alertmanager = receiver.settings.kind == ReceiverKind::Alertmanager;
-        let (mut changes, mut resent_ms) = (self.metrics.rules.changes.subscribe(), None);
+        let mut changes = self.metrics.rules.changes.subscribe();
+        let mut resent_ms = None;
         loop {
             let Some((position, repeated_ms, is_queued)) = self.delivery_progress(&name) else {
                 return;
@@ -145,7 +146,8 @@ impl Leader {
             ledger.alerts.clone()
         };
 
-        let (rules, mut firing) = (lock_ignoring_poison(&self.rules), Vec::new());
+        let rules = lock_ignoring_poison(&self.rules);
+        let mut firing = Vec::new();
         for (key, alerts) in &logged {
             for (id, alert) in alerts.iter().filter(|(_, it)| it.fired_ms.is_some()) {
                 let latest = rules
@@ -166,7 +168,8 @@ impl Leader {
 
     /// Sends one message until the receiver accepts it or rejects it for good.
     async fn send_until_settled(&self, receiver: &Receiver, notifications: &[&Notification]) {
-        let (counters, mut backoff) = (&self.metrics.rules.counters, BACKOFF_MIN);
+        let counters = &self.metrics.rules.counters;
+        let mut backoff = BACKOFF_MIN;
         loop {
             let result = receiver.send(notifications).await;
             self.record_attempt(

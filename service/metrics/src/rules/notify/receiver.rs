@@ -152,7 +152,8 @@ impl Receiver {
         notifications: &[&Notification],
         now_ms: i64,
     ) -> (String, Value) {
-        let (mut path, secret) = (self.endpoint.path.clone(), self.settings.secret.as_deref());
+        let mut path = self.endpoint.path.clone();
+        let secret = self.settings.secret.as_deref();
 
         let body = match self.settings.kind {
             ReceiverKind::Alertmanager => message::alertmanager_body(notifications, now_ms),

@@ -74,7 +74,8 @@ pub(super) fn humanize_duration(seconds: f64) -> String {
         return humanize_number(seconds) + "s";
     }
 
-    let (sign, total) = (if seconds < 0.0 { "-" } else { "" }, seconds.abs() as u64);
+    let sign = if seconds < 0.0 { "-" } else { "" };
+    let total = seconds.abs() as u64;
     let parts = [
         (total / 86_400, 'd'),
         (total / 3_600 % 24, 'h'),
@@ -146,12 +147,14 @@ pub(super) fn format_printf(
     mut format: &str,
     arguments: &[TemplateValue],
 ) -> Result<String, TemplateError> {
-    let (mut output, mut arguments) = (String::new(), arguments.iter());
+    let mut output = String::new();
+    let mut arguments = arguments.iter();
     while let Some((text, mut rest)) = format.split_once('%') {
         output += text;
         check_size(output.len())?;
 
-        let (flags, width) = (take_prefix(&mut rest, "+-# 0"), take_number(&mut rest)?);
+        let flags = take_prefix(&mut rest, "+-# 0");
+        let width = take_number(&mut rest)?;
         let precision = if take_prefix(&mut rest, ".").is_empty() {
             None
         } else {

@@ -64,7 +64,8 @@ fn compile_regex(pattern: &str) -> Result<Regex, TemplateError> {
 }
 
 fn replace_all(pattern: &str, replacement: &str, text: &str) -> Result<String, TemplateError> {
-    let (mut output, mut end) = (String::new(), 0);
+    let mut output = String::new();
+    let mut end = 0;
     let references = replacement.matches('$').count();
 
     for captures in compile_regex(pattern)?.captures_iter(text) {

@@ -240,7 +240,8 @@ impl<'a> TemplateParser<'a> {
 
     /// Reads `$a :=`, `$a =` or `$a, $b :=`, if the pipeline starts with one of them.
     fn parse_declaration(&mut self, variables_max: usize) -> Pipeline {
-        let (start, mut variables) = (self.rest, Vec::new());
+        let start = self.rest;
+        let mut variables = Vec::new();
 
         loop {
             self.skip_space();

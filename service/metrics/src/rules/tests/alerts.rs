@@ -102,10 +102,8 @@ impl Scenario {
         let alerts =
             instantiate_for_series(&self.rule, &series[..usize::from(is_true)], second as f64)
                 .unwrap();
-        let (time_ms, missing) = (
-            second * 1_000,
-            BTreeSet::from_iter(missing.iter().map(ToString::to_string)),
-        );
+        let time_ms = second * 1_000;
+        let missing = BTreeSet::from_iter(missing.iter().map(ToString::to_string));
 
         let logged = self.ledger.alerts.get("").cloned().unwrap_or_default();
         self.tracked = self
@@ -136,7 +134,8 @@ impl Scenario {
 
     /// Replaces the leader with one that has only a snapshot of the log.
     fn fail_over(&mut self) {
-        let ((state, _), mut snapshot) = (State::new(self.ledger.clone(), None), Vec::new());
+        let (state, _) = State::new(self.ledger.clone(), None);
+        let mut snapshot = Vec::new();
         RulesLedger::snapshot(&state)(&mut snapshot).unwrap();
         self.ledger = RulesLedger::restore(&state, &mut &snapshot[..], &mut Vec::new()).unwrap();
         self.tracked = TrackedAlerts::default();

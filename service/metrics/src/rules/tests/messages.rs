@@ -19,10 +19,8 @@ fn to_pairs(entries: &[(&str, &str)]) -> StringPairs {
 }
 
 fn build_notification(name: &str, host: &str, summary: &str, is_resolved: bool) -> Notification {
-    let (labels, annotations) = (
-        to_pairs(&[("alertname", name), ("host", host)]),
-        to_pairs(&[("summary", summary)]),
-    );
+    let labels = to_pairs(&[("alertname", name), ("host", host)]);
+    let annotations = to_pairs(&[("summary", summary)]);
     let alert = Arc::new(Alert {
         labels,
         annotations,
@@ -53,10 +51,8 @@ fn build_receiver(kind: ReceiverKind, path: &str) -> Receiver {
 /// The signatures were computed with Python's `hmac` module.
 #[test]
 fn each_chat_service_gets_its_format_and_signature() {
-    let (alert, text) = (
-        build_notification("Down", "a", "a is down", false),
-        "Diwan alerts\n[FIRING:1] Down\n- a is down (host=a)",
-    );
+    let alert = build_notification("Down", "a", "a is down", false);
+    let text = "Diwan alerts\n[FIRING:1] Down\n- a is down (host=a)";
 
     let request = |kind, path| build_receiver(kind, path).build_request(&[&alert], NOW_MS);
     let body = json!({ "msgtype": "text", "text": { "content": text } });
@@ -175,10 +171,8 @@ fn chat_text_neutralises_mentions_links_and_line_breaks() {
 
 #[test]
 fn errors_in_a_response_are_classified_and_have_no_credentials() {
-    let (rejected, unavailable) = (
-        |reason: &str| Err(SendError::Rejected(reason.to_owned())),
-        |reason: &str| Err(SendError::Unavailable(reason.to_owned())),
-    );
+    let rejected = |reason: &str| Err(SendError::Rejected(reason.to_owned()));
+    let unavailable = |reason: &str| Err(SendError::Unavailable(reason.to_owned()));
 
     for (kind, status, body, expected) in [
         (DingTalk, 200, r#"{"errcode":0,"errmsg":"ok"}"#, Ok(())),

@@ -38,8 +38,10 @@ pub(super) async fn list_dead_letters(
     messages: MessageLog,
     call: ApiRequest,
 ) -> Reply<DeadLetterList> {
-    let (group, (query, per_log)) = (call.path_parameter("group"), paging_parameters(&call)?);
-    let (topic, is_filtered) = (dead_letter_topic(group), !query.contains.is_empty());
+    let group = call.path_parameter("group");
+    let (query, per_log) = paging_parameters(&call)?;
+    let topic = dead_letter_topic(group);
+    let is_filtered = !query.contains.is_empty();
 
     // Without a filter, the index gives the total, and only the messages of the page are read.
     let scan_limit = if is_filtered {
@@ -53,7 +55,10 @@ pub(super) async fn list_dead_letters(
         per_log.min(scan_limit)
     };
 
-    let (mut page, mut match_count, mut count, body_query) = (Vec::new(), 0, 0, call.query()?);
+    let mut page = Vec::new();
+    let mut match_count = 0;
+    let mut count = 0;
+    let body_query = call.query()?;
     for log in messages.all_logs() {
         count += count_dead_letters(&log.frozen_state(), group);
         let group = group.to_owned();
@@ -106,7 +111,8 @@ pub(super) async fn remove_dead_letters(
     messages: MessageLog,
     call: ApiRequest,
 ) -> Reply<DeadLettersRemoved> {
-    let (group, action) = (call.path_parameter("group"), call.path_parameter("action"));
+    let group = call.path_parameter("group");
+    let action = call.path_parameter("action");
     if action != "resend" && action != "drop" {
         return Err(ApiError::missing("action", action));
     }

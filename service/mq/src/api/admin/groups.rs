@@ -70,18 +70,14 @@ pub(super) async fn list_groups(
     messages: MessageLog,
     call: ApiRequest,
 ) -> Reply<ConsumerGroupList> {
-    let (
-        query,
-        GroupQuery {
+    let query = call.list_query()?;
+    let GroupQuery {
             topic,
             behind,
             sort,
-        },
-    ) = (call.list_query()?, call.query()?);
-    let (order, topic_filter) = (
-        SortOrder::parse(&sort, &SORT_FIELDS)?,
-        topic.as_deref().map(Name::from),
-    );
+        } = call.query()?;
+    let order = SortOrder::parse(&sort, &SORT_FIELDS)?;
+    let topic_filter = topic.as_deref().map(Name::from);
 
     let page = list_from_all_logs(&messages, move |states| {
         let mut totals = BTreeMap::<&Name, ConsumerGroup>::new();
@@ -184,7 +180,10 @@ pub(super) async fn get_group(
     call: ApiRequest,
 ) -> Reply<ConsumerGroupDetails> {
     let name = call.path_parameter("group");
-    let (mut config, mut queues, mut lag, mut dead) = (None, Vec::new(), 0, 0);
+    let mut config = None;
+    let mut queues = Vec::new();
+    let mut lag = 0;
+    let mut dead = 0;
 
     for log in messages.all_logs() {
         let state = log.frozen_state();
@@ -196,7 +195,8 @@ pub(super) async fn get_group(
         dead += count_dead_letters(&state, name);
 
         for backlog in state.backlogs(group) {
-            let (offset, next) = (backlog.offset.unwrap_or(0), backlog.queue.next_offset());
+            let offset = backlog.offset.unwrap_or(0);
+            let next = backlog.queue.next_offset();
             lag += backlog.lag();
             queues.push(QueueProgress {
                 topic: backlog.topic.to_string(),
@@ -259,8 +259,10 @@ async fn plan_or_apply_reset(
     applies: bool,
 ) -> Reply<NewOffsets> {
     let from_ms = from_ms.map_or(-1, |ms| ms as i64);
-    let (group, topic) = (Name::from(group), Name::from(&*topic));
-    let (mut all_rows, mut rejection) = (Vec::new(), None);
+    let group = Name::from(group);
+    let topic = Name::from(&*topic);
+    let mut all_rows = Vec::new();
+    let mut rejection = None;
 
     for log in messages.all_logs() {
         let result = async {
@@ -273,7 +275,8 @@ async fn plan_or_apply_reset(
                 offset: *offset,
                 previous: previous.get(queue).copied(),
             });
-            let (rows, group) = (Vec::from_iter(rows), group.clone());
+            let rows = Vec::from_iter(rows);
+            let group = group.clone();
             if applies {
                 log.submit(Command::Reset { group, offsets }).await?;
             }

@@ -83,7 +83,8 @@ pub(super) fn format_offset_id(messages: &MessageLog, position: Position) -> Str
 /// Parses an offset ID of this log. With several logs, the host in the ID selects the log.
 pub(super) fn parse_offset_id(messages: &MessageLog, id: &str) -> Option<Position> {
     let id = id.parse::<OffsetId>().ok()?;
-    let (host, is_only_log) = (id.host.to_string(), messages.all_logs().len() == 1);
+    let host = id.host.to_string();
+    let is_only_log = messages.all_logs().len() == 1;
     let state = messages.state().lock();
     let belongs_to_log = is_only_log || state.nodes().values().any(|node| node.broker == host);
     belongs_to_log.then_some(Position(id.offset as u64))
@@ -131,10 +132,12 @@ pub(super) fn describe_message(
 }
 
 pub(super) async fn tail_topic(messages: MessageLog, call: ApiRequest) -> Reply<Tail> {
-    let (name, query) = (call.path_parameter("topic"), call.query::<TailQuery>()?);
+    let name = call.path_parameter("topic");
+    let query = call.query::<TailQuery>()?;
     let mut after = query.after.iter().flat_map(|after| after.split(';'));
 
-    let (mut tail_messages, mut cursors) = (Vec::new(), Vec::new());
+    let mut tail_messages = Vec::new();
+    let mut cursors = Vec::new();
     for log in messages.all_logs() {
         let (log_messages, cursor) = tail_log(&log, name, &query, after.next()).await?;
         tail_messages.extend(
@@ -390,8 +393,10 @@ pub(super) async fn list_half_messages(
     messages: MessageLog,
     call: ApiRequest,
 ) -> Reply<HalfMessageList> {
-    let (HalfMessageQuery { stuck }, (query, per_log)) = (call.query()?, paging_parameters(&call)?);
-    let (mut transactions, mut total) = (Vec::new(), 0);
+    let HalfMessageQuery { stuck } = call.query()?;
+    let (query, per_log) = paging_parameters(&call)?;
+    let mut transactions = Vec::new();
+    let mut total = 0;
 
     for log in messages.all_logs() {
         let state = log.frozen_state();
@@ -424,11 +429,9 @@ pub(super) async fn list_delayed_messages(
     messages: MessageLog,
     call: ApiRequest,
 ) -> Reply<DelayedList> {
-    let (query, logs) = (
-        call.list_query()?
-            .with_limit_bounds(100, MESSAGES_PER_LOG_MAX),
-        messages.all_logs(),
-    );
+    let query = call.list_query()?
+            .with_limit_bounds(100, MESSAGES_PER_LOG_MAX);
+    let logs = messages.all_logs();
     super::list_from_all_logs(&messages, move |states| {
         let delayed_entries = logs
             .iter()

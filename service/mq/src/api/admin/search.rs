@@ -51,10 +51,8 @@ fn newest_with_tag(
 
     let mut newest = Vec::new();
     for ((number, queue), range) in queues.zip(ranges) {
-        let (first, mut end) = (
-            range.start.max(queue.first_offset()),
-            range.end.min(queue.next_offset()),
-        );
+        let first = range.start.max(queue.first_offset());
+        let mut end = range.end.min(queue.next_offset());
         let target_len = newest.len() + count;
         while first < end && newest.len() < target_len {
             let run_start = queue
@@ -128,7 +126,8 @@ async fn search_log(
     (period, body): (Period, BodyQuery),
     count: usize,
 ) -> io::Result<(Vec<Message>, bool)> {
-    let (mut matches, mut bytes) = (Vec::new(), 0);
+    let mut matches = Vec::new();
+    let mut bytes = 0;
     for QueuedMessage {
         topic,
         queue,
@@ -168,10 +167,8 @@ async fn search_log(
 }
 
 pub(super) async fn search_messages(messages: MessageLog, call: ApiRequest) -> Reply<MessageList> {
-    let (query, options) = (
-        call.query::<MessageQuery>()?,
-        (call.query()?, call.query()?),
-    );
+    let query = call.query::<MessageQuery>()?;
+    let options = (call.query()?, call.query()?);
 
     let logs = messages.all_logs();
     match &query.topic {

@@ -326,7 +326,8 @@ impl BrokerDirectory {
         let mut removed = Vec::new();
         self.0.retain(|_, group| {
             group.members.retain(|_, member| {
-                let (is_kept, registration) = (!is_removed(member), &member.registration);
+                let is_kept = !is_removed(member);
+                let registration = &member.registration;
                 if !is_kept {
                     removed.push((registration.link.peer, registration.describe()));
                 }

@@ -71,7 +71,9 @@ pub(super) async fn run_registrar(messages: MessageLog, address: String) {
         automatic_topics: AutomaticTopics::default(),
     };
 
-    let (mut previous, mut next_registration, mut last_error) = (None, Instant::now(), None);
+    let mut previous = None;
+    let mut next_registration = Instant::now();
+    let mut last_error = None;
     loop {
         // A name server removes a broker whose connection closes.
         if *registrar.messages.settings().availability.borrow() != Availability::Serving {
@@ -242,10 +244,8 @@ impl Registrar {
         let mut connection = NameServerConnection::open(&self.address, access_key).await?;
         let brokers = connection.query_brokers().await?;
 
-        let (name, own_addresses) = (
-            &self.messages.settings().broker_name,
-            self.member_addresses(),
-        );
+        let name = &self.messages.settings().broker_name;
+        let own_addresses = self.member_addresses();
         let Some(same_name_broker) = brokers.into_iter().find(|broker| broker.name == *name) else {
             return Ok(connection);
         };
@@ -318,8 +318,10 @@ impl Registrar {
 
     /// Updates the metrics with the result of a registration, and logs it if it has changed.
     fn record_result(&self, error: Option<NameServerError>, last_error: &mut Option<String>) {
-        let (shared, settings) = (&self.messages.federation().shared, self.messages.settings());
-        let (name_server, broker) = (&self.address, &settings.broker_name);
+        let shared = &self.messages.federation().shared;
+        let settings = self.messages.settings();
+        let name_server = &self.address;
+        let broker = &settings.broker_name;
         let key = (settings.number, name_server.clone());
         let Some(error) = error else {
             if lock_ignoring_poison(&shared.registered).insert(key) {

@@ -152,7 +152,8 @@ impl MessageLog {
             Err(error) => error,
         };
 
-        let (counters, now_ms) = (&self.0.filters, self.now_ms());
+        let counters = &self.0.filters;
+        let now_ms = self.now_ms();
         let total = counters.evaluation_errors.fetch_add(1, Relaxed) + 1;
         if now_ms.abs_diff(counters.warned_ms.load(Relaxed)) >= WARNING_INTERVAL_MS {
             counters.warned_ms.store(now_ms, Relaxed);

@@ -104,7 +104,8 @@ fn allocate_queues<'a>(
 
 pub(super) async fn set_request_mode(messages: &MessageLog, request: &Request) -> HandlerResult {
     let body = request.json_body()?;
-    let (topic, name) = (json_text(&body, "topic"), json_text(&body, "consumerGroup"));
+    let topic = json_text(&body, "topic");
+    let name = json_text(&body, "consumerGroup");
     let mode = json_text(&body, "mode");
     check_group(name).map_err(invalid_parameter)?;
     if topic.starts_with("%RETRY%") || ![POP, PULL].contains(&mode) {

@@ -92,7 +92,8 @@ pub(super) fn release_claims_if_last_consumer(messages: &MessageLog, group: &Nam
         })
     };
     if is_claimed && messages.clients().consumers(group).is_empty() {
-        let (messages, unclaim) = (messages.clone(), Command::Unclaim(group.clone()));
+        let messages = messages.clone();
+        let unclaim = Command::Unclaim(group.clone());
         tokio::task::spawn_local(async move { drop(messages.submit(unclaim).await) });
     }
 }

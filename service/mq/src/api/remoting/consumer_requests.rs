@@ -31,10 +31,8 @@ async fn request_from_consumer(
 /// Forwards an admin request to a consumer: either a query for its running state, or an order to
 /// consume a message directly.
 pub(super) async fn forward_to_consumer(messages: &MessageLog, request: &Request) -> HandlerResult {
-    let (group, client) = (
-        request.text_field("consumerGroup")?,
-        request.text_field("clientId")?,
-    );
+    let group = request.text_field("consumerGroup")?;
+    let client = request.text_field("clientId")?;
     let member = messages.clients().consumers(group).remove(client);
     let offline_error = || {
         let reason = format!("The Consumer <{group}> <{client}> not online");
@@ -70,7 +68,8 @@ pub(super) async fn query_consumer_offsets(
     messages: &MessageLog,
     request: &Request,
 ) -> HandlerResult {
-    let (group, topic) = (request.text_field("group")?, request.text_field("topic")?);
+    let group = request.text_field("group")?;
+    let topic = request.text_field("topic")?;
     let client_filter = request.command.fields.get("clientAddr").unwrap_or_default();
     let mut members = messages.clients().consumers(group);
     if members.is_empty() {

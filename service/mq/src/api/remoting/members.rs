@@ -79,10 +79,8 @@ pub(super) async fn handle_heartbeat(peer: &ClientConnection, request: &Request)
 }
 
 fn parse_subscription(messages: &MessageLog, data: &Value) -> Subscription {
-    let (kind, expression) = (
-        json_text(data, "expressionType"),
-        json_text(data, "subString"),
-    );
+    let kind = json_text(data, "expressionType");
+    let expression = json_text(data, "subString");
     Subscription {
         kind: if kind.is_empty() { TAG } else { kind }.to_owned(),
         expression: expression.to_owned(),

@@ -63,7 +63,8 @@ impl Protocol for RemotingProtocol {
 
 impl ProtocolWorker for RemotingWorker {
     fn open(&self, connection: Rc<Connection>) -> Box<dyn Session> {
-        let (messages, batcher) = (self.messages.clone(), self.batcher.clone());
+        let messages = self.messages.clone();
+        let batcher = self.batcher.clone();
         let session = session::RemotingSession::new(messages, batcher, connection);
         Box::new(session)
     }

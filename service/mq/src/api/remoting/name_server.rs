@@ -116,7 +116,8 @@ fn topics_of_brokers(
     messages: &MessageLog,
     is_selected: impl Fn(&Broker) -> bool,
 ) -> BTreeSet<String> {
-    let (logs, mut topics) = (messages.all_logs(), BTreeSet::new());
+    let logs = messages.all_logs();
+    let mut topics = BTreeSet::new();
     for (index, broker) in all_brokers(messages).iter().enumerate() {
         match logs.get(index) {
             _ if !is_selected(broker) => {}

@@ -102,10 +102,8 @@ pub(super) async fn get_earliest_store_time(
     request: &Request,
 ) -> HandlerResult {
     let first = inspect_queue(messages, request, Queue::first_offset)?;
-    let (topic, number) = (
-        request.text_field("topic")?,
-        request.parse_field("queueId")?,
-    );
+    let topic = request.text_field("topic")?;
+    let number = request.parse_field("queueId")?;
     let ms = messages.stored_ms_at(topic, number, first).await?;
     let ms = ms.map_or(-1, |ms| ms as i64);
     Ok(Reply::ok().with_field("timestamp", ms))
@@ -144,10 +142,8 @@ pub(super) async fn reset_consumer_offsets(
     let from_ms: i64 = request.parse_field_or("timestamp", -1)?;
     let only_queue: i64 = request.parse_field_or("queueId", -1)?;
     let explicit_offset: i64 = request.parse_field_or("offset", -1)?;
-    let (only_queue, explicit_offset) = (
-        u32::try_from(only_queue).ok(),
-        u64::try_from(explicit_offset).ok(),
-    );
+    let only_queue = u32::try_from(only_queue).ok();
+    let explicit_offset = u64::try_from(explicit_offset).ok();
 
     let offsets = by_time::reset_offsets(
         messages,

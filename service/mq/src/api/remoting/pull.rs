@@ -106,7 +106,8 @@ pub(super) async fn pull_messages(peer: &ClientConnection, request: &Request) ->
         commit_in_background(messages, &pull, offset);
     }
 
-    let (mut has_caught_up, mut sql_time_left) = (false, SQL_TIME_MAX);
+    let mut has_caught_up = false;
+    let mut sql_time_left = SQL_TIME_MAX;
     loop {
         let arrivals = messages
             .waiters()
@@ -308,7 +309,8 @@ fn select_candidates(
         pull.count
     };
 
-    let (mut selected, mut next) = (Vec::new(), offset);
+    let mut selected = Vec::new();
+    let mut next = offset;
     for (offset, record) in records {
         if selected.len() == count {
             break;
@@ -335,8 +337,11 @@ async fn read_matching_messages(
     mut next: u64,
     sql_deadline: Instant,
 ) -> Result<(Vec<u8>, u64), Reply> {
-    let (host, started) = (messages.store_host(), Instant::now());
-    let (mut body, mut count, mut body_bytes) = (Vec::new(), 0, 0);
+    let host = messages.store_host();
+    let started = Instant::now();
+    let mut body = Vec::new();
+    let mut count = 0;
+    let mut body_bytes = 0;
 
     for (index, (offset, position)) in candidates.into_iter().enumerate() {
         let is_late = pull.filter.is_sql() && index > 0 && Instant::now() >= sql_deadline;

@@ -117,7 +117,8 @@ impl RemotingSession {
             let outcome = handle_request(&peer, &request).await;
 
             let reply = outcome.unwrap_or_else(|rejection| {
-                let (code, why) = (request.command.code, &rejection.remark);
+                let code = request.command.code;
+                let why = &rejection.remark;
                 tracing::trace!(peer = %peer.link.peer, request = code, answer = rejection.code, why, "refused");
                 let empty_result_codes = [
                     response::PULL_NOT_FOUND,
@@ -178,7 +179,8 @@ async fn write_server_requests(
 
 impl Session for RemotingSession {
     fn receive(&mut self, input: &[u8]) -> Result<Received, CloseReason> {
-        let (mut consumed, mut frames) = (0, 0);
+        let mut consumed = 0;
+        let mut frames = 0;
         let outcome = loop {
             match decode(&input[consumed..]) {
                 Ok(Decoded::Whole {

@@ -39,7 +39,8 @@ impl LatencyHistogram {
         let mut rank = quantile * self.0.iter().sum::<u64>() as f64;
         let mut lower = 0.0;
         for ((_, upper), count) in BUCKETS.iter().zip(self.0).take(BUCKETS.len() - 1) {
-            let (upper, count) = (*upper as f64, count as f64);
+            let upper = *upper as f64;
+            let count = count as f64;
             if rank <= count {
                 return lower + (upper - lower) * rank / count.max(1.0);
             }

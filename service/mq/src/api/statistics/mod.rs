@@ -233,7 +233,8 @@ impl MessageLog {
             .add(bytes as u64, 1);
         counters.broker_series(BrokerCounter::ReadsFound).add(1, 1);
 
-        let (group, topic) = (|| group.clone(), || topic.clone());
+        let group = || group.clone();
+        let topic = || topic.clone();
         counters.add(CounterKey::GroupMessages(group(), topic()), count, 1);
         counters.add(CounterKey::GroupBytes(group(), topic()), bytes, 1);
         counters.summary.read_ms_max = counters.summary.read_ms_max.max(ms);
@@ -325,7 +326,8 @@ impl MessageLog {
             }
             drop(state);
 
-            let (now_ms, wall_ms) = (self.uptime().as_millis() as u64, self.now_ms());
+            let now_ms = self.uptime().as_millis() as u64;
+            let wall_ms = self.now_ms();
             self.counters().sample(now_ms, wall_ms, stored);
             sleep(SAMPLE_INTERVAL).await;
         }

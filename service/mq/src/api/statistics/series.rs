@@ -77,7 +77,8 @@ impl CounterSeries {
 
     /// Returns whether the counter has not changed for as long as samples are kept.
     pub(super) fn is_idle(&self) -> bool {
-        let (hourly, (_, count)) = (&self.samples[2], RESOLUTIONS[2]);
+        let hourly = &self.samples[2];
+        let (_, count) = RESOLUTIONS[2];
         hourly.len() == count && hourly[0].sum == self.current.sum
     }
 

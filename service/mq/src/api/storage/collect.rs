@@ -52,7 +52,8 @@ struct CollectionPass {
 
 impl MessageLog {
     pub(in crate::api) async fn run_garbage_collection(self) {
-        let (mut collector, mut pause) = (CollectorState::default(), PASS_INTERVAL);
+        let mut collector = CollectorState::default();
+        let mut pause = PASS_INTERVAL;
         loop {
             sleep(pause).await;
             pause = self.run_collection_pass(&mut collector).await.unwrap_or_else(|error| {
@@ -85,7 +86,9 @@ impl MessageLog {
             return Ok(PASS_INTERVAL);
         }
 
-        let (started, store, scanned) = (Instant::now(), self.0.store.clone(), state.clone());
+        let started = Instant::now();
+        let store = self.0.store.clone();
+        let scanned = state.clone();
         let (retained, files) = run_blocking(move || {
             Ok((
                 scanned.retained_bytes(),
@@ -147,7 +150,8 @@ impl CollectionPass {
         segment: &Segment,
         work: impl FnOnce(&SegmentStore, &Segment) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let (store, segment) = (self.messages.0.store.clone(), *segment);
+        let store = self.messages.0.store.clone();
+        let segment = *segment;
         run_blocking(move || work(&store, &segment)).await
     }
 
@@ -189,7 +193,8 @@ impl CollectionPass {
         &self,
         examined: &mut BTreeMap<u64, (u64, bool)>,
     ) -> io::Result<()> {
-        let (is_low_on_disk, mut result) = (self.messages.low_disk_status().0, Ok(()));
+        let is_low_on_disk = self.messages.low_disk_status().0;
+        let mut result = Ok(());
         examined.retain(|segment, _| self.files.contains_key(segment));
 
         let deadline = Instant::now() + PASS_TIME_MAX;
@@ -201,7 +206,8 @@ impl CollectionPass {
             }
 
             let free = disk_retention::free_and_total_bytes(&self.messages.settings().data);
-            let (state, free) = (self.state.clone(), free.map_or(u64::MAX, |(free, _)| free));
+            let state = self.state.clone();
+            let free = free.map_or(u64::MAX, |(free, _)| free);
             let rewrite = self.run_on_store(segment, move |store, segment| {
                 let bytes = store.message_bytes(segment)?;
                 let limit = plan::rewrite_limit(bytes, free, is_low_on_disk);
@@ -232,7 +238,8 @@ impl CollectionPass {
 
     /// Keeps the newest tiered segments on the disk up to `mq.tier_local_mb`, and deletes the rest.
     async fn release_copies(&self) -> io::Result<()> {
-        let (messages, mut result) = (&self.messages, Ok(()));
+        let messages = &self.messages;
+        let mut result = Ok(());
         let mut budget = messages.settings().tier_local_bytes / messages.all_logs().len() as u64;
         if messages.low_disk_status().0 {
             budget = 0;

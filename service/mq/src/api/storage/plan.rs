@@ -44,7 +44,8 @@ impl LogExtent<'_> {
         }
 
         // A long log, such as one from an older release, is sealed in several steps.
-        let (mut low, mut high) = (first, self.newest);
+        let mut low = first;
+        let mut high = self.newest;
         while low < high {
             let middle = low.midpoint(high);
             if bytes(first, middle) < self.segment_bytes + self.segment_bytes / 2 {
@@ -100,7 +101,8 @@ mod tests {
     fn sealing_converges_and_leaves_less_than_one_segment_unsealed() {
         for seed in diwan_sim::seed_range(0..200) {
             let mut random = diwan_sim::Random::new(seed);
-            let (mut sealed, mut newest) = (0, random.below(2_000));
+            let mut sealed = 0;
+            let mut newest = random.below(2_000);
             let mut points = vec![0];
             points.extend((1..newest).filter(|_| random.chance(1, 300)));
             let is_low_on_disk = random.chance(1, 2);

@@ -54,7 +54,8 @@ impl MessageLog {
         }
 
         let repair_target = self.0.log.truncation_target().await;
-        let (points, started) = (self.0.log.truncation_points().await, Instant::now());
+        let points = self.0.log.truncation_points().await;
+        let started = Instant::now();
         // A repeated seal changes nothing, but its entry lets an idle log take another snapshot.
         let repair_seal =
             repair_target.filter(|target| *target > sealed || points.last() >= Some(&newest));
@@ -123,11 +124,9 @@ impl MessageLog {
     /// member lacks the entries of segments that later commands move to the tier or remove.
     async fn write_segment(&self, segment: Segment) -> io::Result<()> {
         let points = self.0.log.truncation_points().await;
-        let (state, store, log) = (
-            self.frozen_state(),
-            self.0.store.clone(),
-            self.0.log.clone(),
-        );
+        let state = self.frozen_state();
+        let store = self.0.store.clone();
+        let log = self.0.log.clone();
         let Some(runs) = state.unwritten_runs(segment.last).cloned() else {
             return Ok(());
         };

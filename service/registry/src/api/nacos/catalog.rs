@@ -43,7 +43,8 @@ impl From<super::error::ApiError> for ApiError {
 impl RegistryContext {
     /// Returns the services that have instances or subscribers or were created explicitly.
     fn catalog_names(&self) -> Vec<ServiceName> {
-        let (registry, created) = (self.registry.borrow(), self.nacos.services.borrow());
+        let registry = self.registry.borrow();
+        let created = self.nacos.services.borrow();
         let names = registry.services_in_use().chain(created.names());
         names
             .filter(|name| name.group != SETTINGS_GROUP && name.group != STATUS_GROUP)
@@ -52,7 +53,8 @@ impl RegistryContext {
     }
 
     fn summarize(&self, name: &Readable<NacosName>) -> CatalogService {
-        let (service, hosts) = (name.to_service(), self.hosts(name));
+        let service = name.to_service();
+        let hosts = self.hosts(name);
         let registry = self.registry.borrow();
 
         // Data that is not an address has no health, so it counts as healthy.
@@ -131,10 +133,8 @@ pub(in crate::api) async fn list_catalog_services(
     http: RegistryHttp,
     call: ApiRequest,
 ) -> Reply<Catalog> {
-    let (caller, filter) = (
-        call.extension::<Principal>()?,
-        call.query::<CatalogQuery>()?,
-    );
+    let caller = call.extension::<Principal>()?;
+    let filter = call.query::<CatalogQuery>()?;
     let query = call
         .list_query()?
         .with_limit_bounds(DEFAULT_LIMIT, usize::MAX);
@@ -199,17 +199,16 @@ pub(in crate::api) async fn list_endpoints(
     http: RegistryHttp,
     call: ApiRequest,
 ) -> Reply<EndpointList> {
-    let (query, (name, mut hosts)) = (
-        call.list_query()?,
-        http.requested_service_instances(&call).await?,
-    );
+    let query = call.list_query()?;
+    let (name, mut hosts) = http.requested_service_instances(&call).await?;
     hosts.retain(|item| {
         query.matches(&format!("{}:{}", item.ip, item.port)) || query.matches(&item.cluster_name)
     });
 
     let page = query.page(hosts);
     let list = http.run_on_registry(move |shared| {
-        let (service, edits) = (name.to_service(), shared.nacos.edits.borrow());
+        let service = name.to_service();
+        let edits = shared.nacos.edits.borrow();
         let endpoints = page.items.into_iter().map(|host| {
             let edit = edits.get(&service, &Endpoint::from_instance(&name, &host));
             api::Endpoint {
@@ -242,8 +241,8 @@ pub(in crate::api) async fn list_endpoints(
 }
 
 pub(in crate::api) async fn edit_endpoint(http: RegistryHttp, call: ApiRequest) -> Reply<Empty> {
-    let (EndpointQuery { ip, port, cluster }, change) =
-        (call.query()?, call.json::<EditEndpoint>()?);
+    let EndpointQuery { ip, port, cluster } = call.query()?;
+    let change = call.json::<EditEndpoint>()?;
 
     if change
         .weight

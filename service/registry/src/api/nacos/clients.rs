@@ -97,8 +97,10 @@ impl RegistryContext {
     /// and subscription.
     pub(in crate::api) fn nacos_clients(&self, filter: &ClientFilter) -> Vec<ClientView> {
         let nacos = &self.nacos;
-        let (grpc, leases) = (nacos.grpc.borrow(), nacos.leases.borrow());
-        let (udp, persistent) = (nacos.udp.borrow(), nacos.persistent.borrow());
+        let grpc = nacos.grpc.borrow();
+        let leases = nacos.leases.borrow();
+        let udp = nacos.udp.borrow();
+        let persistent = nacos.persistent.borrow();
         let views = grpc.client_views().chain(leases.client_views());
         let views = views
             .chain(udp.client_views())

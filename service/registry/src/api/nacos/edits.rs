@@ -107,7 +107,8 @@ impl RegistryContext {
         if let Some((edit, setting)) =
             store::parse_setting(name, store::setting_value(setting)).zip(setting)
         {
-            let (version, last_seen) = (setting.version, self.now().monotonic);
+            let version = setting.version;
+            let last_seen = self.now().monotonic;
             service_edits.insert(
                 endpoint.clone(),
                 StoredEdit {
@@ -163,8 +164,10 @@ impl RegistryContext {
     /// Returns the settings of the edits whose instance has been gone for the retention period. A
     /// later instance with the same address is usually another one.
     pub(super) fn expired_edits(&self) -> Vec<(ServiceName, Version)> {
-        let (now, retention) = (self.now().monotonic, self.nacos.edit_retention);
-        let (registry, edits) = (self.registry.borrow(), &mut *self.nacos.edits.borrow_mut());
+        let now = self.now().monotonic;
+        let retention = self.nacos.edit_retention;
+        let registry = self.registry.borrow();
+        let edits = &mut *self.nacos.edits.borrow_mut();
         let mut expired = Vec::new();
 
         if now < edits.next_sweep {

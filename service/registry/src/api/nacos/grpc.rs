@@ -330,10 +330,8 @@ impl RegistryContext {
         self.replace_instances(connection, name, &[])?;
 
         // The client may have registered the instance before it reconnected.
-        let (service, id) = (
-            name.to_service(),
-            RegistrationKind::Connection.registration_id(instance),
-        );
+        let service = name.to_service();
+        let id = RegistrationKind::Connection.registration_id(instance);
         let previous = self.registry.borrow().registration(&service, &id);
         let is_persistent = self.nacos.persistent.borrow().contains(&service, &id);
         if !is_persistent
@@ -411,7 +409,8 @@ impl RegistryContext {
             return false;
         };
 
-        let (connection, service) = (outgoing.connection, &*outgoing.service);
+        let connection = outgoing.connection;
+        let service = &*outgoing.service;
         let revision = self.registry.borrow().revision(service);
         let mut subscriptions = client.subscribed.get(service);
 

@@ -77,7 +77,8 @@ impl HttpChecker {
             return CheckOutcome::Down;
         };
 
-        let (client, origin) = (Client::default(), Origin::plain(address));
+        let client = Client::default();
+        let origin = Origin::plain(address);
         let response = timeout(HTTP_TIMEOUT, client.stream(&origin, request, Bytes::new())).await;
 
         match response.map(|response| response.map(|response| response.status())) {
@@ -188,7 +189,8 @@ impl RegistryContext {
     /// Returns the time of the first check of an instance that is loaded now. A new instance gets
     /// time to open its port. A starting node checks immediately, because it has no results yet.
     pub(super) fn first_health_check_time(&self) -> Duration {
-        let (now, interval) = (self.now().monotonic, self.nacos.health_interval);
+        let now = self.now().monotonic;
+        let interval = self.nacos.health_interval;
         if now < super::TICK {
             now
         } else {
@@ -201,7 +203,9 @@ impl RegistryContext {
         let now = self.now().monotonic;
         let is_enabled = self.nacos.switches.borrow().health_check_enabled;
 
-        let (mut due, mut unchecked, mut running) = (Vec::new(), Vec::new(), 0);
+        let mut due = Vec::new();
+        let mut unchecked = Vec::new();
+        let mut running = 0;
         let mut persistent = self.nacos.persistent.borrow_mut();
         let services = self.nacos.services.borrow();
 
@@ -280,7 +284,8 @@ impl RegistryContext {
         instance.health.due = Some(self.now().monotonic + self.nacos.health_interval);
         let check_times = self.nacos.switches.borrow().check_times;
         if instance.health.record_outcome(outcome, check_times) {
-            let (endpoint, healthy) = (instance.endpoint.clone(), instance.health.is_healthy);
+            let endpoint = instance.endpoint.clone();
+            let healthy = instance.health.is_healthy;
             drop(persistent);
             tracing::info!(%service, address, healthy, "the health of a persistent instance has changed");
             self.apply_edit(service, &endpoint);

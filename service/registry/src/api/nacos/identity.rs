@@ -38,7 +38,9 @@ impl RegistrationKind {
     /// Returns the registration ID of an instance. It does not depend on a connection or a node, so
     /// it stays the same when the client reconnects.
     pub(super) fn registration_id(self, instance: &Instance) -> RegistId {
-        let (prefix, ip, port) = (self.prefix(), &instance.ip, instance.port);
+        let prefix = self.prefix();
+        let ip = &instance.ip;
+        let port = instance.port;
         RegistId::new(&match self {
             Self::Connection => format!("{prefix}{ip}#{port}#{}", instance.cluster_name),
             _ => format!("{prefix}{ip}#{port}"),

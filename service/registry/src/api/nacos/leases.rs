@@ -142,7 +142,8 @@ impl RegistryContext {
         }
 
         let interval_ms = self.nacos.switches.borrow().client_beat_interval;
-        let (now, timeouts) = (self.now(), Timeouts::of(&metadata, interval_ms));
+        let now = self.now();
+        let timeouts = Timeouts::of(&metadata, interval_ms);
 
         let lease = Lease {
             connection,

@@ -23,7 +23,8 @@ impl RegistryContext {
     /// Returns all instances of a service with their edits, including the disabled ones.
     pub(super) fn hosts(&self, name: &Readable<NacosName>) -> Vec<Instance> {
         let service = name.to_service();
-        let (registry, persistent) = (self.registry.borrow(), self.nacos.persistent.borrow());
+        let registry = self.registry.borrow();
+        let persistent = self.nacos.persistent.borrow();
         let interval_ms = self.nacos.switches.borrow().client_beat_interval;
 
         // An endpoint can be registered twice, for example by its application and by a mirror of
@@ -107,7 +108,8 @@ impl RegistryContext {
 
     /// Returns the services that have instances or were created explicitly, and that are `filter`.
     pub(super) fn service_names(&self, filter: impl Fn(&NacosName) -> bool) -> BTreeSet<NacosName> {
-        let (registry, services) = (self.registry.borrow(), self.nacos.services.borrow());
+        let registry = self.registry.borrow();
+        let services = self.nacos.services.borrow();
         let names = registry.published_services().chain(services.names());
         names.map(NacosName::from_service).filter(filter).collect()
     }

@@ -161,7 +161,8 @@ impl RegistryContext {
     /// pushes are built, so no push from this node lists its instance next to a foreign one.
     pub(in crate::api) fn update_own_instances(&self) {
         for listing in &mut *self.nacos.own_listings.borrow_mut() {
-            let (service, registry) = (&listing.service, self.registry.borrow());
+            let service = &listing.service;
+            let registry = self.registry.borrow();
             if !registry.is_serving() || listing.revision == Some(registry.revision(service)) {
                 continue;
             }

@@ -140,7 +140,8 @@ impl RegistryHttp {
     ) -> Result<Vec<ServiceName>, ApiError> {
         self.catch_up().await?;
 
-        let (service, endpoint) = (name.to_service(), Endpoint::from_instance(name, instance));
+        let service = name.to_service();
+        let endpoint = Endpoint::from_instance(name, instance);
         // The registry's thread may not have loaded a registration that another node has just
         // acknowledged.
         let newest = setting_name(name, instance);
@@ -184,7 +185,8 @@ impl RegistryContext {
     }
 
     fn check_may_be_persistent(&self, name: &NacosName) -> Result<(), ApiError> {
-        let (service, persistent) = (name.to_service(), self.nacos.persistent.borrow());
+        let service = name.to_service();
+        let persistent = self.nacos.persistent.borrow();
         let is_ephemeral = |(id, _): &(&RegistId, String)| {
             RegistrationKind::Heartbeat.owns_id(id)
                 || RegistrationKind::Connection.owns_id(id) && !persistent.contains(&service, id)
@@ -220,8 +222,10 @@ impl RegistryContext {
 
         let stored_as = ServiceName::parse(&setting_name.data_id);
         let name = NacosName::from_stored_service(&stored_as);
-        let (service, id) = (name.to_service(), RegistId::new(&setting_name.instance_id));
-        let (connection, version) = (self.local_connection(), setting.version.0);
+        let service = name.to_service();
+        let id = RegistId::new(&setting_name.instance_id);
+        let connection = self.local_connection();
+        let version = setting.version.0;
 
         let mut persistent = self.nacos.persistent.borrow_mut();
         let instances = persistent.0.entry(service.clone()).or_default();

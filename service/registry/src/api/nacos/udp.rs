@@ -198,7 +198,8 @@ impl RegistryContext {
         let subscription = &subscriber.subscription;
         let list = json!(self.polled_service_info(&subscription.name, &subscription.selection))
             .to_string();
-        let (shared, address) = (self.clone(), subscription.address);
+        let shared = self.clone();
+        let address = subscription.address;
         tokio::task::spawn_local(async move {
             if let Err(error) = shared.deliver_list(connection, address, id, list).await {
                 tracing::debug!(%address, %error, "cannot push an instance list over UDP");
@@ -255,7 +256,8 @@ impl RegistryContext {
         let socket = Rc::new(UdpSocket::from_std(socket)?);
         sockets.insert(local, socket.clone());
 
-        let (shared, reader) = (self.clone(), socket.clone());
+        let shared = self.clone();
+        let reader = socket.clone();
         tokio::task::spawn_local(async move {
             let mut buffer = [0; ACK_BYTES_MAX];
             while let Ok(length) = reader.recv(&mut buffer).await {

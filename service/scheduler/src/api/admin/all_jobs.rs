@@ -46,11 +46,10 @@ pub(super) async fn pause_or_resume_all(jobs: Jobs, call: ApiRequest) -> Reply<A
         return Err(ApiError::unavailable("the scheduler has no leader"));
     }
 
-    let (all_jobs, now_ms) = (
-        jobs.with_state(Scheduler::jobs),
-        jobs.host.state().wall_ms(),
-    );
-    let (mut result, mut commands) = (AllJobsChanged::default(), Vec::new());
+    let all_jobs = jobs.with_state(Scheduler::jobs);
+    let now_ms = jobs.host.state().wall_ms();
+    let mut result = AllJobsChanged::default();
+    let mut commands = Vec::new();
     for job in all_jobs.iter() {
         let name = || job.name().to_owned();
         match from {

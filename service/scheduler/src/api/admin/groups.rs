@@ -34,7 +34,8 @@ pub(in crate::api) async fn all_groups(jobs: &Jobs) -> Result<Vec<ExecutorGroup>
 }
 
 pub(super) async fn list_groups(jobs: Jobs, call: ApiRequest) -> Reply<ExecutorGroupList> {
-    let (query, mut groups) = (call.list_query()?, all_groups(&jobs).await?);
+    let query = call.list_query()?;
+    let mut groups = all_groups(&jobs).await?;
     groups.retain(|group| query.matches(&group.app) || query.matches(&group.title));
     let page = query.page(groups);
     Ok(Json(ExecutorGroupList {

@@ -146,7 +146,8 @@ pub(super) async fn import_jobs(jobs: Jobs, call: ApiRequest) -> Reply<JobImport
     require_upgrade(&jobs).await?;
     jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
 
-    let (dry_run, planning) = (query.dry_run, jobs.clone());
+    let dry_run = query.dry_run;
+    let planning = jobs.clone();
     let planned =
         tokio::task::spawn_blocking(move || plan_import(&planning, call.json()?, &query)).await;
     let (import, mut result) = planned.map_err(ApiError::internal)??;
@@ -179,7 +180,8 @@ fn plan_import(
 
     let prefix_error =
         |context: String| move |error: ApiError| ApiError::invalid(format!("{context}: {error}"));
-    let (mut ids, mut names) = (BTreeSet::new(), BTreeSet::new());
+    let mut ids = BTreeSet::new();
+    let mut names = BTreeSet::new();
     let mut check_identity = |kind: &'static str, id: i32, name: &str| {
         let is_valid = (1..=ID_MAX).contains(&id)
             && ids.insert((kind, id))
@@ -200,14 +202,12 @@ fn plan_import(
         )))?;
     }
 
-    let (mut import, now_ms) = (
-        Import {
+    let mut import = Import {
             groups,
             jobs: Vec::new(),
             renumber: query.renumber,
-        },
-        jobs.host.state().wall_ms(),
-    );
+        };
+    let now_ms = jobs.host.state().wall_ms();
 
     for job in requested {
         let context = format!("job {} ({:.100})", job.id, job.name);
@@ -293,7 +293,8 @@ fn convert_job(
     now_ms: u64,
     notes: &mut Vec<String>,
 ) -> Result<ImportedJob, ApiError> {
-    let (id, mut is_stopped) = (job.id, job.paused);
+    let id = job.id;
+    let mut is_stopped = job.paused;
     let mut spec = parse_spec(serde_json::json!(job.spec))?;
 
     for address in spec

@@ -41,7 +41,8 @@ fn last_results(jobs: &Jobs) -> HashMap<i32, (RunState, u64)> {
 }
 
 pub(super) async fn list_jobs(jobs: Jobs, call: ApiRequest) -> Result<Response, ApiError> {
-    let (query, filter) = (call.list_query()?, call.query::<JobQuery>()?);
+    let query = call.list_query()?;
+    let filter = call.query::<JobQuery>()?;
     let order = SortOrder::parse(&filter.sort, &SORT_FIELDS)?;
 
     let respond = move || {

@@ -213,10 +213,8 @@ fn describe_job(jobs: &Jobs, job: &Job, reads_archive: bool) -> api::Job {
 
     let scripts = job.scripts();
     let (recent, last_run, past) = jobs.with_state(|scheduler| {
-        let (newest, past) = (
-            || scheduler.runs_of(job.id, 0).rev(),
-            scheduler.archived_summaries().summary(job.id),
-        );
+        let newest = || scheduler.runs_of(job.id, 0).rev();
+        let past = scheduler.archived_summaries().summary(job.id);
         let states = newest()
             .map(|run| run.state)
             .chain(past.states())
@@ -275,10 +273,8 @@ async fn get_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
 
 /// Lists the scripts of a job, the newest first.
 async fn list_scripts(jobs: Jobs, call: ApiRequest) -> Reply<ScriptList> {
-    let (query, job) = (
-        call.list_query()?,
-        find_job(&jobs, call.path_parameter("name"))?,
-    );
+    let query = call.list_query()?;
+    let job = find_job(&jobs, call.path_parameter("name"))?;
     let versions = job.scripts();
     let matches = versions
         .iter()
@@ -378,7 +374,8 @@ async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
         require_upgrade(&jobs).await?;
     }
 
-    let (spec, PutJobQuery { expected_version }) = (Box::new(spec), call.query()?);
+    let spec = Box::new(spec);
+    let PutJobQuery { expected_version } = call.query()?;
     let command = if xxl_rules == Some(true) {
         require_version(&jobs, Scheduler::has_version_4).await?;
         Command::PutWithXxlRules {

@@ -194,7 +194,8 @@ fn in_chunks<T>(
 }
 
 pub(super) async fn list_runs(jobs: Jobs, call: ApiRequest) -> Reply<RunList> {
-    let (filter, period) = (call.query::<RunQuery>()?, call.query::<Period>()?);
+    let filter = call.query::<RunQuery>()?;
+    let period = call.query::<Period>()?;
     let query = call.list_query()?.with_limit_bounds(RUNS_DEFAULT, RUNS_MAX);
 
     let mut matches = scan_runs(&jobs, filter.after, filter.newest).filter(|run| {

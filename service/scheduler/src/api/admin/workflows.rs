@@ -17,10 +17,8 @@ pub(super) async fn list_workflow_versions(
     jobs: Jobs,
     call: ApiRequest,
 ) -> Reply<WorkflowVersionList> {
-    let (query, job) = (
-        call.list_query()?,
-        find_job(&jobs, call.path_parameter("name"))?,
-    );
+    let query = call.list_query()?;
+    let job = find_job(&jobs, call.path_parameter("name"))?;
     let graphs = job
         .graphs()
         .rev()

@@ -31,7 +31,8 @@ fn describe_group(call: &WebCall, group: &ExecutorGroup) -> Value {
 }
 
 pub(super) async fn list_groups(call: &WebCall) -> Result<Value, ApiError> {
-    let (mut groups, (offset, length)) = (all_groups(call.jobs()).await?, call.page_window()?);
+    let mut groups = all_groups(call.jobs()).await?;
+    let (offset, length) = call.page_window()?;
     groups.retain(|group| {
         call.may_read(&group.app)
             && WebCall::matches(call.form.text("appname"), &group_appname(call, &group.app))

@@ -86,7 +86,8 @@ fn describe_job(call: &WebCall, job: &Job) -> Value {
 
 pub(super) async fn list_jobs(call: WebCall) -> Result<Value, ApiError> {
     call.run_blocking(|call| {
-        let (form, (offset, length)) = (&call.form, call.page_window()?);
+        let form = &call.form;
+        let (offset, length) = call.page_window()?;
         let group = form.number::<i32>("jobGroup")?.filter(|id| *id > 0);
         let status = form
             .number::<i32>("triggerStatus")?

@@ -164,7 +164,8 @@ async fn handle_web_request(
         return json_rejection(StatusCode::FORBIDDEN, &error.to_string());
     }
 
-    let (route, jobs) = (without_context(head.uri.path()), web.jobs.clone());
+    let route = without_context(head.uri.path());
+    let jobs = web.jobs.clone();
     let failure = |releases: ReleaseRange, error: ApiError| {
         jobs.rejected_forms.fetch_add(1, Relaxed);
         (
@@ -223,10 +224,8 @@ async fn handle_web_request(
         }
         // Scripts recognise an expired login by this redirect.
         Err(error) => {
-            let (location, body) = (
-                format!("{CONTEXT_PATH}/toLogin"),
-                build_envelope(401, Some(error.to_string()), &Value::Null),
-            );
+            let location = format!("{CONTEXT_PATH}/toLogin");
+            let body = build_envelope(401, Some(error.to_string()), &Value::Null);
             return (
                 StatusCode::FOUND,
                 [(header::LOCATION, location)],

@@ -58,7 +58,8 @@ fn for_each_run(call: &WebCall, callback: impl FnMut(&Run, &Job, i32)) -> Result
             .number::<i32>(name)
             .map(|id| id.filter(|id| *id > 0))
     };
-    let (wanted_job, wanted_group) = (optional_id("jobId")?, optional_id("jobGroup")?);
+    let wanted_job = optional_id("jobId")?;
+    let wanted_group = optional_id("jobGroup")?;
 
     let (source, groups, hidden) = call.jobs().with_state(|source| {
         (
@@ -125,8 +126,11 @@ fn parse_time_filter(call: &WebCall) -> Result<RangeInclusive<u64>, ApiError> {
 
 pub(super) async fn list_runs(call: WebCall) -> Result<Value, ApiError> {
     call.run_blocking(|call| {
-        let ((offset, length), period) = (call.page_window()?, parse_time_filter(call)?);
-        let (status, mut rows, mut total) = (call.form.number::<i32>("logStatus")?, Vec::new(), 0);
+        let (offset, length) = call.page_window()?;
+        let period = parse_time_filter(call)?;
+        let status = call.form.number::<i32>("logStatus")?;
+        let mut rows = Vec::new();
+        let mut total = 0;
 
         for_each_run(call, |run, job, group| {
             let has_status = match status {
@@ -196,7 +200,8 @@ pub(super) async fn clear_runs(call: WebCall) -> Result<Value, ApiError> {
             .number::<i32>(name)
             .map(|id| id.filter(|id| *id > 0))
     };
-    let (job, mut app) = (optional_id("jobId")?, None);
+    let job = optional_id("jobId")?;
+    let mut app = None;
     match (job, optional_id("jobGroup")?) {
         (Some(id), _) => _ = call.writable_job(id)?,
         (None, Some(id)) => call.require_write(app.insert(call.group(id).await?.app))?,

@@ -70,7 +70,8 @@ impl Job {
             return;
         }
 
-        let (version, steps) = (self.version, steps.clone());
+        let version = self.version;
+        let steps = steps.clone();
         self.update_rare_state(|rare| {
             rare.graphs.push_back(GraphVersion {
                 version,

@@ -177,13 +177,13 @@ impl Scheduler {
     }
 
     fn start_step(&mut self, id: u64, index: usize, output: &mut Output<Self>) -> Option<()> {
-        let (run, now_ms) = (self.run(id)?, self.head.now_ms);
-        let (workflow, progress) = (run.job, run.progress.as_ref()?);
-        let (step, params, due_ms) = (
-            progress.steps[index].clone(),
-            progress.step_params(index),
-            run.due_ms,
-        );
+        let run = self.run(id)?;
+        let now_ms = self.head.now_ms;
+        let workflow = run.job;
+        let progress = run.progress.as_ref()?;
+        let step = progress.steps[index].clone();
+        let params = progress.step_params(index);
+        let due_ms = run.due_ms;
 
         let mut status = progress.states[index].clone();
         status.starts += 1;
@@ -316,7 +316,8 @@ fn workflow_outcome(progress: &Progress) -> (RunState, Outcome) {
         match (0..progress.steps.len()).find(|index| progress.is_blocking(*index)) {
             None => (RunState::Succeeded, 200, progress.result()),
             Some(index) => {
-                let (name, reason) = (&progress.steps[index].name, &progress.states[index].result);
+                let name = &progress.steps[index].name;
+                let reason = &progress.states[index].result;
                 (
                     RunState::Failed,
                     500,

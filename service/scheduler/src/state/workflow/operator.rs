@@ -95,7 +95,8 @@ impl Scheduler {
             result,
         } = change;
 
-        let (progress, now_ms) = (self.changeable_progress(run)?, self.head.now_ms);
+        let progress = self.changeable_progress(run)?;
+        let now_ms = self.head.now_ms;
         let conflict =
             |reason: &str| Rejection::Conflict(format!("step {step:?} of run {run} {reason}"));
         let index = progress

@@ -198,7 +198,8 @@ impl Progress {
     /// Returns whether a step has failed in a way that no condition expects. The steps after it
     /// then wait for an operator.
     pub(super) fn is_blocking(&self, index: usize) -> bool {
-        let (name, status) = (&self.steps[index].name, &self.states[index]);
+        let name = &self.steps[index].name;
+        let status = &self.states[index];
         let mut conditions = self.steps.iter().filter_map(|step| step.when.as_ref());
         match status.state {
             StepState::Unknown => true,
@@ -313,7 +314,8 @@ impl Progress {
                     self.combined_results(&Vec::from_iter(step.after.iter().map(String::as_str)))
             }
             Some(text) => {
-                let (positions, due) = (step_positions(&self.steps), self.due_ms.to_string());
+                let positions = step_positions(&self.steps);
+                let due = self.due_ms.to_string();
                 for part in template::split_parts(text) {
                     params += match part {
                         _ if params.len() > PARAMS_BYTES_MAX => break,

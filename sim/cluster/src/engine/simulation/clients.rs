@@ -36,7 +36,8 @@ impl Simulation {
         let Some(operation) = self.pending_operations.get(&operation_id).copied() else {
             return;
         };
-        let (incarnation, now) = (self.nodes[node].incarnation, self.local_time(node));
+        let incarnation = self.nodes[node].incarnation;
+        let now = self.local_time(node);
         if self.nodes[node].process.is_none() {
             return self.finish_rejected(operation_id);
         }

@@ -117,7 +117,8 @@ fn a_group_keeps_its_queues_until_its_last_member_is_removed() {
     assert_eq!(fixture.register("c b 0 two 0", &[]), Ok(false));
     assert_eq!(fixture.addresses("t"), ["0=two"]);
 
-    let (own_link, other_link) = (fixture.link("two"), fixture.link("other"));
+    let own_link = fixture.link("two");
+    let other_link = fixture.link("other");
     fixture
         .directory
         .unregister("two", &other_link)

@@ -98,7 +98,8 @@ impl FilterParser<'_> {
     fn parse_equality(&mut self) -> ParseResult {
         let mut left = self.parse_comparison()?;
         loop {
-            let (operator, offset) = (self.token, self.offset);
+            let operator = self.token;
+            let offset = self.offset;
             let (kind, is_negated) = match operator {
                 Token::Equal | Token::NotEqual => {
                     self.advance()?;
@@ -189,7 +190,8 @@ impl FilterParser<'_> {
         is_negated: bool,
     ) -> Result<NodeKind, SyntaxError> {
         let NodeKind::Property(property) = left.kind else {
-            let (offset, rule) = (self.offset, "IN must follow a property name");
+            let offset = self.offset;
+            let rule = "IN must follow a property name";
             return Err(SyntaxError::Operand { offset, rule });
         };
 

@@ -29,7 +29,9 @@ fn syntax_error_of(text: &str) -> SyntaxError {
 /// The expected results are those of rocketmq-filter 5.5.0.
 #[test]
 fn expressions_have_the_results_that_rocketmq_gives() {
-    let (yes, no, unknown) = (Ok(Some(true)), Ok(Some(false)), Ok(None));
+    let yes = Ok(Some(true));
+    let no = Ok(Some(false));
+    let unknown = Ok(None);
 
     for (text, expected) in [
         ("TRUE", yes),

@@ -139,7 +139,8 @@ pub(super) fn query_subscription(messages: &MessageLog, request: &Request) -> Ha
         subscription_data: Option<SubscriptionData<'a>>,
     }
 
-    let (group, topic) = (request.text_field("group")?, request.text_field("topic")?);
+    let group = request.text_field("group")?;
+    let topic = request.text_field("topic")?;
     let subscription = newest_subscription(messages, group, topic);
     Reply::json(&Response {
         group,
@@ -206,11 +207,10 @@ pub(super) async fn query_consume_queue(messages: &MessageLog, request: &Request
         queue_data: Vec<Record>,
     }
 
-    let (topic, number) = (
-        request.name_field("topic")?,
-        request.parse_field("queueId")?,
-    );
-    let (from, count): (u64, u64) = (request.parse_field("index")?, request.parse_field("count")?);
+    let topic = request.name_field("topic")?;
+    let number = request.parse_field("queueId")?;
+    let from: u64 = request.parse_field("index")?;
+    let count: u64 = request.parse_field("count")?;
     let state = messages.frozen_state();
     let queue = state.topic(&topic).and_then(|topic| topic.queue(number));
     let queue = queue.ok_or_else(|| topic_not_found(&topic))?;

@@ -215,7 +215,8 @@ fn retry_backoffs_ms(policy: &Value) -> Vec<u64> {
     }
 
     let number = |name: &str, fallback| exponential[name].as_u64().unwrap_or(fallback);
-    let (initial, max) = (number("initial", 5_000), number("max", 7_200_000));
+    let initial = number("initial", 5_000);
+    let max = number("max", 7_200_000);
     let multiplier = number("multiplier", 2);
     let delays = std::iter::successors(Some(initial), |last| Some(last.saturating_mul(multiplier)));
     delays.take(32).map(|ms| ms.min(max)).collect()

@@ -40,7 +40,8 @@ fn group_not_found(name: &str) -> Reply {
 }
 
 pub(super) async fn topic_stats(messages: &MessageLog, request: &Request) -> HandlerResult {
-    let (name, state) = (request.name_field("topic")?, messages.frozen_state());
+    let name = request.name_field("topic")?;
+    let state = messages.frozen_state();
     let topic = state.topic(&name).ok_or_else(|| topic_not_found(&name))?;
 
     let mut rows = Vec::new();
@@ -91,7 +92,8 @@ async fn format_consume_stats(
     group: &Name,
     topics: &[(&Name, Vec<Backlog<'_>>)],
 ) -> Result<String, Reply> {
-    let (mut rows, mut total_rate) = (Vec::new(), 0.0);
+    let mut rows = Vec::new();
+    let mut total_rate = 0.0;
     for (topic, backlogs) in topics {
         let counter = CounterKey::GroupMessages(group.clone(), (*topic).clone());
         total_rate += rate_per_second(messages, &counter);
@@ -113,10 +115,8 @@ async fn format_consume_stats(
 }
 
 pub(super) async fn group_stats(messages: &MessageLog, request: &Request) -> HandlerResult {
-    let (name, state) = (
-        request.name_field("consumerGroup")?,
-        messages.frozen_state(),
-    );
+    let name = request.name_field("consumerGroup")?;
+    let state = messages.frozen_state();
     let group = state.group(&name).ok_or_else(|| group_not_found(&name))?;
     let requested_topics = request
         .optional_field("topicList")
@@ -129,11 +129,11 @@ pub(super) async fn group_stats(messages: &MessageLog, request: &Request) -> Han
 }
 
 pub(super) async fn all_group_stats(messages: &MessageLog, request: &Request) -> HandlerResult {
-    let (is_ordered_only, state) = (
-        request.parse_field_or("isOrder", false)?,
-        messages.frozen_state(),
-    );
-    let (mut groups, mut lag, mut in_flight) = (Vec::new(), 0, 0);
+    let is_ordered_only = request.parse_field_or("isOrder", false)?;
+    let state = messages.frozen_state();
+    let mut groups = Vec::new();
+    let mut lag = 0;
+    let mut in_flight = 0;
 
     for (name, group) in state.groups() {
         let mut topics = Vec::new();
@@ -184,7 +184,8 @@ struct TimeSpan<'a> {
 }
 
 pub(super) async fn query_time_spans(messages: &MessageLog, request: &Request) -> HandlerResult {
-    let (name, state) = (request.text_field("topic")?, messages.frozen_state());
+    let name = request.text_field("topic")?;
+    let state = messages.frozen_state();
     let topic = state.topic(name).ok_or_else(|| topic_not_found(name))?;
     let group = state.group(request.text_field("group")?);
 
@@ -237,16 +238,15 @@ pub(super) fn all_offsets(messages: &MessageLog) -> HandlerResult {
 
 /// Copies a group's committed offsets in one topic, or in all topics, to another group.
 pub(super) async fn clone_offsets(messages: &MessageLog, request: &Request) -> HandlerResult {
-    let (source, target) = (
-        request.group_field("srcGroup")?,
-        request.group_field("destGroup")?,
-    );
+    let source = request.group_field("srcGroup")?;
+    let target = request.group_field("destGroup")?;
     if source == target {
         return Err(invalid_parameter("srcGroup and destGroup must differ"));
     }
 
     messages.catch_up().await;
-    let (requested_topics, state) = (request.optional_field("topic"), messages.frozen_state());
+    let requested_topics = request.optional_field("topic");
+    let state = messages.frozen_state();
     let progress = state
         .group(&source)
         .ok_or_else(|| group_not_found(&source))?
@@ -259,7 +259,8 @@ pub(super) async fn clone_offsets(messages: &MessageLog, request: &Request) -> H
         .filter(|(topic, ..)| !topic.starts_with("%RETRY%"))
         .filter_map(|(topic, queue, progress)| Some((topic.clone(), queue, progress.offset?)));
 
-    let (group, offsets) = (target, offsets.collect());
+    let group = target;
+    let offsets = offsets.collect();
     // The consumers of an existing group would overwrite a plain commit.
     let command = if state
         .group(&group)
@@ -276,7 +277,8 @@ pub(super) async fn clone_offsets(messages: &MessageLog, request: &Request) -> H
 }
 
 pub(super) fn groups_of_topic(messages: &MessageLog, request: &Request) -> HandlerResult {
-    let (topic, state) = (request.text_field("topic")?, messages.frozen_state());
+    let topic = request.text_field("topic")?;
+    let state = messages.frozen_state();
     let groups = state.groups().filter(|(_, group)| {
         group
             .all_progress()
@@ -287,7 +289,8 @@ pub(super) fn groups_of_topic(messages: &MessageLog, request: &Request) -> Handl
 }
 
 pub(super) fn topics_of_group(messages: &MessageLog, request: &Request) -> HandlerResult {
-    let (group, state) = (request.text_field("group")?, messages.frozen_state());
+    let group = request.text_field("group")?;
+    let state = messages.frozen_state();
     let progress = state
         .group(group)
         .into_iter()

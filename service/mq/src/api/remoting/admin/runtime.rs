@@ -54,7 +54,9 @@ pub(super) async fn get_runtime_info(messages: &MessageLog) -> HandlerResult {
     }
 
     let seconds = messages.uptime().as_secs();
-    let (days, hours, minutes) = (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60);
+    let days = seconds / 86_400;
+    let hours = seconds / 3_600 % 24;
+    let minutes = seconds / 60 % 60;
     let uptime = format!(
         "[ {days} days, {hours} hours, {minutes} minutes, {} seconds ]",
         seconds % 60
@@ -100,8 +102,8 @@ fn add_traffic(messages: &MessageLog, table: &mut RuntimeTable) {
         table.set(key, rates.join(" "));
     }
 
-    let (summary, [bytes_in, messages_out, _]) =
-        (messages.traffic_summary(), messages.traffic_totals());
+    let summary = messages.traffic_summary();
+    let [bytes_in, messages_out, _] = messages.traffic_totals();
     let stored = messages.state().lock().totals().messages;
     for (key, value) in [
         ("msgPutTotalYesterdayMorning", summary.yesterday[0]),
@@ -180,7 +182,8 @@ async fn add_storage(messages: &MessageLog, table: &mut RuntimeTable) -> std::io
         None => None,
     };
 
-    let (state, now_ms) = (messages.frozen_state(), messages.now_ms());
+    let state = messages.frozen_state();
+    let now_ms = messages.now_ms();
     let end = Position::entry(state.last_applied_index() + 1, 0);
     table.set("earliestMessageTimeStamp", oldest_ms.unwrap_or(now_ms));
     table.set("commitLogMinOffset", oldest.unwrap_or(end).offset());
@@ -210,10 +213,8 @@ struct PeriodStatistics {
 ///
 /// Source of the names: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/stats/Stats.java
 pub(super) fn get_counter_statistics(messages: &MessageLog, request: &Request) -> HandlerResult {
-    let (name, key) = (
-        request.text_field("statsName")?,
-        request.text_field("statsKey")?,
-    );
+    let name = request.text_field("statsName")?;
+    let key = request.text_field("statsKey")?;
     let not_found = || {
         let reason = format!("The stats <{name}> <{key}> not exist");
         Reply::new(response::SYSTEM_ERROR, reason)
@@ -244,7 +245,9 @@ pub(super) fn get_counter_statistics(messages: &MessageLog, request: &Request) -
     ] {
         let growth = messages.counter_growth(&counter, Duration::from_secs(seconds));
         let growth = growth.ok_or_else(not_found)?;
-        let (sum, tps, avgpt) = (growth.sum, growth.per_second, growth.average);
+        let sum = growth.sum;
+        let tps = growth.per_second;
+        let avgpt = growth.average;
         periods.insert(period, PeriodStatistics { sum, tps, avgpt });
     }
 

@@ -26,7 +26,8 @@ async fn find_topic(
     messages: &MessageLog,
     request: &Request,
 ) -> Result<Option<(MessageLog, TopicConfig)>, Reply> {
-    let (namespace, key) = (request.text_field("namespace")?, request.text_field("key")?);
+    let namespace = request.text_field("namespace")?;
+    let key = request.text_field("key")?;
     if namespace == ORDER_NAMESPACE {
         for log in messages.all_logs() {
             log.catch_up().await;

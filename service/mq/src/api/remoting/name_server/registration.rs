@@ -77,7 +77,8 @@ pub(super) fn execute_registration_request(
 }
 
 fn authorize_broker(peer: &ClientConnection, request: &Request) -> Result<()> {
-    let (federation, users) = (peer.messages.federation(), &peer.messages.settings().users);
+    let federation = peer.messages.federation();
+    let users = &peer.messages.settings().users;
     let is_admin = || {
         let key = users.authenticate_command(request.command.fields.iter(), &request.body);
         key.is_ok_and(|key| key.has_right(Right::Admin, ""))
@@ -210,11 +211,9 @@ fn register_broker(peer: &ClientConnection, request: &Request) -> Result<Reply> 
         check_name("the gRPC address", address)?;
     }
 
-    let (name, is_slave, broker) = (
-        registration.name.clone(),
-        registration.id != 0,
-        registration.describe(),
-    );
+    let name = registration.name.clone();
+    let is_slave = registration.id != 0;
+    let broker = registration.describe();
     let mut directory = peer.messages.federation().directory();
     if directory.register(registration, table, Instant::now())? {
         tracing::info!(broker, "a broker has registered");
@@ -273,10 +272,8 @@ fn register_topic(peer: &ClientConnection, request: &Request) -> Result<Reply> {
 }
 
 fn get_member_group(peer: &ClientConnection, request: &Request) -> Result<Reply> {
-    let (cluster, name) = (
-        name_field(request, "clusterName")?,
-        name_field(request, "brokerName")?,
-    );
+    let cluster = name_field(request, "clusterName")?;
+    let name = name_field(request, "brokerName")?;
     let directory = peer.messages.federation().directory();
     let broker = directory.brokers().find(|broker| broker.name == name);
     let addresses = broker.unwrap_or_default().addresses;

@@ -76,7 +76,8 @@ impl FromRequest<RegistryHttp> for NamingCall {
             .extensions
             .get::<ConnectInfo<SocketAddr>>()
             .map(|info| info.0);
-        let (uri, method) = (head.uri.clone(), head.method.clone());
+        let uri = head.uri.clone();
+        let method = head.method.clone();
         let headers = std::mem::take(&mut head.headers);
 
         let body = Bytes::from_request(Request::from_parts(head, body), http).await;

@@ -165,7 +165,8 @@ pub(super) async fn search_service_names(call: NamingCall) -> HandlerResult {
 /// Lists the instances of one cluster, or of all clusters in version 2.
 pub(super) async fn list_cluster_instances(call: NamingCall) -> HandlerResult {
     let name = call.readable_name()?;
-    let (page, service) = (call.page(PAGE_SIZE)?, call.service(&name).await?);
+    let page = call.page(PAGE_SIZE)?;
+    let service = call.service(&name).await?;
     let healthy = call.parse_flag("healthyOnly")?;
 
     if call.api == ApiVersion::V2 {
@@ -228,10 +229,8 @@ fn prometheus_target(name: &NacosName, host: &Instance) -> Value {
 impl RegistryHttp {
     /// Returns the instances of all services, for the node's own scraper.
     pub(crate) async fn all_instances(&self) -> Option<Vec<RegisteredInstance>> {
-        let (names, mut instances) = (
-            self.query_when_serving(|shared| Ok(shared.service_names(|_| true))),
-            Vec::new(),
-        );
+        let names = self.query_when_serving(|shared| Ok(shared.service_names(|_| true)));
+        let mut instances = Vec::new();
 
         for name in names.await.ok()? {
             let name = name.authorize_read(&Principal::unrestricted()).ok()?;
@@ -264,7 +263,8 @@ impl RegistryHttp {
 ///
 /// Source: alibaba/nacos:prometheus/src/main/java/com/alibaba/nacos/prometheus
 pub(super) async fn list_prometheus_targets(call: NamingCall) -> HandlerResult {
-    let (namespace, service) = (call.path.first(), call.path.get(1).cloned());
+    let namespace = call.path.first();
+    let service = call.path.get(1).cloned();
     let filter = move |name: &NacosName| {
         service
             .as_ref()

@@ -77,7 +77,8 @@ impl NamingCall {
 
     /// Returns a test for the optional parameters `ip` and `port`.
     fn address_filter(&self) -> Result<impl Fn(&str, u16) -> bool, ApiError> {
-        let (wanted_ip, wanted_port) = (self.get("ip"), self.parse_number::<u16>("port")?);
+        let wanted_ip = self.get("ip");
+        let wanted_port = self.parse_number::<u16>("port")?;
         Ok(move |ip: &str, port| {
             (wanted_ip.is_empty() || wanted_ip == ip)
                 && wanted_port.is_none_or(|expected| expected == port)
@@ -118,7 +119,8 @@ pub(super) async fn get_client_detail(call: NamingCall) -> HandlerResult {
 
 /// Lists the instances of a client.
 pub(super) async fn list_client_instances(call: NamingCall) -> HandlerResult {
-    let (client, api) = (call.requested_client().await?, call.api);
+    let client = call.requested_client().await?;
+    let api = call.api;
     let key = if api == ApiVersion::V2 {
         "registeredInstance"
     } else {
@@ -132,7 +134,8 @@ pub(super) async fn list_client_instances(call: NamingCall) -> HandlerResult {
 
 /// Lists the subscriptions of a client.
 pub(super) async fn list_client_subscriptions(call: NamingCall) -> HandlerResult {
-    let (client, api) = (call.requested_client().await?, call.api);
+    let client = call.requested_client().await?;
+    let api = call.api;
     let describe =
         |(name, _): &_| describe_relation(name, api, "subscriberInfo", client.subscriber_json(api));
     data_reply(Vec::from_iter(client.subscribed.iter().map(describe)))
@@ -140,7 +143,8 @@ pub(super) async fn list_client_subscriptions(call: NamingCall) -> HandlerResult
 
 /// Lists the clients that have registered instances of a service.
 pub(super) async fn list_publishing_clients(call: NamingCall) -> HandlerResult {
-    let (clients, is_wanted) = (call.clients_of_service().await?, call.address_filter()?);
+    let clients = call.clients_of_service().await?;
+    let is_wanted = call.address_filter()?;
     let mut descriptions = Vec::new();
     for client in &clients {
         let endpoints = client.published.iter().map(|(_, endpoint)| endpoint);
@@ -152,7 +156,8 @@ pub(super) async fn list_publishing_clients(call: NamingCall) -> HandlerResult {
 
 /// Lists the clients that subscribe to a service.
 pub(super) async fn list_subscribing_clients(call: NamingCall) -> HandlerResult {
-    let (mut clients, is_wanted) = (call.clients_of_service().await?, call.address_filter()?);
+    let mut clients = call.clients_of_service().await?;
+    let is_wanted = call.address_filter()?;
     clients.retain(|candidate| {
         !candidate.subscribed.is_empty() && is_wanted(&candidate.ip, candidate.push_port())
     });

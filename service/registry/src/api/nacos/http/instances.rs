@@ -120,7 +120,8 @@ fn instance_not_found_error(
 }
 
 pub(super) async fn register_instance(call: NamingCall) -> HandlerResult {
-    let (name, instance) = (call.writable_name()?, call.instance()?);
+    let name = call.writable_name()?;
+    let instance = call.instance()?;
     if call.is_ephemeral().await? {
         call.http
             .run_on_registry(move |shared| shared.register_leased(&name, &instance))
@@ -136,7 +137,8 @@ pub(super) async fn register_or_renew(call: NamingCall) -> HandlerResult {
     if call.parse_flag("heartBeat")? != Some(true) {
         return register_instance(call).await;
     }
-    let (name, instance) = (call.writable_name()?, call.instance_address()?);
+    let name = call.writable_name()?;
+    let instance = call.instance_address()?;
     let renewed = call
         .http
         .query_when_serving(move |shared| shared.renew_lease(&name, &instance));
@@ -150,7 +152,8 @@ pub(super) async fn register_or_renew(call: NamingCall) -> HandlerResult {
 }
 
 pub(super) async fn deregister_instance(call: NamingCall) -> HandlerResult {
-    let (name, instance) = (call.writable_name()?, call.instance_address()?);
+    let name = call.writable_name()?;
+    let instance = call.instance_address()?;
     if call.is_ephemeral().await? {
         let removed = call.http.query_when_serving(move |shared| {
             shared.deregister_leased(&name, &instance);
@@ -197,11 +200,13 @@ pub(super) async fn handle_heartbeat(call: NamingCall) -> HandlerResult {
 /// Replaces the edit of an instance. As in Nacos, an omitted weight or `enabled` gets its default,
 /// and the instance need not be registered yet.
 pub(super) async fn update_instance(call: NamingCall) -> HandlerResult {
-    let (name, instance) = (call.writable_name()?, call.instance()?);
+    let name = call.writable_name()?;
+    let instance = call.instance()?;
     identity::validate_instance(&instance)?;
 
     if !call.has_service(&name).await? {
-        let (namespace, service) = (name.namespace_id(), name.grouped_name());
+        let namespace = name.namespace_id();
+        let service = name.grouped_name();
         let message = format!("service not found, namespace: {namespace}, service: {service}");
         return Err(ApiError::new(INVALID_INSTANCE, message));
     }
@@ -223,7 +228,9 @@ pub(super) async fn update_instance(call: NamingCall) -> HandlerResult {
 pub(super) async fn patch_instance(call: NamingCall) -> HandlerResult {
     let name = call.writable_name()?;
     let endpoint = Endpoint::from_instance(&name, &call.instance_address()?);
-    let (weight, enabled, metadata) = (call.weight()?, call.enabled()?, call.metadata()?);
+    let weight = call.weight()?;
+    let enabled = call.enabled()?;
+    let metadata = call.metadata()?;
 
     if !call
         .hosts(&name)
@@ -301,10 +308,8 @@ pub(super) async fn set_health(call: NamingCall) -> HandlerResult {
         ..call.instance_address()?
     };
 
-    let (service, cluster) = (
-        name.to_service(),
-        Endpoint::from_instance(&name, &instance).cluster,
-    );
+    let service = name.to_service();
+    let cluster = Endpoint::from_instance(&name, &instance).cluster;
     let message = format!(
         "health check is still working, service: {}, cluster: {cluster:.100}",
         name.grouped_name()
@@ -340,7 +345,8 @@ pub(super) async fn list_instances(call: NamingCall) -> HandlerResult {
         healthy_only: call.parse_flag("healthyOnly")?.unwrap_or(false),
     };
 
-    let (receiver, application) = (call.udp_receiver()?, call.get("app").to_owned());
+    let receiver = call.udp_receiver()?;
+    let application = call.get("app").to_owned();
     let info = call.http.query_when_serving(move |shared| {
         let info = shared.polled_service_info(&name, &selection);
         if let Some((address, agent)) = receiver {

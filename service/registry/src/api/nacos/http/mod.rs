@@ -97,10 +97,8 @@ fn service_routes() -> Router<RegistryHttp> {
         .post(versioned_handler(change_service))
         .put(versioned_handler(change_service))
         .delete(versioned_handler(change_service));
-    let (catalog, instances) = (
-        get(versioned_handler(catalog::list_catalog_services)),
-        get(versioned_handler(catalog::list_cluster_instances)),
-    );
+    let catalog = get(versioned_handler(catalog::list_catalog_services));
+    let instances = get(versioned_handler(catalog::list_cluster_instances));
     let targets = get(versioned_handler(catalog::list_prometheus_targets));
 
     Router::new()

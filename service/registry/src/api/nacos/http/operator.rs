@@ -29,10 +29,8 @@ pub(super) async fn get_switches(call: NamingCall) -> HandlerResult {
 
 pub(super) async fn set_switch(call: NamingCall) -> HandlerResult {
     call.caller.require(Role::Operator)?;
-    let (entry, value) = (
-        call.required_parameter("entry")?,
-        call.required_parameter("value")?,
-    );
+    let entry = call.required_parameter("entry")?;
+    let value = call.required_parameter("value")?;
     // In Nacos, this limits the change to one node.
     if call.parse_flag("debug")? == Some(true) {
         return Err(ApiError::invalid(

@@ -33,7 +33,8 @@ pub(super) struct ServiceDetails {
 impl RegistryContext {
     /// Returns a service, or `None` if it does not exist.
     pub(super) fn service(&self, name: &Readable<NacosName>) -> Option<ServiceDetails> {
-        let (hosts, service) = (self.hosts(name), name.to_service());
+        let hosts = self.hosts(name);
+        let service = name.to_service();
         let services = self.nacos.services.borrow();
 
         let implicit = || ServiceSettings {
