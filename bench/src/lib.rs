@@ -1,10 +1,10 @@
 //! The service and the requests that the RPC benchmarks share.
 
 use diwan::hessian::{Decode, Decoder, Dialect, Encoder};
-use diwan_bolt::{Decoded, FrameTooLarge, FrameWriter, Head, decode, write_entry};
 pub use diwan_echo::{
     Address, BusinessException, Echo, EchoClient, EchoServer, EchoService, Order,
 };
+use diwan_wire_bolt::{Decoded, FrameTooLarge, FrameWriter, Head, decode, write_entry};
 
 pub mod counting;
 

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_backup::fuzz::fuzz_backup(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_storage_backup::fuzz::fuzz_backup(data));

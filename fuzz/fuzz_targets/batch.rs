@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_replica::fuzz::fuzz_batch(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_storage_replica::fuzz::fuzz_batch(data));

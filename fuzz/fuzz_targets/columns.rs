@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_observe::store::fuzz_blocks(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_service_trace::store::fuzz_blocks(data));

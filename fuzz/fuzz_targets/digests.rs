@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_trace::fuzz::fuzz_logs(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_app_trace::fuzz::fuzz_logs(data));

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_java::fastjson2::fuzz::fuzz_body(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_wire_java::fastjson2::fuzz::fuzz_body(data));

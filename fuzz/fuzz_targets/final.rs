@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_hessian::testing::fuzz_final(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_wire_hessian::testing::fuzz_final(data));

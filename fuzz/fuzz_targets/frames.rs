@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_bolt::fuzz::fuzz_frames(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_wire_bolt::fuzz::fuzz_frames(data));

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_guard::fuzz::fuzz_rules(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_app_guard::fuzz::fuzz_rules(data));

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_scheduler::fuzz::fuzz_jobs(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_service_job::fuzz::fuzz_jobs(data));

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_saga::fuzz::fuzz_machines(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_service_saga::fuzz::fuzz_machines(data));

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_raft::fuzz::fuzz_member(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_storage_raft::fuzz::fuzz_member(data));

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_mesh::fuzz::fuzz_configuration(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_proxy_mesh::fuzz::fuzz_configuration(data));

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_mysql::fuzz::fuzz_all(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_wire_mysql::fuzz::fuzz_all(data));

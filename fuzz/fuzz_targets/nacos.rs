@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_nacos::fuzz::fuzz_messages(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_wire_nacos::fuzz::fuzz_messages(data));

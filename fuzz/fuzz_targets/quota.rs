@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_quota::fuzz::fuzz_all(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_service_guard::fuzz::fuzz_all(data));

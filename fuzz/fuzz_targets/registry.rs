@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_registry_wire::fuzz::fuzz_messages(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_wire_registry::fuzz::fuzz_messages(data));

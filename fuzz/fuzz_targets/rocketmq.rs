@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_rocketmq::fuzz::fuzz_all(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_wire_rocketmq::fuzz::fuzz_all(data));

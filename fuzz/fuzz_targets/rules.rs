@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_metrics_service::rules::fuzz::fuzz_rules(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_service_metrics::rules::fuzz::fuzz_rules(data));

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_wal::fuzz::fuzz_segments(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_storage_wal::fuzz::fuzz_segments(data));

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_sharding::fuzz::fuzz_all(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_proxy_sharding::fuzz::fuzz_all(data));

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_otlp::fuzz::fuzz_spans(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_wire_otlp::fuzz::fuzz_spans(data));

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_sentinel::fuzz::fuzz_tokens(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_wire_sentinel::fuzz::fuzz_tokens(data));

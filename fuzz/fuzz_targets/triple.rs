@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_triple::fuzz::fuzz_stream(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_wire_triple::fuzz::fuzz_stream(data));

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_xxl::fuzz::fuzz_xxl(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_wire_xxl::fuzz::fuzz_xxl(data));

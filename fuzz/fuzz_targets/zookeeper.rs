@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_zookeeper::fuzz::fuzz_packets(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_wire_zookeeper::fuzz::fuzz_packets(data));

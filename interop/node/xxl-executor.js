@@ -1,4 +1,4 @@
-// npm xxl-job, an executor of XXL-JOB for Node, with the handlers of interop/check-xxl: xxl-executor.js --app APP --port PORT --admin URL --token TOKEN --log FOLDER
+// npm xxl-job, an executor of XXL-JOB for Node, with the handlers of interop/check-job: xxl-executor.js --app APP --port PORT --admin URL --token TOKEN --log FOLDER
 const { mkdirSync } = require("node:fs");
 const { parseArgs } = require("node:util");
 

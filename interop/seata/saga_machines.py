@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """The machines of Seata's own tests, unchanged, on `diwan server`, with their service in Java over SOFARPC: ./saga_machines.py DIWAN MACHINES [OUT]
 compares what comes with what Seata's engine did (saga-histories.jsonl). OUT gets what happened, with each answer of the service as the log has it:
-service/saga/tests/data/shop-histories.jsonl, which `cargo test -p diwan-saga` goes through again."""
+service/saga/tests/data/shop-histories.jsonl, which `cargo test -p diwan-service-saga` goes through again."""
 import json
 import pathlib
 import subprocess

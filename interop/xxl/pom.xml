@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The unmodified Java executor of XXL-JOB, with handlers for interop/check-xxl. -->
+<!-- The unmodified Java executor of XXL-JOB, with handlers for interop/check-job. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>harness</groupId>

@@ -17,12 +17,12 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{Extensions, HeaderMap, Method, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use diwan_admin::ListQuery;
-use diwan_admin::node::{AuditEntry, AuditLog};
-use diwan_auth::Principal;
-use diwan_nacos::Parameters;
-use diwan_role::ChangeFailed;
-use diwan_runtime::NodeClock;
+use diwan_core_auth::Principal;
+use diwan_service_role::ChangeFailed;
+use diwan_storage_runtime::NodeClock;
+use diwan_wire_admin::ListQuery;
+use diwan_wire_admin::node::{AuditEntry, AuditLog};
+use diwan_wire_nacos::Parameters;
 use jiff::Timestamp;
 
 use super::local_user::connection_owner_name;
@@ -155,10 +155,10 @@ impl Audit {
         let (file, bytes) = match &mut written.file {
             Some(open) => open,
             none => {
-                diwan_directories::create_durably(&self.directory)?;
+                diwan_core_directories::create_durably(&self.directory)?;
                 let mut options = OpenOptions::new();
                 let file = options.append(true).create(true).mode(0o600).open(&path)?;
-                diwan_directories::sync_parent(&path)?;
+                diwan_core_directories::sync_parent(&path)?;
                 let bytes = file.metadata()?.len();
                 none.insert((Arc::new(file), bytes))
             }

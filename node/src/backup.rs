@@ -12,17 +12,17 @@ use std::time::{Duration, Instant};
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use diwan_archive::Archive;
-use diwan_backup::{Head, Source};
-use diwan_runtime::NodeHandle;
+use diwan_storage_archive::Archive;
+use diwan_storage_backup::{Head, Source};
+use diwan_storage_runtime::NodeHandle;
 use hyper::body::{Bytes, Frame};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::admin::node_stopped_error;
 use crate::settings::restored::TIER_KEY;
-use diwan_admin::ApiError;
-use diwan_admin::node::BackupQuery;
+use diwan_wire_admin::ApiError;
+use diwan_wire_admin::node::BackupQuery;
 
 /// Maximum number of 1 MiB chunks buffered for a slow reader.
 const BUFFERED_CHUNKS_MAX: usize = 4;
@@ -107,7 +107,7 @@ impl BackupSources {
         let spawn_result = thread.spawn(move || {
             let archives = self.archives.lock();
             let archives = archives.unwrap_or_else(PoisonError::into_inner).clone();
-            let started_ms = diwan_clock::unix_time().as_millis();
+            let started_ms = diwan_core_clock::unix_time().as_millis();
 
             let written = files.and_then(|files| {
                 let source = Source {
@@ -130,14 +130,16 @@ impl BackupSources {
                     throttle,
                 };
                 let out = BufWriter::with_capacity(1 << 20, chunks);
-                diwan_backup::write(&source, out)
+                diwan_storage_backup::write(&source, out)
             });
 
             drop(is_running);
             match written {
                 Ok(total) => {
                     tracing::info!(bytes = total.bytes, "backup completed");
-                    if let Err(error) = std::fs::write(marker, diwan_clock::unix_ms().to_string()) {
+                    if let Err(error) =
+                        std::fs::write(marker, diwan_core_clock::unix_ms().to_string())
+                    {
                         tracing::warn!(%error, "cannot record the time of the backup");
                     }
                 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use diwan_runtime::NodeTls;
+use diwan_storage_runtime::NodeTls;
 
 use super::security::load_node_tls;
 use super::settings::Tls;
@@ -48,7 +48,7 @@ pub(crate) async fn keep_node_certificate_current(
     let load = || {
         let new = load_node_tls(&tls)?;
         // Check the issuer now. Otherwise a wrong CA would only be noticed when connections fail.
-        let issued = diwan_net::check_issuer(chain, ca);
+        let issued = diwan_core_net::check_issuer(chain, ca);
         issued.map_err(|error| ConfigError(format!("tls.certificate: {error}")))?;
         new.iter().for_each(|new| active_tls.replace(new));
         expiry.load_from(chain);

@@ -6,18 +6,20 @@ use std::time::Duration;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use bytes::Bytes;
-use diwan_admin::ApiError;
-use diwan_admin::cluster::{ClockConfirmation, ClockRepair, ClockStatus, PeerClock, RepairedLog};
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_log::provider::{ClockLimits, ClockState};
-use diwan_metrics::Readings;
-use diwan_raft::PeerId;
-use diwan_runtime::{LogClock, Node, NodeClock, NodeHandle, ServiceReply};
+use diwan_core_metrics::Readings;
+use diwan_storage_log::provider::{ClockLimits, ClockState};
+use diwan_storage_raft::PeerId;
+use diwan_storage_runtime::{LogClock, Node, NodeClock, NodeHandle, ServiceReply};
+use diwan_wire_admin::ApiError;
+use diwan_wire_admin::cluster::{
+    ClockConfirmation, ClockRepair, ClockStatus, PeerClock, RepairedLog,
+};
+use diwan_wire_admin::server::{ApiRequest, Reply};
 use tokio::sync::oneshot;
 
 use super::admin::{Admin, node_stopped_error};
 use super::settings::Clock;
-use diwan_role::ChangeFailed;
+use diwan_service_role::ChangeFailed;
 
 /// RPC class name of a clock repair request. The request body is the name of the log, and the
 /// response is a JSON `Result<(), String>`.

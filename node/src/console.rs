@@ -15,8 +15,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
-use diwan_auth::Principal;
-use diwan_metrics::Readings;
+use diwan_core_auth::Principal;
+use diwan_core_metrics::Readings;
 use hyper::body::{Bytes, Frame};
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
@@ -24,7 +24,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tower::ServiceExt as _;
 
-use diwan_admin::ApiError;
+use diwan_wire_admin::ApiError;
 
 /// Minimum and maximum pause between two polls of a watched path.
 const PAUSE_MIN: Duration = Duration::from_millis(500);

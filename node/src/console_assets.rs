@@ -6,7 +6,7 @@ use axum::Router;
 use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use diwan_admin::ApiError;
+use diwan_wire_admin::ApiError;
 use flate2::read::GzDecoder;
 
 /// Content security policy. It allows only same-origin scripts and styles, and forbids framing.

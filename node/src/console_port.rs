@@ -12,9 +12,9 @@ use axum::extract::{ConnectInfo, Query, Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
-use diwan_auth::{AuthError, Authenticator, BrowserPolicy, TOKEN_SECONDS, bearer_token};
-use diwan_metrics::{Counter, Gauge, Named};
-use diwan_net::{ClientStream, Encryption, Listener, PortPolicy, ServerTls};
+use diwan_core_auth::{AuthError, Authenticator, BrowserPolicy, TOKEN_SECONDS, bearer_token};
+use diwan_core_metrics::{Counter, Gauge, Named};
+use diwan_core_net::{ClientStream, Encryption, Listener, PortPolicy, ServerTls};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
@@ -26,10 +26,10 @@ use super::oidc::{FLOW_COOKIE, LoginError, Oidc};
 use super::settings::{Console, Tls};
 use super::{ServeError, certificate, console_assets, io_error as failed};
 use crate::ConfigError;
-use diwan_admin::ApiError;
-use diwan_admin::node::Identity;
-use diwan_auth::reject_foreign_pages;
-use diwan_http::server::{serve_connection, with_body_rules};
+use diwan_core_auth::reject_foreign_pages;
+use diwan_core_http::server::{serve_connection, with_body_rules};
+use diwan_wire_admin::ApiError;
+use diwan_wire_admin::node::Identity;
 
 const SESSION_COOKIE: &str = "diwan-session";
 /// Time allowed for the oldest TLS handshake when `HANDSHAKES_MAX` handshakes are in progress.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use diwan_external::{Address, Logs, Options};
-use diwan_raft::PeerId;
-use diwan_runtime::{GroupOptions, NodeHandle};
+use diwan_storage_external_runtime::{Address, Logs, Options};
+use diwan_storage_raft::PeerId;
+use diwan_storage_runtime::{GroupOptions, NodeHandle};
 
 use super::ServeError;
 use super::settings::Engine;
@@ -25,7 +25,7 @@ pub(crate) async fn start_external_logs(
         lease_reads: engine.lease_reads,
         snapshot_log_bytes: engine.snapshot_log_bytes,
         snapshot_bytes_max: engine.snapshot_bytes_max,
-        seed: diwan_runtime::random(),
+        seed: diwan_storage_runtime::random(),
     };
 
     let address_text = address.to_string();

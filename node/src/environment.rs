@@ -4,13 +4,13 @@ use toml::{Table, Value};
 
 use super::settings::{all_keys, dotted_key_name, settings_tables};
 use crate::ConfigError;
-use diwan_role::settings::redacted_toml_error;
+use diwan_service_role::settings::redacted_toml_error;
 
 const APPLICATION: &str = "diwan";
 
 /// Returns the name of the variable that sets a key.
 pub(crate) fn variable_name_for(table: &str, key: &str) -> String {
-    diwan_environment::variable_name(APPLICATION, &dotted_key_name(table, key))
+    diwan_core_environment::variable_name(APPLICATION, &dotted_key_name(table, key))
 }
 
 /// Returns the file's text with the variables applied, or `None` if no variable sets a key.
@@ -23,7 +23,7 @@ pub(crate) fn merge_variables(
     variables: impl Iterator<Item = (String, String)>,
 ) -> Result<Option<String>, ConfigError> {
     let mut merged: Option<Table> = None;
-    for variable in diwan_environment::application_variables(APPLICATION, variables) {
+    for variable in diwan_core_environment::application_variables(APPLICATION, variables) {
         let name = variable.key();
         let (table, key) = name.rsplit_once('.').unwrap_or(("", &name));
         if !all_keys().any(|candidate| candidate == (table, key)) {
@@ -46,7 +46,7 @@ pub(crate) fn merge_variables(
         let default = whole.or_else(|| defaults(table)?.remove(key));
 
         let path = table.split_terminator('.').chain([key]);
-        diwan_environment::set_at_path(
+        diwan_core_environment::set_at_path(
             settings,
             path,
             variable.value_with_type_of(default.as_ref()),

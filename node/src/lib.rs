@@ -42,7 +42,7 @@ mod settings;
 mod start_banner;
 mod transport;
 
-pub use diwan_role::settings::ConfigError;
+pub use diwan_service_role::settings::ConfigError;
 pub use roles::{
     ROLES, after_restore, after_restored_file, all_logs, external_logs, machine_with_files,
     roles_without,

@@ -1,15 +1,15 @@
 //! Limits on the node's connections and request memory, and their metrics.
 
 use axum::http::request::Parts;
-use diwan_metrics::Readings;
-use diwan_net::admission::{
+use diwan_core_metrics::Readings;
+use diwan_core_net::admission::{
     CLIENT_CONNECTIONS, CLIENT_MEMORY, ConnectionPool, PEER_CONNECTIONS, PEER_MEMORY,
 };
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use super::settings::Limits;
 use super::{ROLES, meta};
-use diwan_http::server::{Syntax, default_rules};
+use diwan_core_http::server::{Syntax, default_rules};
 
 /// Connections to the admin API.
 pub(crate) static ADMIN_CONNECTIONS: ConnectionPool = ConnectionPool::new("admin");

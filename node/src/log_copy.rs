@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use diwan_external::{AddressError, Client, Copied, CopyError, Failure};
-use diwan_raft::PeerId;
-use diwan_runtime::{StartError, Stopped};
+use diwan_storage_external_runtime::{AddressError, Client, Copied, CopyError, Failure};
+use diwan_storage_raft::PeerId;
+use diwan_storage_runtime::{StartError, Stopped};
 
 /// Error from copying logs.
 #[derive(Debug, thiserror::Error)]
@@ -69,7 +69,7 @@ pub async fn copy(
             let from = connect(from).await?;
             let to = connect(to).await?;
             for log in &logs_in_store(&from).await? {
-                let copied = diwan_external::copy(&from, &to, log).await;
+                let copied = diwan_storage_external_runtime::copy(&from, &to, log).await;
                 report(log, Some(&copied.map_err(|error| log_error(log, error))?));
             }
         }
@@ -87,7 +87,7 @@ pub async fn copy(
             } else {
                 logs
             } {
-                let copied = diwan_external::copy_to_engine(&nodes, &to, log).await;
+                let copied = diwan_storage_external_runtime::copy_to_engine(&nodes, &to, log).await;
                 match copied.map_err(|error| log_error(log, error))? {
                     Some(copied) => report(log, Some(&copied)),
                     None if logs.is_empty() => {}
@@ -99,7 +99,9 @@ pub async fn copy(
             let node = node.ok_or(LogCopyError::NodeMissing)?;
             let from = connect(from).await?;
             let logs = logs_in_store(&from).await?;
-            let copied = diwan_external::copy_to_node(&from, to.as_ref(), node, &logs).await?;
+            let copied =
+                diwan_storage_external_runtime::copy_to_node(&from, to.as_ref(), node, &logs)
+                    .await?;
             for (log, copied) in logs.iter().zip(&copied) {
                 report(log, Some(copied));
             }

@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 
+use diwan_core_environment::with_current_log_targets;
 use serde::{Deserialize, Serialize};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
@@ -26,9 +27,9 @@ pub enum Format {
 ///
 /// Returns an error if `level` is not a valid filter.
 pub fn init(level: &str, format: Format) -> Result<(), ParseError> {
-    let filter = match EnvFilter::try_from_env("DIWAN_LOG") {
-        Ok(filter) => filter,
-        Err(_) => EnvFilter::try_new(level)?,
+    let filter = match std::env::var("DIWAN_LOG").map(|level| parse_filter(&level)) {
+        Ok(Ok(filter)) => filter,
+        _ => parse_filter(level)?,
     };
 
     let subscriber = tracing_subscriber::fmt()
@@ -51,6 +52,10 @@ pub fn init(level: &str, format: Format) -> Result<(), ParseError> {
         Format::Json => subscriber.json().flatten_event(true).init(),
     }
     Ok(())
+}
+
+fn parse_filter(level: &str) -> Result<EnvFilter, ParseError> {
+    EnvFilter::try_new(with_current_log_targets(level))
 }
 
 /// Changes the log level, overriding `DIWAN_LOG`. Has no effect on the JSON format.

@@ -1,7 +1,7 @@
 //! Determines from the settings whether a node requires logins, and reports login metrics.
 
-use diwan_metrics::Readings;
-use diwan_role::RoleDescriptor;
+use diwan_core_metrics::Readings;
+use diwan_service_role::RoleDescriptor;
 
 use super::settings::Settings;
 use super::transport::is_set;
@@ -47,9 +47,9 @@ pub(crate) fn read_metrics(readings: &Readings) {
         "diwan_logins_refused_total",
         "Logins with a wrong name or password, on all ports",
         &[],
-        diwan_auth::rejected_logins() as f64,
+        diwan_core_auth::rejected_logins() as f64,
     );
-    for (reason, count) in diwan_auth::rejected_tokens() {
+    for (reason, count) in diwan_core_auth::rejected_tokens() {
         readings.add(
             "diwan_tokens_rejected_total",
             "Requests with an invalid, expired, revoked or oversized token, on all ports",

@@ -8,7 +8,7 @@ use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use diwan_log::{Command, SnapshotWriter, StateMachine};
+use diwan_storage_log::{Command, SnapshotWriter, StateMachine};
 
 /// Maximum number of keys. A put that exceeds this or the size limits below is rejected.
 pub(crate) const ENTRIES_MAX: usize = 1_000;
@@ -127,7 +127,7 @@ impl StateMachine for MetaStateMachine {
 
 #[cfg(test)]
 mod tests {
-    use diwan_log::LogTime;
+    use diwan_storage_log::LogTime;
 
     use super::*;
 

@@ -4,9 +4,9 @@ pub(crate) mod archive;
 pub(crate) mod external_logs;
 mod integrity;
 
-use diwan_metrics::Readings;
-use diwan_raft::Role;
-use diwan_runtime::{DiskMetrics, GroupMetrics, NodeMetrics};
+use diwan_core_metrics::Readings;
+use diwan_storage_raft::Role;
+use diwan_storage_runtime::{DiskMetrics, GroupMetrics, NodeMetrics};
 
 /// A metric family with one sample per group: name, help text and value function.
 type GroupMetricFamily = (&'static str, &'static str, fn(&GroupMetrics) -> u64);
@@ -297,7 +297,7 @@ pub(crate) fn read_node_metrics(
         let help = "Open connections on the node port";
         readings.add("diwan_net_connections", help, &[], open as f64);
         for (name, value) in counters {
-            let help = format!("{} (diwan_net::Stats)", name.replace('_', " "));
+            let help = format!("{} (diwan_core_net::Stats)", name.replace('_', " "));
             readings.add(&format!("diwan_net_{name}_total"), &help, &[], value as f64);
         }
     }

@@ -3,9 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use diwan_call::{Outcome, Record};
-use diwan_role::{AttributeValue, FinishedSpan, OwnTraces};
-use diwan_trace::{ERROR_MESSAGE, Ended, Kind, Options, ResultCode, SpanContext, Tracer};
+use diwan_app_trace::{ERROR_MESSAGE, Ended, Kind, Options, ResultCode, SpanContext, Tracer};
+use diwan_core_call::{Outcome, Record};
+use diwan_service_role::{AttributeValue, FinishedSpan, OwnTraces};
 
 const NS_PER_MS: u64 = 1_000_000;
 
@@ -13,7 +13,7 @@ pub(crate) struct GlobalTracer;
 
 impl OwnTraces for GlobalTracer {
     fn set_token(&self, token: &str) {
-        diwan_trace::set_token(token);
+        diwan_app_trace::set_token(token);
     }
 
     fn connect(&self, mut address: SocketAddr) {

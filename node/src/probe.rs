@@ -11,13 +11,13 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Router, body::Body};
-use diwan_auth::{AllowList, constant_time_eq};
-use diwan_net::Listener;
+use diwan_core_auth::{AllowList, constant_time_eq};
+use diwan_core_net::Listener;
 
 use super::admin::{Admin, health};
 use super::settings::Probe;
 use crate::ConfigError;
-use diwan_role::secrets::read_secret_file;
+use diwan_service_role::secrets::read_secret_file;
 
 /// Maximum size of the metrics token file.
 const TOKEN_BYTES_MAX: u64 = 4096;
@@ -91,7 +91,8 @@ pub(crate) async fn serve_probe_port(listener: Listener, admin: Admin, access: P
         .with_state(admin)
         .layer(middleware::from_fn_with_state(access, enforce_allow_list));
     // These routes read no body, so they do not depend on the memory budget.
-    diwan_http::server::serve_with_pool(&super::limits::PROBE_CONNECTIONS, listener, router).await;
+    diwan_core_http::server::serve_with_pool(&super::limits::PROBE_CONNECTIONS, listener, router)
+        .await;
 }
 
 async fn enforce_allow_list(

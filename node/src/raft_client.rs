@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use diwan_admin::logs::{RaftError, RaftGroup};
-use diwan_admin_client::{Address, Request};
-use diwan_http::Method;
-use diwan_raft::{ErrorCode, PeerId};
-use diwan_runtime::{CliClient, CliError};
+use diwan_app_admin_client::{Address, Request};
+use diwan_core_http::Method;
+use diwan_storage_raft::{ErrorCode, PeerId};
+use diwan_storage_runtime::{CliClient, CliError};
+use diwan_wire_admin::logs::{RaftError, RaftGroup};
 
 use crate::raft_operation::{MemberResponse, Operation};
 
@@ -263,7 +263,7 @@ fn parse_rejection(body: &[u8]) -> RaftError {
         .ok()
         .filter(|error: &RaftError| error.code != 0)
         .unwrap_or_else(|| {
-            let error = serde_json::from_slice::<diwan_admin::ApiError>(body);
+            let error = serde_json::from_slice::<diwan_wire_admin::ApiError>(body);
             RaftError {
                 error: error.map_or_else(
                     |_| String::from_utf8_lossy(body).into(),

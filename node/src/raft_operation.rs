@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use diwan_admin::logs::RaftResult;
-use diwan_jraft as jraft;
-use diwan_jraft::Message;
-use diwan_raft::PeerId;
+use diwan_storage_raft::PeerId;
+use diwan_wire_admin::logs::RaftResult;
+use diwan_wire_jraft as jraft;
+use diwan_wire_jraft::Message;
 
 /// An operator's request to a Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl Operation {
         let peer = || match parameters.get("peer") {
             Some(peer) => peer
                 .parse()
-                .map_err(|error: diwan_raft::PeerParseError| error.to_string()),
+                .map_err(|error: diwan_storage_raft::PeerParseError| error.to_string()),
             None => Err(format!("{name} needs ?peer=IP:PORT")),
         };
         let peers = || match parameters.get("peers") {
@@ -206,7 +206,7 @@ pub(crate) fn parse_peers(text: &str) -> Result<Vec<PeerId>, String> {
         .filter(|peer| !peer.is_empty())
         .map(|peer| {
             peer.parse()
-                .map_err(|error: diwan_raft::PeerParseError| error.to_string())
+                .map_err(|error: diwan_storage_raft::PeerParseError| error.to_string())
         })
         .collect()
 }

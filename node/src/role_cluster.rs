@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_log::{LogTime, ProposalError};
-use diwan_raft::PeerId;
-use diwan_role::{Cluster, Epoch, Handler, RetainedEntries, Task};
-use diwan_runtime::{EntryReader, NodeHandle, ProposeError, ServiceError};
-use diwan_service_host::{
+use diwan_service_role::{Cluster, Epoch, Handler, RetainedEntries, Task};
+use diwan_storage_log::{LogTime, ProposalError};
+use diwan_storage_raft::PeerId;
+use diwan_storage_runtime::{EntryReader, NodeHandle, ProposeError, ServiceError};
+use diwan_storage_service_host::{
     AttemptError, Barrier, CallError, Caller, OnAccepted, OnOutcome, PendingCall, Proposal,
     Proposer,
 };

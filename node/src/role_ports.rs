@@ -13,9 +13,11 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::{from_fn_with_state, map_request_with_state};
 use axum::response::{IntoResponse as _, Response};
-use diwan_net::admission::CLIENT_CONNECTIONS;
-use diwan_net::{Binding, Listener, PortPolicy};
-use diwan_role::{AuditHook, Listeners, PathRewrite, RoleError, Task, reject_while_suspended};
+use diwan_core_net::admission::CLIENT_CONNECTIONS;
+use diwan_core_net::{Binding, Listener, PortPolicy};
+use diwan_service_role::{
+    AuditHook, Listeners, PathRewrite, RoleError, Task, reject_while_suspended,
+};
 use tokio::sync::Mutex;
 use tower::ServiceExt as _;
 
@@ -25,7 +27,7 @@ use super::limits::client_body_rules;
 use super::ports::enabled_role_ports;
 use super::settings::Settings;
 use super::transport::Transport;
-use diwan_http::server::{serve_with_pool, with_body_rules};
+use diwan_core_http::server::{serve_with_pool, with_body_rules};
 
 /// The path prefixes served on one port, each with the router of its role.
 type PrefixRouters = Arc<RwLock<Vec<(&'static str, Router)>>>;

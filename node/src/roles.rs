@@ -1,23 +1,23 @@
 //! The table of roles.
 
 use bytes::Bytes;
-use diwan_log::StateMachine;
-use diwan_mq::state::{Broker, Segment};
-use diwan_role::RoleDescriptor;
-use diwan_service_host::{Service as _, State};
+use diwan_service_mq::state::{Broker, Segment};
+use diwan_service_role::RoleDescriptor;
+use diwan_storage_log::StateMachine;
+use diwan_storage_service_host::{Service as _, State};
 
 /// The roles that a node can have.
 pub static ROLES: [&RoleDescriptor; 10] = [
-    &diwan_registry::role::ROLE,
-    &diwan_tx::role::ROLE,
-    &diwan_saga::role::ROLE,
-    &diwan_config::role::ROLE,
-    &diwan_scheduler::role::ROLE,
-    &diwan_quota::role::ROLE,
-    &diwan_observe::role::ROLE,
-    &diwan_metrics_service::role::ROLE,
-    &diwan_mq::role::ROLE,
-    &diwan_db_decisions::role::ROLE,
+    &diwan_service_registry::role::ROLE,
+    &diwan_service_tx::role::ROLE,
+    &diwan_service_saga::role::ROLE,
+    &diwan_service_config::role::ROLE,
+    &diwan_service_job::role::ROLE,
+    &diwan_service_guard::role::ROLE,
+    &diwan_service_trace::role::ROLE,
+    &diwan_service_metrics::role::ROLE,
+    &diwan_service_mq::role::ROLE,
+    &diwan_service_db_decisions::role::ROLE,
 ];
 
 /// Returns the names of all logs that roles can have.
@@ -50,7 +50,7 @@ pub fn roles_without(logs: &[&str]) -> Vec<&'static str> {
 /// Returns the command that marks `log` as possibly incomplete, if its role has one.
 pub fn after_restore(log: &str) -> Option<Bytes> {
     let role = ROLES.iter().find(|role| role.logs.contains(&log))?;
-    Some(role.after_restore?(diwan_call::now_ns() / 1_000_000))
+    Some(role.after_restore?(diwan_core_call::now_ns() / 1_000_000))
 }
 
 /// Returns the command after which the queue reads a tiered segment from the restored `file`.
@@ -60,6 +60,6 @@ pub fn after_restored_file(file: &str) -> Option<Bytes> {
 
 /// Creates an empty state machine for `log`, if its state refers to attached files.
 pub fn machine_with_files(log: &str) -> Option<Box<dyn StateMachine>> {
-    let is_queue = diwan_mq::role::ROLE.logs.contains(&log);
+    let is_queue = diwan_service_mq::role::ROLE.logs.contains(&log);
     is_queue.then(|| State::with_signals(Broker::default(), None, drop).machine())
 }

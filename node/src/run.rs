@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use diwan_raft::PeerId;
-use diwan_role::{LogSpec, RoleError, Storage};
-use diwan_runtime::{DirectoryError, GroupOptions, NodeClock, NodeHandle, NodeOptions, StartError};
+use diwan_service_role::{LogSpec, RoleError, Storage};
+use diwan_storage_raft::PeerId;
+use diwan_storage_runtime::{
+    DirectoryError, GroupOptions, NodeClock, NodeHandle, NodeOptions, StartError,
+};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
@@ -45,7 +47,7 @@ pub enum ServeError {
     #[error("this node has failed: {0}")]
     Failed(String),
     #[error("{0}: {1}")]
-    Engine(String, diwan_external::Failure),
+    Engine(String, diwan_storage_external_runtime::Failure),
 }
 
 impl From<RoleError> for ServeError {
@@ -107,7 +109,7 @@ pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeErro
     if arguments.rename {
         let mut logs: Vec<&str> = all_logs().collect();
         logs.push(&settings.raft.group);
-        diwan_runtime::rename(&settings.data, &settings.node, logs.into_iter())?;
+        diwan_storage_runtime::rename(&settings.data, &settings.node, logs.into_iter())?;
     }
 
     // Replication runs on its own threads, so a single-threaded runtime is enough here.
@@ -200,7 +202,7 @@ async fn run_node(
     let node_name = settings.node.clone();
     let clock = clock::create_node_clock(&settings.clock);
     let audit = audit::Audit::new(&settings.data, admin_at, clock.clone());
-    let is_new = diwan_runtime::node_of(&settings.data).is_none();
+    let is_new = diwan_storage_runtime::node_of(&settings.data).is_none();
     let storage = Storage {
         data: settings.data.clone(),
         view: Arc::default(),
@@ -219,9 +221,9 @@ async fn run_node(
     let mut starts = Vec::new();
     for (index, (role, config)) in std::mem::take(&mut settings.roles).into_iter().enumerate() {
         let mut reads = None;
-        let users_only = needs_users && role.name == diwan_config::role::ROLE.name;
+        let users_only = needs_users && role.name == diwan_service_config::role::ROLE.name;
         if let Some(config) =
-            config.or_else(|| users_only.then(diwan_config::role::users_only_role))
+            config.or_else(|| users_only.then(diwan_service_config::role::users_only_role))
         {
             let prepared = config.prepare(&storage)?;
             role_groups.extend(
@@ -268,7 +270,7 @@ async fn run_node(
         }
     };
 
-    let role_node = diwan_role::Node {
+    let role_node = diwan_service_role::Node {
         name: node_name.to_string(),
         host: node_name.host().to_owned(),
         data: storage.data.clone(),
@@ -280,7 +282,7 @@ async fn run_node(
         config: Arc::default(),
         metrics: storage.metrics.clone(),
         traces: Arc::new(own_traces::GlobalTracer),
-        users: diwan_auth::Authenticator::default(),
+        users: diwan_core_auth::Authenticator::default(),
         has_login,
         is_upgraded: origin::is_upgraded(&storage.data, is_new, version)
             .map_err(io_error("data directory"))?,
@@ -412,7 +414,7 @@ async fn run_node(
     service_manager::notify_status("STOPPING=1");
     tracing::info!(node = %node_name, "shutting down: transferring leadership");
     // Flush the node's own spans while its trace port still accepts them.
-    let flush = || diwan_trace::Tracer::global().close(TRACE_FLUSH_TIMEOUT);
+    let flush = || diwan_app_trace::Tracer::global().close(TRACE_FLUSH_TIMEOUT);
     let _ = tokio::task::spawn_blocking(flush).await;
 
     for running in roles.iter().filter_map(|role| role.running.get()) {
@@ -490,10 +492,10 @@ fn start_node(
     options.snapshot_bytes_per_second =
         Some(settings.limits.snapshot_bytes_per_second).filter(|bytes| *bytes > 0);
     options.limits.cache_bytes_max = settings.limits.cache_bytes_max;
-    options.server.admission = Some(diwan_net::admission::Admission::PEER);
+    options.server.admission = Some(diwan_core_net::admission::Admission::PEER);
     options.server.policy = settings.transport.policy("node");
     options.server.in_flight_max = settings.limits.in_flight_max;
-    diwan_runtime::start(options, groups)
+    diwan_storage_runtime::start(options, groups)
 }
 
 /// Sources of shutdown requests.

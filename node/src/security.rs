@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use diwan_runtime::{ClusterToken, NodeTls, TlsError};
+use diwan_storage_runtime::{ClusterToken, NodeTls, TlsError};
 
 use super::login;
 use super::settings::{Cluster, Settings, Tls};
 use crate::ConfigError;
-use diwan_role::secrets::read_secret_file;
+use diwan_service_role::secrets::read_secret_file;
 
 /// Credentials with which a node authenticates to the other members of its cluster.
 #[derive(Debug, Default)]

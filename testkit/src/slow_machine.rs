@@ -4,7 +4,7 @@ use std::io;
 use std::sync::mpsc::{self, Receiver, Sender};
 
 use bytes::Bytes;
-use diwan_log::{Command, Event, SnapshotWriter, StateMachine};
+use diwan_storage_log::{Command, Event, SnapshotWriter, StateMachine};
 
 use crate::wait_timeout;
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{Ipv6Addr, SocketAddr};
 
-use diwan_http::client::{Origin, UrlError};
+use diwan_core_http::client::{Origin, UrlError};
 use tokio::net::{TcpStream, lookup_host};
 
 use crate::Error;

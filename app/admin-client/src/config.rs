@@ -1,6 +1,6 @@
 //! The notation of configuration names and grants, and their paths below `/config/v1`.
 
-use diwan_admin::users::User;
+use diwan_wire_admin::users::User;
 
 /// The reason why a name is invalid.
 #[derive(Debug, thiserror::Error)]

@@ -9,9 +9,9 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_admin::{ApiError, STALE_HEADER};
-use diwan_http::client::{Client, Limits};
-use diwan_http::{Method, Response};
+use diwan_core_http::client::{Client, Limits};
+use diwan_core_http::{Method, Response};
+use diwan_wire_admin::{ApiError, STALE_HEADER};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde_json::Value;
@@ -105,7 +105,7 @@ impl Request {
 
     /// Sends the request and returns the response, whatever its status is.
     pub async fn send(self, to: &Address, timeout: Duration) -> Result<Response<Bytes>, Error> {
-        let head = diwan_http::Request::builder().method(self.method);
+        let head = diwan_core_http::Request::builder().method(self.method);
         // An operator may list everything that a node stores, so the size is not limited.
         let limits = Limits::new(timeout, usize::MAX);
         let client = Client::default();
@@ -136,7 +136,7 @@ impl Request {
         to: &Address,
         mut write: impl FnMut(Bytes) -> std::io::Result<()>,
     ) -> Result<(), Error> {
-        let head = diwan_http::Request::builder().method(self.method);
+        let head = diwan_core_http::Request::builder().method(self.method);
         let client = Client::default();
         let origin = to.resolve().await?;
         let response = client.stream(&origin, head.uri(self.path), self.body).await;
@@ -179,7 +179,7 @@ fn invalid_response_error(from: &Address, status: impl std::fmt::Display, body: 
 
 #[cfg(test)]
 mod tests {
-    use diwan_admin::observe::TraceQuery;
+    use diwan_wire_admin::observe::TraceQuery;
 
     use super::*;
 

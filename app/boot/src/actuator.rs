@@ -11,9 +11,9 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use diwan_auth::BrowserPolicy;
-use diwan_metrics::Format;
-use diwan_rpc::{Consumer, Server};
+use diwan_app_rpc::{Consumer, Server};
+use diwan_core_auth::BrowserPolicy;
+use diwan_core_metrics::Format;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;
@@ -318,7 +318,7 @@ async fn set_logger(
         set.and_then(|level: SetLevelRequest| levels.set(&name, level.configured_level.as_deref()));
     match set {
         Ok(()) => {
-            tracing::info!(target: "diwan_boot", logger = name, "log level changed");
+            tracing::info!(target: "diwan_app_boot", logger = name, "log level changed");
             StatusCode::NO_CONTENT.into_response()
         }
         Err(reason) => json_response(StatusCode::BAD_REQUEST, json!({ "error": reason })),

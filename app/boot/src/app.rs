@@ -4,8 +4,8 @@ use std::error::Error;
 use std::future::Future;
 use std::pin::Pin;
 
-use diwan_net::ServerOptions;
-use diwan_rpc::server::{HealthCheck, Published, ServerBuilder, ServerFilter};
+use diwan_app_rpc::server::{HealthCheck, Published, ServerBuilder, ServerFilter};
+use diwan_core_net::ServerOptions;
 
 use crate::checks::{Check, CheckOptions};
 use crate::settings::Framework;

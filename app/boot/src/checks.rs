@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_rpc::server::HealthCheck;
+use diwan_app_rpc::server::HealthCheck;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 

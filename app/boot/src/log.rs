@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use diwan_trace::TracingLayer;
+use diwan_app_trace::TracingLayer;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -115,7 +115,8 @@ fn build_filter(levels: &BTreeMap<String, String>) -> Result<EnvFilter, String> 
         target => format!("{target}={level}"),
     });
     let text = parts.collect::<Vec<String>>().join(",");
-    EnvFilter::try_new(text).map_err(|error| error.to_string())
+    EnvFilter::try_new(diwan_core_environment::with_current_log_targets(&text))
+        .map_err(|error| error.to_string())
 }
 
 impl Levels {

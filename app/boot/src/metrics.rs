@@ -3,8 +3,8 @@
 use std::sync::Weak;
 use std::time::Instant;
 
-use diwan_metrics::{Format, Meter};
-use diwan_rpc::Server;
+use diwan_app_rpc::Server;
+use diwan_core_metrics::{Format, Meter};
 
 /// A metric value with its Spring-style name. `is_total` marks a monotonic counter.
 pub(crate) struct Metric {

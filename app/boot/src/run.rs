@@ -8,11 +8,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use diwan_http::server::serve_with_pool;
-use diwan_net::admission::CLIENT_CONNECTIONS;
-use diwan_rpc::registry::{Announcement, RegistryClient, RegistryOptions, Servers};
-use diwan_rpc::server::HealthCheck;
-use diwan_rpc::{Server, SetupError};
+use diwan_app_rpc::registry::{Announcement, RegistryClient, RegistryOptions, Servers};
+use diwan_app_rpc::server::HealthCheck;
+use diwan_app_rpc::{Server, SetupError};
+use diwan_core_http::server::serve_with_pool;
+use diwan_core_net::admission::CLIENT_CONNECTIONS;
 use serde::de::DeserializeOwned;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -124,11 +124,11 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
     let within = Duration::from_millis(app.framework.server.stop_ms);
 
     if let Some(node) = &app.framework.trace.node {
-        let options = diwan_trace::Options {
+        let options = diwan_app_trace::Options {
             logs: app.framework.trace.logs.clone(),
-            ..diwan_trace::Options::new(node, &app.framework.app.name)
+            ..diwan_app_trace::Options::new(node, &app.framework.app.name)
         };
-        let tracer = diwan_trace::Tracer::global();
+        let tracer = diwan_app_trace::Tracer::global();
         tracer.set_log_format(app.framework.trace.log_format);
         tracer
             .connect(options)
@@ -270,7 +270,7 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
     }
 
     // Blocking is acceptable here, because this thread has no other work left.
-    diwan_trace::Tracer::global().close(TRACE_FLUSH_TIMEOUT);
+    diwan_app_trace::Tracer::global().close(TRACE_FLUSH_TIMEOUT);
     was_started.map(drop).map_err(Into::into)
 }
 

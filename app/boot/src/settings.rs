@@ -4,8 +4,8 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use diwan_environment::Variable;
-use diwan_trace::LogFormat;
+use diwan_app_trace::LogFormat;
+use diwan_core_environment::Variable;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IntoDeserializer};
 use toml::{Table, Value};
@@ -212,7 +212,7 @@ pub fn from<S: DeserializeOwned>(
         |error: toml::de::Error| SettingsError(format!("{file}: {}", error.to_string().trim_end()));
     let mut table: Table = toml::from_str(text).map_err(in_file)?;
 
-    let variables = diwan_environment::application_variables(name, variables);
+    let variables = diwan_core_environment::application_variables(name, variables);
     let mut variables: Vec<EnvironmentOverride> = variables.map(EnvironmentOverride::new).collect();
     for variable in &mut variables {
         variable.apply_next_candidate(&mut table)?;
@@ -296,7 +296,7 @@ impl EnvironmentOverride {
         let Some(value) = self.candidates.pop() else {
             return Ok(());
         };
-        diwan_environment::set_at_path(table, self.variable.path(), value)
+        diwan_core_environment::set_at_path(table, self.variable.path(), value)
             .map_err(|reason| SettingsError(format!("{}: {reason}", self.variable.name)))
     }
 }

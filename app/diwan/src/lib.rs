@@ -41,8 +41,8 @@ struct Jobs;
 
 /// Rate limiting and circuit breaking with Sentinel rules.
 pub mod guard {
-    pub use diwan_guard::*;
-    pub use diwan_rpc::guard::{
+    pub use diwan_app_guard::*;
+    pub use diwan_app_rpc::guard::{
         GuardLayer, GuardedService, run, run_blocking, run_traced, run_traced_blocking,
     };
 }
@@ -54,33 +54,33 @@ pub mod guard {
 /// complete program.
 #[cfg(feature = "raft")]
 pub mod raft {
-    /// Bolt frames, for serving an application's own requests on the node's port.
-    pub use diwan_bolt as bolt;
     /// Logs stored in etcd or PostgreSQL instead of a Raft group.
-    pub use diwan_external as external;
+    pub use diwan_storage_external_runtime as external;
     /// The state machine interface.
-    pub use diwan_log as log;
+    pub use diwan_storage_log as log;
     /// Peers, configurations and the pure Raft state machine.
-    pub use diwan_raft as protocol;
-    pub use diwan_runtime::*;
+    pub use diwan_storage_raft as protocol;
+    pub use diwan_storage_runtime::*;
+    /// Bolt frames, for serving an application's own requests on the node's port.
+    pub use diwan_wire_bolt as bolt;
 }
 
 #[cfg(feature = "boot")]
-pub use diwan_boot as boot;
-pub use diwan_hessian as hessian;
-pub use diwan_hessian_derive::FacadeHessian as Hessian;
+pub use diwan_app_boot as boot;
 #[cfg(feature = "job")]
-pub use diwan_job as job;
+pub use diwan_app_job as job;
 #[cfg(feature = "job")]
-pub use diwan_macros::job;
+pub use diwan_app_macros::job;
 #[cfg(feature = "boot")]
-pub use diwan_macros::main;
-pub use diwan_macros::{guarded, service, traced, transactional};
-pub use diwan_metrics as meter;
-pub use diwan_mq_client as mq;
+pub use diwan_app_macros::main;
+pub use diwan_app_macros::{guarded, service, traced, transactional};
+pub use diwan_app_mq as mq;
 #[cfg(feature = "nacos")]
-pub use diwan_nacos_client as config;
-pub use diwan_net as net;
-pub use diwan_rpc as rpc;
-pub use diwan_trace as trace;
-pub use diwan_tx_client as tx;
+pub use diwan_app_nacos as config;
+pub use diwan_app_rpc as rpc;
+pub use diwan_app_trace as trace;
+pub use diwan_app_tx as tx;
+pub use diwan_core_metrics as meter;
+pub use diwan_core_net as net;
+pub use diwan_wire_hessian as hessian;
+pub use diwan_wire_hessian_derive::FacadeHessian as Hessian;

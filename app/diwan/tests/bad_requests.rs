@@ -3,9 +3,9 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use diwan::hessian::{Decode, Decoder, Dialect, Encoder, Throwable};
-use diwan_bolt::{FrameWriter, Head, HeaderMap, Kind, Status, write_entry};
-use diwan_sofarpc::names::{REQUEST_CLASS, RESPONSE_CLASS, SERVER_EXCEPTION_CLASS};
-use diwan_sofarpc::{CallResult, RequestHead, read_response, write_request};
+use diwan_wire_bolt::{FrameWriter, Head, HeaderMap, Kind, Status, write_entry};
+use diwan_wire_sofarpc::names::{REQUEST_CLASS, RESPONSE_CLASS, SERVER_EXCEPTION_CLASS};
+use diwan_wire_sofarpc::{CallResult, RequestHead, read_response, write_request};
 
 use crate::support::*;
 
@@ -240,7 +240,8 @@ async fn hostile_hessian_is_rejected_with_bounded_work() {
             &["java.lang.String"],
             |_| (),
         );
-        let diwan_bolt::Decoded::Frame { frame, .. } = diwan_bolt::decode(&frame, 1 << 20).unwrap()
+        let diwan_wire_bolt::Decoded::Frame { frame, .. } =
+            diwan_wire_bolt::decode(&frame, 1 << 20).unwrap()
         else {
             panic!()
         };

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use diwan::net::bolt::SessionOptions;
 use diwan::rpc::Server;
-use diwan_dubbo::{HEAD_BYTES, RequestHead, write_heartbeat, write_invocation};
-use diwan_triple::{RequestWrapper, Status, frame_message};
+use diwan_wire_dubbo::{HEAD_BYTES, RequestHead, write_heartbeat, write_invocation};
+use diwan_wire_triple::{RequestWrapper, Status, frame_message};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 

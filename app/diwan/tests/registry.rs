@@ -15,11 +15,11 @@ use diwan::rpc::registry::{
 };
 use diwan::rpc::server::{HealthCheck, Published};
 use diwan::rpc::{ConsumerOptions, ErrorKind, Server, ServiceClient};
-use diwan_bolt::{FrameWriter, Head, Status};
-use diwan_registry::api::{self, Handle};
-use diwan_registry::settings::Settings;
-use diwan_registry::state::Config;
+use diwan_service_registry::api::{self, Handle};
+use diwan_service_registry::settings::Settings;
+use diwan_service_registry::state::Config;
 use diwan_testkit::{eventually_value_async, wait_timeout};
+use diwan_wire_bolt::{FrameWriter, Head, Status};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 

@@ -6,12 +6,12 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
-use diwan_hessian::{Throwable, Value};
-use diwan_rpc::{ErrorKind, RpcError};
+use diwan_app_rpc::{ErrorKind, RpcError};
+use diwan_wire_hessian::{Throwable, Value};
 use serde_json::Value as Json;
 
-use diwan_java::Types;
-use diwan_java::{InferredType, alternatives_with_doubles, infer_type, to_value};
+use diwan_wire_java::Types;
+use diwan_wire_java::{InferredType, alternatives_with_doubles, infer_type, to_value};
 
 /// Maximum number of signatures to try before reporting that the method does not exist.
 const SIGNATURES_TRIED_MAX: usize = 400;
@@ -429,7 +429,7 @@ mod tests {
     use std::cell::RefCell;
     use std::sync::Arc;
 
-    use diwan_rpc::client::block_on;
+    use diwan_app_rpc::client::block_on;
     use serde_json::json;
 
     use super::*;
@@ -492,7 +492,7 @@ mod tests {
         };
 
         let output = match block_on(method_call.call(cache, server)) {
-            Ok(value) => diwan_java::from_value(&value).to_string(),
+            Ok(value) => diwan_wire_java::from_value(&value).to_string(),
             Err(CallError::Argument(reason)) => reason,
             Err(CallError::NoMethod(_, first, others)) => format!("no {first} and {others}"),
             Err(CallError::Call(error)) => error.to_string(),

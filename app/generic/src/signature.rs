@@ -1,7 +1,7 @@
 //! Service names and method signatures as users write them.
 
-use diwan_hessian::array_of;
-use diwan_rpc::{Binding, ConsumerOptions, NO_VERSION};
+use diwan_app_rpc::{Binding, ConsumerOptions, NO_VERSION};
+use diwan_wire_hessian::array_of;
 
 /// Parses `interface[:version[:group]]` into the interface and the options that select the service.
 /// Without a version, a Bolt service has SOFARPC's default, and any other service has none.

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use diwan_java::Types;
+use diwan_wire_java::Types;
 
 const FILE_BYTES_MAX: u64 = 256 << 20;
 

@@ -8,8 +8,8 @@ use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
-use diwan_http::client::{Limits, Origin, send_blocking};
-use diwan_http::{Request, StatusCode, header};
+use diwan_core_http::client::{Limits, Origin, send_blocking};
+use diwan_core_http::{Request, StatusCode, header};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
@@ -267,7 +267,7 @@ impl Guard {
         }) {
             resource_figures.why = self
                 .resource(&resource_figures.resource)
-                .explain(diwan_call::now_ns());
+                .explain(diwan_core_call::now_ns());
         }
         active_resources
     }

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_call::{Record, now_ns};
+use diwan_core_call::{Record, now_ns};
 
 use crate::guard::{Decision, Entry, Resource};
 use crate::state::{Call, Rejection};

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use diwan_sentinel::rules::{
+use diwan_wire_sentinel::rules::{
     RuleError, RuleKind, RuleLists, duplicate_flow_ids, find_rule_errors, parse_json,
     unknown_fields,
 };

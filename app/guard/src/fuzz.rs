@@ -5,7 +5,7 @@ use crate::{RuleFile, Timeline};
 
 /// Parses `data` as rules and as a timeline. Plays the timeline if it is short.
 pub fn fuzz_rules(data: &[u8]) {
-    diwan_sentinel::fuzz::fuzz_rule_files(data);
+    diwan_wire_sentinel::fuzz::fuzz_rule_files(data);
     let Ok(text) = std::str::from_utf8(data) else {
         return;
     };
@@ -25,6 +25,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let timelines = include_str!("../tests/timelines/named.jsonl").lines();
     let timelines = timelines.map(|line| line.as_bytes().to_vec());
     timelines
-        .chain(diwan_sentinel::fuzz::rule_file_seeds())
+        .chain(diwan_wire_sentinel::fuzz::rule_file_seeds())
         .collect()
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
-use diwan_call::Times;
+use diwan_core_call::Times;
 use spin::Yield;
 use spin::mutex::SpinMutex;
 
@@ -329,7 +329,7 @@ impl Resource {
         &self.cell.name
     }
 
-    /// Checks whether a call may start. `now_ns` is a timestamp from [`diwan_call::now_ns`].
+    /// Checks whether a call may start. `now_ns` is a timestamp from [`diwan_core_call::now_ns`].
     ///
     /// A call that has to wait must check again with the same `entry`. A call that passes must
     /// report its [end](Self::end).

@@ -36,8 +36,8 @@ mod value;
 mod window;
 
 pub use breaker::BreakerState;
-pub use diwan_call::now_ns;
-pub use diwan_sentinel::rules::{RuleError, RuleKind};
+pub use diwan_core_call::now_ns;
+pub use diwan_wire_sentinel::rules::{RuleError, RuleKind};
 pub use enter::{Refused, Running};
 pub use file::RuleFile;
 pub use guard::{Decision, Entry, Guard, Report, Resource};

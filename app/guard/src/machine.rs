@@ -3,7 +3,7 @@
 
 use std::thread;
 
-use diwan_call::{ProcessorTime, machine_load};
+use diwan_core_call::{ProcessorTime, machine_load};
 
 use crate::connect::upgrade_after_interval;
 use crate::guard::Guard;

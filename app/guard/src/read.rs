@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use diwan_sentinel::rules::{
+use diwan_wire_sentinel::rules::{
     ClusterConfig, Fields, ParamItem, RuleError, RuleKind, RuleLists, parse_json, unknown_fields,
 };
 use serde_json::Value as Json;

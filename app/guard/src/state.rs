@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_call::Times;
+use diwan_core_call::Times;
 
 use crate::breaker::{Breaker, BreakerState};
 use crate::hot::HotLimit;

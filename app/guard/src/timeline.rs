@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_sentinel::rules::RuleError;
+use diwan_wire_sentinel::rules::RuleError;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 

@@ -11,8 +11,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use diwan_call::now_ns;
-use diwan_sentinel::{Reply, Status, read_reply, write_flow, write_ping};
+use diwan_core_call::now_ns;
+use diwan_wire_sentinel::{Reply, Status, read_reply, write_flow, write_ping};
 
 const NS_PER_MS: u64 = 1_000_000;
 /// Timeout of a token request, and lifetime of the granted tokens

@@ -1,7 +1,7 @@
 //! Verifies that every recorded decision of Java Sentinel 1.8.9 is reproduced (see
 //! timelines/README.md).
 
-use diwan_guard::Timeline;
+use diwan_app_guard::Timeline;
 
 const RECORDED: [&str; 2] = [
     include_str!("timelines/named.jsonl"),

@@ -1,6 +1,6 @@
 //! Property tests: invariants that rules must uphold for random calls.
 
-use diwan_guard::{Call, Decision, Entry, Guard, Rules};
+use diwan_app_guard::{Call, Decision, Entry, Guard, Rules};
 use proptest::prelude::*;
 
 const NS_PER_MS: u64 = 1_000_000;

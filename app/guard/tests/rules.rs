@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_guard::{Call, Decision, Entry, Guard, Resource, Rules, Value, now_ns};
+use diwan_app_guard::{Call, Decision, Entry, Guard, Resource, Rules, Value, now_ns};
 use diwan_testkit::eventually;
 
 const NS_PER_MS: u64 = 1_000_000;

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_http::client::{Origin, UrlError};
-use diwan_net::admission::CLIENT_CONNECTIONS;
+use diwan_core_http::client::{Origin, UrlError};
+use diwan_core_net::admission::CLIENT_CONNECTIONS;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
@@ -144,11 +144,13 @@ impl Builder {
         };
 
         let scheduler = &executor.scheduler;
-        executor.server.spawn(diwan_http::server::serve_with_pool(
-            &CLIENT_CONNECTIONS,
-            listener,
-            router,
-        ));
+        executor
+            .server
+            .spawn(diwan_core_http::server::serve_with_pool(
+                &CLIENT_CONNECTIONS,
+                listener,
+                router,
+            ));
         executor.heartbeat.spawn(
             scheduler
                 .clone()

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_http::client::{Client, Limits, Origin, ReusePolicy};
-use diwan_http::{Request, header};
+use diwan_core_http::client::{Client, Limits, Origin, ReusePolicy};
+use diwan_core_http::{Request, header};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::mpsc;

@@ -1,11 +1,11 @@
 //! Sends plain and transactional messages to a Diwan node or a RocketMQ broker, consumes them, and
-//! fails if any is missing: `cargo run -p diwan-mq-client --example exchange -- 127.0.0.1:9876`
+//! fails if any is missing: `cargo run -p diwan-app-mq --example exchange -- 127.0.0.1:9876`
 
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::time::{Duration, SystemTime};
 
-use diwan_mq_client::{Consumer, Decision, Message, MqOptions, Producer};
+use diwan_app_mq::{Consumer, Decision, Message, MqOptions, Producer};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -22,7 +22,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let message = |text: &str| Message::new(&*topic, text.to_owned()).tag("paid");
 
     // The transaction check. A real application would look up the outcome in its database.
-    let decide = async |message: diwan_mq_client::ReceivedMessage| match &message.body[..] {
+    let decide = async |message: diwan_app_mq::ReceivedMessage| match &message.body[..] {
         b"committed later" => Decision::Commit,
         _ => Decision::Rollback,
     };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_rocketmq::Command;
+use diwan_wire_rocketmq::Command;
 use tokio::sync::mpsc;
 
 use crate::client::ensure_success;

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_rocketmq::codes::{request as code, response};
-use diwan_rocketmq::{Command, Route};
+use diwan_wire_rocketmq::codes::{request as code, response};
+use diwan_wire_rocketmq::{Command, Route};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 

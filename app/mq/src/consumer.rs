@@ -7,8 +7,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_rocketmq::codes::{request as code, response};
-use diwan_rocketmq::{Command, assigned_queues};
+use diwan_wire_rocketmq::codes::{request as code, response};
+use diwan_wire_rocketmq::{Command, assigned_queues};
 use serde_json::Value;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
@@ -284,7 +284,7 @@ impl ConsumerState {
         let mut command = Command::request(code::GET_CONSUMER_LIST_BY_GROUP, 0);
         command.fields.add("consumerGroup", &self.group);
         let (_, body) = self.client.request(address, command, b"").await?;
-        let body: Value = diwan_rocketmq::json::parse(&body)
+        let body: Value = diwan_wire_rocketmq::json::parse(&body)
             .map_err(|error| MqError::Answer(error.to_string()))?;
         let members = body["consumerIdList"].as_array().into_iter().flatten();
         Ok(members

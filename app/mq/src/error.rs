@@ -21,7 +21,7 @@ pub enum MqError {
     /// The broker rejected the request.
     #[error("rejected with code {code}: {why}")]
     Refused {
-        /// RocketMQ response code. See [`diwan_rocketmq::codes::response`].
+        /// RocketMQ response code. See [`diwan_wire_rocketmq::codes::response`].
         code: i32,
         /// The broker's reason.
         why: String,

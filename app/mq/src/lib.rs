@@ -12,8 +12,8 @@
 //! queues to increase concurrency.
 //!
 //! ```no_run
-//! # async fn example() -> Result<(), diwan_mq_client::MqError> {
-//! use diwan_mq_client::{Consumer, Message, MqOptions, Producer};
+//! # async fn example() -> Result<(), diwan_app_mq::MqError> {
+//! use diwan_app_mq::{Consumer, Message, MqOptions, Producer};
 //!
 //! let options = MqOptions::new(["127.0.0.1:9876"]);
 //! let producer = Producer::start("shop", options.clone()).await?;

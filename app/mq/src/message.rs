@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_calendar::DateTime;
-use diwan_random::random;
-use diwan_rocketmq::{Compression, Properties, key};
+use diwan_core_random::random;
+use diwan_wire_calendar::DateTime;
+use diwan_wire_rocketmq::{Compression, Properties, key};
 
 use crate::MqError;
 
@@ -108,7 +108,7 @@ impl ReceivedMessage {
         let mut position = 0;
 
         while position < body.len() {
-            let (message, bytes) = diwan_rocketmq::Message::read(&body[position..])
+            let (message, bytes) = diwan_wire_rocketmq::Message::read(&body[position..])
                 .map_err(|error| invalid(&error))?;
             let properties = Properties::read(message.properties);
 
@@ -149,7 +149,7 @@ pub(crate) fn new_id() -> String {
     static PROCESS: OnceLock<[u64; 2]> = OnceLock::new();
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let process = PROCESS.get_or_init(|| [random(), random()]);
-    let ms = diwan_clock::unix_ms();
+    let ms = diwan_core_clock::unix_ms();
     let first = process[0];
     let second = process[1] as u16;
     let next = NEXT.fetch_add(1, Relaxed);

@@ -65,6 +65,6 @@ impl MqOptions {
         if self.name_servers.is_empty() {
             return Err(MqError::Options("no name server is configured".to_owned()));
         }
-        diwan_rocketmq::check_group(group).map_err(|error| MqError::Options(error.to_string()))
+        diwan_wire_rocketmq::check_group(group).map_err(|error| MqError::Options(error.to_string()))
     }
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use diwan_rocketmq::codes::{request as code, response};
-use diwan_rocketmq::{Command, OffsetId, key, sys_flag};
+use diwan_wire_rocketmq::codes::{request as code, response};
+use diwan_wire_rocketmq::{Command, OffsetId, key, sys_flag};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -263,7 +263,7 @@ impl Producer {
         flags: i32,
     ) -> Result<(SendReceipt, String, i64), MqError> {
         let mut command = Command::request(code::SEND_MESSAGE_V2, 0);
-        let now_ms = diwan_clock::unix_ms();
+        let now_ms = diwan_core_clock::unix_ms();
         for (name, value) in [
             ("a", self.group.to_string()),
             ("b", message.topic.clone()),

@@ -2,8 +2,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use diwan_nacos::{ConfigPublish, Instance};
-use diwan_net::Workers;
+use diwan_core_net::Workers;
+use diwan_wire_nacos::{ConfigPublish, Instance};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
@@ -214,7 +214,7 @@ impl NacosClient {
     /// registration of the same service and address.
     pub fn register(&self, key: impl Into<Key>, instance: Instance) -> Registration {
         let key = key.into();
-        let id = diwan_random::random();
+        let id = diwan_core_random::random();
         let mut state = self.shared.lock();
         let address = (instance.ip.clone(), instance.port);
         state

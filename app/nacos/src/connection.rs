@@ -4,8 +4,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use diwan_http::client::{Client, Limits, Origin};
-use diwan_nacos::Payload;
+use diwan_core_http::client::{Client, Limits, Origin};
+use diwan_wire_nacos::Payload;
 use http::uri::PathAndQuery;
 use serde::Serialize;
 use serde_json::{Value as Json, json};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use diwan_nacos::{
+use diwan_wire_nacos::{
     BatchInstance, ConfigListen, ConfigQuery, Instance, InstanceRequest, ListenContext, Subscribe,
 };
 use serde_json::{Value as Json, json};
@@ -114,7 +114,7 @@ impl ClientState {
         for server in servers
             .iter()
             .cycle()
-            .skip(diwan_random::random() as usize % servers.len())
+            .skip(diwan_core_random::random() as usize % servers.len())
         {
             let error = match Connection::open(server, self.options.clone()).await {
                 Ok(connection) => tokio::select! {
@@ -128,7 +128,7 @@ impl ClientState {
                 backoff = BACKOFF.0;
             }
             self.record_error(&format!("{}:{}", server.0, server.1), error);
-            sleep(backoff.mul_f64(0.5 + (diwan_random::random() % 500) as f64 / 1000.0)).await;
+            sleep(backoff.mul_f64(0.5 + (diwan_core_random::random() % 500) as f64 / 1000.0)).await;
             backoff = (backoff * 2).min(BACKOFF.1);
         }
     }

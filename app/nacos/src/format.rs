@@ -1,7 +1,7 @@
 //! Deserialization of configuration. In YAML and properties, the Rust type decides whether a scalar
 //! is a string, a number or a boolean, as the Java type does in Spring.
 
-use diwan_document::{Entry, Node, Value};
+use diwan_core_document::{Entry, Node, Value};
 use serde::de::value::{Error, MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
 
@@ -14,13 +14,13 @@ pub(crate) fn parse_config<T: DeserializeOwned>(name: &str, content: &str) -> Re
         // The full message quotes the content, which may be secret.
         Some("toml") => return toml::from_str(content).map_err(|error| error.message().to_owned()),
         Some("yaml" | "yml") => {
-            let parsed = diwan_document::parse(content, true);
+            let parsed = diwan_core_document::parse(content, true);
             parsed
                 .map_err(|error| format!("line {}: {}", error.line, error.problem))?
                 .value
         }
         _ => {
-            let pairs = diwan_properties::parse(content);
+            let pairs = diwan_wire_properties::parse(content);
             let mut pairs: Vec<_> = pairs
                 .iter()
                 .map(|(key, value)| (key.splitn(DEPTH_MAX, '.').collect(), &**value))

@@ -18,7 +18,7 @@ mod live;
 mod options;
 
 pub use client::{ConfigContent, Key, NacosClient, Registration};
-pub use diwan_nacos::Instance;
+pub use diwan_wire_nacos::Instance;
 pub use error::NacosError;
 pub use live::Live;
 pub use options::NacosOptions;

@@ -1,8 +1,8 @@
 //! Translation between Bolt's header entries, which filters and contexts use for every binding, and
 //! the attachments or HTTP headers of the other bindings.
 
-use diwan_sofarpc::names::{APP, REQUEST_BAGGAGE, RESPONSE_BAGGAGE, TRACE_CONTEXT};
-use diwan_trace::SpanContext;
+use diwan_app_trace::SpanContext;
+use diwan_wire_sofarpc::names::{APP, REQUEST_BAGGAGE, RESPONSE_BAGGAGE, TRACE_CONTEXT};
 
 /// The header entries of an outgoing call.
 #[derive(Clone, Copy)]

@@ -86,7 +86,7 @@ impl<'a> ServiceKey<'a> {
     }
 
     pub(crate) fn unique_name(&self) -> String {
-        diwan_sofarpc::unique_name(
+        diwan_wire_sofarpc::unique_name(
             self.interface,
             self.version.unwrap_or(NO_VERSION),
             self.group,

@@ -4,8 +4,8 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
-use diwan_hessian::{Decode, Decoder, Encode, Encoder, JavaType, Result as HessianResult};
-use diwan_sofarpc::names::codec as code;
+use diwan_wire_hessian::{Decode, Decoder, Encode, Encoder, JavaType, Result as HessianResult};
+use diwan_wire_sofarpc::names::codec as code;
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

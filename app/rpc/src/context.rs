@@ -3,9 +3,9 @@ use std::mem;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use diwan_bolt::HeaderMap;
-use diwan_sofarpc::names;
-use diwan_trace::{SpanContext, Tracer};
+use diwan_app_trace::{SpanContext, Tracer};
+use diwan_wire_bolt::HeaderMap;
+use diwan_wire_sofarpc::names;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
@@ -103,7 +103,7 @@ impl Context {
             let entries = HeaderMap::new(&self.header).raw().map_while(Result::ok);
             let received_at = || {
                 self.received_at.map_or(0, |received_at| {
-                    diwan_call::instant_to_ns(received_at.into_std())
+                    diwan_core_call::instant_to_ns(received_at.into_std())
                 })
             };
             let attached = self.attached_trace();

@@ -2,7 +2,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use diwan_hessian::{Decode, Decoder, Encode, Encoder, Throwable};
+use diwan_wire_hessian::{Decode, Decoder, Encode, Encoder, Throwable};
 use thiserror::Error;
 
 /// Error of an RPC call. `E` is the exception type that the method declares.
@@ -122,11 +122,11 @@ impl Encode for NoException {
 }
 
 impl<'de> Decode<'de> for NoException {
-    fn decode(decoder: &mut Decoder<'de>) -> diwan_hessian::Result<Self> {
+    fn decode(decoder: &mut Decoder<'de>) -> diwan_wire_hessian::Result<Self> {
         // Every exception is undeclared here. The caller decodes it again as a `Throwable`.
         let offset = decoder.position();
         let found = decoder.peek_class()?.unwrap_or_default().into();
-        Err(diwan_hessian::Error::Class {
+        Err(diwan_wire_hessian::Error::Class {
             offset,
             expected: "no declared exception",
             found,

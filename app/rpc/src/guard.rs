@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
-use diwan_call::{Outcome, Record, now_ns};
-use diwan_guard::{Call, Decision, Entry, Guard, Refused, Resource, Running, Value};
-use diwan_hessian::{Decoder, Kind, ValueRef};
-use diwan_metrics::{CallMeter, Meter, Side};
-use diwan_trace::Operation;
+use diwan_app_guard::{Call, Decision, Entry, Guard, Refused, Resource, Running, Value};
+use diwan_app_trace::Operation;
+use diwan_core_call::{Outcome, Record, now_ns};
+use diwan_core_metrics::{CallMeter, Meter, Side};
+use diwan_wire_hessian::{Decoder, Kind, ValueRef};
 use tower::{Layer, Service};
 
 /// Prefix of the error message for a blocked call. Clients parse the retry delay that follows it.

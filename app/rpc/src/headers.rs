@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_bolt::write_entry;
-use diwan_sofarpc::names::APP;
+use diwan_wire_bolt::write_entry;
+use diwan_wire_sofarpc::names::APP;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::time::Instant;
 

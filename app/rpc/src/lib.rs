@@ -7,7 +7,7 @@
 //! To read the code, start at `client/cluster.rs` for outgoing calls (filters, routing, load
 //! balancing, retries, fault tolerance) and at `server/dispatch.rs` for incoming calls. Both are
 //! independent of the binding. A binding only translates requests and responses, through the traits
-//! in `client/channel.rs` and `server/reply.rs`. Sockets are handled by `diwan-net`.
+//! in `client/channel.rs` and `server/reply.rs`. Sockets are handled by `diwan-core-net`.
 //!
 //! # Design
 //!
@@ -51,7 +51,7 @@ pub use binding::{Binding, NO_VERSION};
 pub use client::{Consumer, ConsumerOptions, ServiceClient};
 pub use context::Context;
 #[cfg(feature = "triple")]
-pub use diwan_triple::{Code, Status};
+pub use diwan_wire_triple::{Code, Status};
 pub use error::{ErrorKind, NoException, RpcError, SetupError};
 #[cfg(feature = "rest")]
 pub use rest::{HttpCall, HttpResponse};

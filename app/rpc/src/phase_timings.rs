@@ -4,8 +4,8 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use diwan_call::now_ns;
-use diwan_trace::{CallDetails, Tracer};
+use diwan_app_trace::{CallDetails, Tracer};
+use diwan_core_call::now_ns;
 
 /// A stopwatch for consecutive phases of a call.
 #[derive(Default)]

@@ -5,9 +5,9 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use diwan_call::Record;
-use diwan_sofarpc::names::APP;
-use diwan_trace::{ERROR_MESSAGE, Ended, Kind, ResultCode, SpanContext, Tracer};
+use diwan_app_trace::{ERROR_MESSAGE, Ended, Kind, ResultCode, SpanContext, Tracer};
+use diwan_core_call::Record;
+use diwan_wire_sofarpc::names::APP;
 
 use crate::guard::{GuardedCall, MethodResources};
 use crate::phase_timings::PhaseTimings;
@@ -23,7 +23,7 @@ impl ClientSpan {
     pub(crate) fn begin(entries: &mut Vec<(String, String)>, now_ns: u64) -> Option<Self> {
         let tracer = Tracer::global();
         if !tracer.is_on() {
-            if let Some(entered) = diwan_trace::entered() {
+            if let Some(entered) = diwan_app_trace::entered() {
                 write_trace_entries(&entered, entries);
             } else if let Some(attached) =
                 Context::current().and_then(|request| request.attached_trace())
@@ -33,7 +33,7 @@ impl ClientSpan {
             return None;
         }
 
-        let parent = diwan_trace::entered().or_else(current_request_span);
+        let parent = diwan_app_trace::entered().or_else(current_request_span);
         let context = match parent {
             Some(parent) => parent.child(),
             None => SpanContext::root(now_ns),

@@ -1,6 +1,6 @@
 //! The forms in which Java values reach a typed decoder.
 
-use diwan_hessian::{Decoder, Dialect, Limits};
+use diwan_wire_hessian::{Decoder, Dialect, Limits};
 
 /// The origin of consecutive Hessian values, which decides how leniently they are decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,11 +23,11 @@ impl ValueEncoding {
             #[cfg(any(feature = "dubbo", feature = "triple", feature = "rest"))]
             Self::Plain => {
                 let mut decoder = Decoder::with(bytes, Some(Dialect::Final), limits);
-                decoder.convert_text_with(diwan_java::convert_text);
+                decoder.convert_text_with(diwan_wire_java::convert_text);
                 decoder
             }
             #[cfg(any(feature = "dubbo", feature = "triple"))]
-            Self::Fastjson2 => diwan_java::fastjson2::decoder(bytes, limits),
+            Self::Fastjson2 => diwan_wire_java::fastjson2::decoder(bytes, limits),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use diwan_otlp::KeyValue;
+use diwan_wire_otlp::KeyValue;
 
 /// Value of a span attribute.
 #[derive(Clone, Debug, PartialEq)]
@@ -42,7 +42,7 @@ pub(crate) type Attribute = (Cow<'static, str>, AttributeValue);
 
 /// Converts an attribute to its OpenTelemetry form.
 pub(crate) fn to_key_value((key, value): &Attribute) -> KeyValue {
-    use diwan_otlp::Value;
+    use diwan_wire_otlp::Value;
     let value = match value {
         AttributeValue::Bool(value) => Value::Bool(*value),
         AttributeValue::Int(value) => Value::Int(*value),

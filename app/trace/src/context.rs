@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use diwan_otlp::to_hex;
+use diwan_wire_otlp::to_hex;
 
 use crate::attributes::Attribute;
 use crate::ids::{Id, LocalTraceId, span_bytes, trace_bytes};

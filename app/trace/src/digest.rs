@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use diwan_otlp::{KeyValue, Resource, ResourceSpans, Span, Status, is_success, kind, status};
+use diwan_wire_otlp::{KeyValue, Resource, ResourceSpans, Span, Status, is_success, kind, status};
 use serde_json::Value;
 
 use crate::ids::{span_bytes, trace_bytes};

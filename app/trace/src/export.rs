@@ -8,11 +8,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use diwan_call::{Outcome, now_ns};
-use diwan_http::client::{Limits, Origin, send_blocking};
-use diwan_http::{Request, header};
-use diwan_metrics::{CallMeter, Counter, Named, Side};
-use diwan_otlp::to_hex;
+use diwan_core_call::{Outcome, now_ns};
+use diwan_core_http::client::{Limits, Origin, send_blocking};
+use diwan_core_http::{Request, header};
+use diwan_core_metrics::{CallMeter, Counter, Named, Side};
+use diwan_wire_otlp::to_hex;
 use percent_encoding::percent_decode_str;
 use prost::Message as _;
 
@@ -285,7 +285,7 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-    use diwan_call::Record;
+    use diwan_core_call::Record;
 
     use super::*;
     use crate::{Counts, ResultCode, SpanContext, Tracer};
@@ -348,7 +348,7 @@ mod tests {
                         continue;
                     }
 
-                    let read = diwan_otlp::read_protobuf(body.into()).unwrap();
+                    let read = diwan_wire_otlp::read_protobuf(body.into()).unwrap();
                     let count = read.resource_spans[0].scope_spans[0].spans.len();
                     spans.fetch_add(count as u64, Relaxed);
                 }

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use diwan_otlp::ExportTraceServiceRequest;
+use diwan_wire_otlp::ExportTraceServiceRequest;
 use prost::Message as _;
 
 use crate::comma_format::CommaDigest;

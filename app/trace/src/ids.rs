@@ -250,7 +250,7 @@ fn fnv1a_hash(text: &str) -> u64 {
 pub(crate) fn trace_bytes(id: &str) -> [u8; 16] {
     // Trace IDs of load tests end in `T`.
     let digits = id.strip_suffix('T').unwrap_or(id);
-    diwan_otlp::from_hex(digits).unwrap_or_else(|| {
+    diwan_wire_otlp::from_hex(digits).unwrap_or_else(|| {
         let halves = [fnv1a_hash(id), fnv1a_hash(&format!("{id} "))];
         (u128::from(halves[0]) << 64 | u128::from(halves[1])).to_be_bytes()
     })
@@ -259,7 +259,9 @@ pub(crate) fn trace_bytes(id: &str) -> [u8; 16] {
 /// Converts a span ID to OpenTelemetry's 8 bytes. A 16-digit hex ID is kept and any other ID is
 /// hashed.
 pub(crate) fn span_bytes(id: &str) -> [u8; 8] {
-    let foreign = (id.len() == 16).then(|| diwan_otlp::from_hex(id)).flatten();
+    let foreign = (id.len() == 16)
+        .then(|| diwan_wire_otlp::from_hex(id))
+        .flatten();
     foreign.unwrap_or_else(|| fnv1a_hash(id).to_be_bytes())
 }
 
@@ -273,7 +275,7 @@ mod tests {
     fn ids_match_sofatracer() {
         let id = LocalTraceId::new(1_797_746_098_197_000_000).to_id();
         assert_eq!(&id[8..21], "1797746098197");
-        assert!(id.len() <= 32 && diwan_otlp::from_hex::<16>(&id).is_some());
+        assert!(id.len() <= 32 && diwan_wire_otlp::from_hex::<16>(&id).is_some());
         // As Java's plugin computes them.
         assert_eq!(span_bytes("0"), 0xaf63_ad4c_8601_9caf_u64.to_be_bytes());
         assert_eq!(

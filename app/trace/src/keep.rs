@@ -5,8 +5,8 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_call::{Outcome, Times};
-use diwan_otlp::{ExportTraceServiceRequest, Resource, from_hex, to_hex};
+use diwan_core_call::{Outcome, Times};
+use diwan_wire_otlp::{ExportTraceServiceRequest, Resource, from_hex, to_hex};
 use foldhash::fast::RandomState;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
@@ -152,7 +152,7 @@ impl Keeper {
             counts: Counts::default(),
             acknowledged: Counts::default(),
             reported: None,
-            report_id: (diwan_random::random(), 1),
+            report_id: (diwan_core_random::random(), 1),
         }
     }
 
@@ -434,7 +434,7 @@ impl std::fmt::Debug for Keeper {
 
 #[cfg(test)]
 mod tests {
-    use diwan_call::Record;
+    use diwan_core_call::Record;
 
     use super::*;
     use crate::{ResultCode, SpanContext};

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use diwan_call::Outcome;
+use diwan_core_call::Outcome;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::Deserialize;

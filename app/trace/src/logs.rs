@@ -316,7 +316,7 @@ fn side_name(kind: Kind) -> &'static str {
 mod tests {
     use std::time::Duration;
 
-    use diwan_call::{Outcome, Record};
+    use diwan_core_call::{Outcome, Record};
 
     use super::*;
     use crate::{CallDetails, CommaDigest, CommaStatistic, Digest, SpanContext};

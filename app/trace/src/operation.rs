@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
-use diwan_call::{Outcome, Record, now_ns};
+use diwan_core_call::{Outcome, Record, now_ns};
 
 use crate::context::SpanIdentity;
 use crate::current::{with_current, within_by_move};

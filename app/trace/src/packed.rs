@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 
-use diwan_call::{Outcome, Record};
+use diwan_core_call::{Outcome, Record};
 
 use crate::attributes::Attribute;
 use crate::context::{SpanContext, SpanIdentity};

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::Thread;
 
-use diwan_call::Record;
+use diwan_core_call::Record;
 use rtrb::{Consumer, Producer, RingBuffer};
 
 use crate::attributes::Attribute;
@@ -402,7 +402,7 @@ pub(crate) mod tests {
                 let record = Record {
                     began_ns: time_ns,
                     ended_ns: time_ns,
-                    outcome: diwan_call::Outcome::Done,
+                    outcome: diwan_core_call::Outcome::Done,
                 };
                 let mut end = SpanEnd {
                     names: SpanName::Static("numbered"),

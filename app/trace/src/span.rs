@@ -1,8 +1,8 @@
 //! Conversion of spans to OTLP.
 
 use bytes::Bytes;
-use diwan_call::Outcome;
-use diwan_otlp::{
+use diwan_core_call::Outcome;
+use diwan_wire_otlp::{
     ExportTraceServiceRequest, KeyValue, Resource, ResourceSpans, Span, Status, Value, kind, status,
 };
 

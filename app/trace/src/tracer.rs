@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
-use diwan_call::Record;
+use diwan_core_call::Record;
 
 use crate::export::Exporter;
 use crate::lines::LogFormat;

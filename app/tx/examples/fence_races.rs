@@ -2,16 +2,16 @@
 //! Drops the tables `tcc_fence_log` and `fenced_account` in the given database.
 //!
 //! ```text
-//! cargo run -p diwan-tx-client --features mysql --example fence_races mysql://root@127.0.0.1:3306/test
+//! cargo run -p diwan-app-tx --features mysql --example fence_races mysql://root@127.0.0.1:3306/test
 //! ```
 
 use std::error::Error;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use diwan_tx_client::Branch;
-use diwan_tx_client::fence::mysql::{CREATE_TABLE, Rows, clean_up};
-use diwan_tx_client::fence::{Entered, FenceError, FenceKey, Operation, Rejection, enter};
+use diwan_app_tx::Branch;
+use diwan_app_tx::fence::mysql::{CREATE_TABLE, Rows, clean_up};
+use diwan_app_tx::fence::{Entered, FenceError, FenceKey, Operation, Rejection, enter};
 use sqlx::mysql::MySqlPoolOptions;
 use sqlx::{Executor, MySqlPool};
 

@@ -1,7 +1,7 @@
 //! An account in MySQL or MariaDB that takes part in global transactions with ordinary SQL.
 //!
 //! ```text
-//! cargo run -p diwan-tx-client --features mysql --example xa_account 127.0.0.1:8091 mysql://root@127.0.0.1/test
+//! cargo run -p diwan-app-tx --features mysql --example xa_account 127.0.0.1:8091 mysql://root@127.0.0.1/test
 //! ```
 //!
 //! Each input line is `XID CENTS PAUSE_MS`, and adds the cents to row 1 of the table `xa_account`.
@@ -10,7 +10,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use diwan_tx_client::{TxClient, TxOptions, XaPool, in_transaction};
+use diwan_app_tx::{TxClient, TxOptions, XaPool, in_transaction};
 use sqlx::mysql::MySqlPoolOptions;
 
 async fn add_cents(pool: &XaPool, cents: i64, pause: Duration) -> Result<(), Box<dyn Error>> {

@@ -3,7 +3,7 @@
 //! apache/incubator-seata:integration-tx-api/src/main/java/org/apache/seata/integration/tx/api/interceptor/
 //! ActionInterceptorHandler.java.
 
-use diwan_trace::SpanContext;
+use diwan_app_trace::SpanContext;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn span_context_round_trips_with_the_arguments() {
-        let span_context = SpanContext::root(diwan_call::now_ns()).child();
+        let span_context = SpanContext::root(diwan_core_call::now_ns()).child();
         let wanted = span_context.to_text();
         let text = encode_application_data(&(), 7, Some(span_context)).unwrap();
         assert_eq!(reserved_span_context(&text).unwrap().to_text(), wanted);

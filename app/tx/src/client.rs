@@ -1,7 +1,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use diwan_seata::{BranchRegister, BranchType, GlobalStatus, Message, Outcome, Xid};
+use diwan_wire_seata::{BranchRegister, BranchType, GlobalStatus, Message, Outcome, Xid};
 
 use crate::counters::{Count, Counters, Tally};
 use crate::driver::DriverHandle;

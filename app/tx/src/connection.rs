@@ -2,9 +2,9 @@
 
 use std::io;
 
-use diwan_seata::Message;
-use diwan_seata::body::{self, BodyEncoding};
-use diwan_seata::frame::{self, Decoded, EncodingCodes, FRAME_BYTES_MAX, Frame, Kind};
+use diwan_wire_seata::Message;
+use diwan_wire_seata::body::{self, BodyEncoding};
+use diwan_wire_seata::frame::{self, Decoded, EncodingCodes, FRAME_BYTES_MAX, Frame, Kind};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};

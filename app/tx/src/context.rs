@@ -3,8 +3,8 @@
 use std::future::Future;
 use std::sync::Arc;
 
-use diwan_rpc::Context;
-use diwan_seata::BranchType;
+use diwan_app_rpc::Context;
+use diwan_wire_seata::BranchType;
 
 /// Key of the xid in SOFARPC request properties and HTTP headers. Source:
 /// apache/incubator-seata:core/src/main/java/org/apache/seata/core/context/RootContext.java.

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use diwan_seata::BranchStatus;
+use diwan_wire_seata::BranchStatus;
 
 /// Generates the counter enum, the public struct and the Prometheus output from one list.
 macro_rules! counters {
@@ -29,7 +29,7 @@ macro_rules! counters {
 
         impl fmt::Display for Counters {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                let mut text = diwan_metrics::Text::default();
+                let mut text = diwan_core_metrics::Text::default();
                 $(
                     let name = concat!("diwan_tx_client_", stringify!($name), "_total");
                     text.one(name, "counter", $what, self.$name);

@@ -7,8 +7,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_net::Workers;
-use diwan_seata::{BranchEndRequest, BranchEndResponse, Message};
+use diwan_core_net::Workers;
+use diwan_wire_seata::{BranchEndRequest, BranchEndResponse, Message};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
@@ -131,7 +131,7 @@ impl Driver {
         Self {
             servers: config.servers.clone(),
             role: config.role.name(),
-            state: ClientStateMachine::new(config, diwan_random::random()),
+            state: ClientStateMachine::new(config, diwan_core_random::random()),
             branches,
             tally,
             inputs,

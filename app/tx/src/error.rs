@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use diwan_seata::{ExceptionCode, GlobalStatus};
+use diwan_wire_seata::{ExceptionCode, GlobalStatus};
 use thiserror::Error;
 
 /// Error of a request to a coordinator.

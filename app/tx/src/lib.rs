@@ -33,7 +33,7 @@ mod xa;
 pub use client::TxClient;
 pub use context::{current_xid, in_transaction, outside};
 pub use counters::Counters;
-pub use diwan_seata::{BranchStatus, BranchType, ExceptionCode, GlobalStatus};
+pub use diwan_wire_seata::{BranchStatus, BranchType, ExceptionCode, GlobalStatus};
 pub use error::{TransactionError, TxError, TxSetupError};
 pub use options::TxOptions;
 pub use rpc::XidFilter;

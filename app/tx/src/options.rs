@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use diwan_seata::IdentifyRequest;
+use diwan_wire_seata::IdentifyRequest;
 
 use crate::TxSetupError;
 use crate::state::{Config, Role};

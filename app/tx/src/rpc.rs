@@ -1,4 +1,4 @@
-use diwan_rpc::client::{CallInfo, ClientFilter};
+use diwan_app_rpc::client::{CallInfo, ClientFilter};
 
 use crate::context::{KEY_BRANCH_TYPE, KEY_XID, current_transaction};
 

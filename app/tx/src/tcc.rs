@@ -6,9 +6,9 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use diwan_clock::unix_ms;
-use diwan_seata::{BranchEndRequest, BranchEndResponse, BranchStatus, BranchType, Outcome};
-use diwan_trace::{Tracer, traced_at};
+use diwan_app_trace::{Tracer, traced_at};
+use diwan_core_clock::unix_ms;
+use diwan_wire_seata::{BranchEndRequest, BranchEndResponse, BranchStatus, BranchType, Outcome};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -133,7 +133,7 @@ impl<A: TccAction> Tcc<A> {
 
         let trace = Tracer::global()
             .is_on()
-            .then(diwan_trace::current)
+            .then(diwan_app_trace::current)
             .flatten();
         let data = application_data::encode_application_data(
             arguments,
@@ -339,7 +339,7 @@ mod tests {
             );
             match &*script.how {
                 "well" => Ok(()),
-                "traced" => match diwan_trace::current() {
+                "traced" => match diwan_app_trace::current() {
                     Some(span_context) if span_context.span() == "0.1" => Ok(()),
                     _ => Err("in no trace".to_owned()),
                 },
@@ -368,9 +368,10 @@ mod tests {
                 .unwrap();
 
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let options = diwan_trace::Options::new(silent.local_addr().unwrap().to_string(), "bank");
+        let options =
+            diwan_app_trace::Options::new(silent.local_addr().unwrap().to_string(), "bank");
         Tracer::global().connect(options).unwrap();
-        let span_context = diwan_trace::SpanContext::root(diwan_call::now_ns()).child();
+        let span_context = diwan_app_trace::SpanContext::root(diwan_core_call::now_ns()).child();
         let traced = application_data::encode_application_data(
             &Script {
                 how: "traced".into(),

@@ -8,10 +8,10 @@ use std::pin::pin;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use diwan_call::{Record, now_ns};
-use diwan_metrics::{CallMeter, Side};
-use diwan_seata::{BranchType, GlobalStatus};
-use diwan_trace::{Tracer, traced_recorded};
+use diwan_app_trace::{Tracer, traced_recorded};
+use diwan_core_call::{Record, now_ns};
+use diwan_core_metrics::{CallMeter, Side};
+use diwan_wire_seata::{BranchType, GlobalStatus};
 
 use crate::context::{current_xid, in_branch, outside};
 use crate::{TransactionError, TxClient};
@@ -139,7 +139,7 @@ impl Transactional {
         let xid = xid.map_err(TransactionError::Begin)?;
 
         if Tracer::global().is_on() {
-            diwan_trace::set("seata.xid", xid.clone());
+            diwan_app_trace::set("seata.xid", xid.clone());
         }
 
         let mut unfinished = RollbackOnDrop {

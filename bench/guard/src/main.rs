@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Barrier};
 use std::time::Instant;
 
-use diwan_guard::{Call, Decision, Entry, Guard, Resource, Rules};
+use diwan_app_guard::{Call, Decision, Entry, Guard, Resource, Rules};
 use failsafe::CircuitBreaker as _;
 
 struct Counting;

@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-use diwan_otlp::{ExportTraceServiceRequest, KeyValue, Resource, ResourceSpans, Span, Value, kind};
+use diwan_wire_otlp::{
+    ExportTraceServiceRequest, KeyValue, Resource, ResourceSpans, Span, Value, kind,
+};
 
 /// The services that every trace passes through.
 pub const SERVICES: [&str; 5] = ["gateway", "shop", "stock", "bank", "ledger"];

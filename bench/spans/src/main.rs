@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use diwan_trace::{Operation, Options, Tracer, TracingLayer};
+use diwan_app_trace::{Operation, Options, Tracer, TracingLayer};
 use opentelemetry::KeyValue;
 use opentelemetry::trace::{Span as _, Tracer as _, TracerProvider as _};
 use opentelemetry_sdk::error::OTelSdkResult;
@@ -71,7 +71,7 @@ fn main() -> std::io::Result<()> {
     let traced = || tracing::info_span!("book", a = 7, b = 7, c = 7, d = 7).in_scope(|| ());
     let cases: [(&str, &dyn Fn()); 5] = [
         ("diwan: operation", &|| {
-            let work = || ["a", "b", "c", "d"].into_iter().for_each(|key| diwan_trace::set(key, 7));
+            let work = || ["a", "b", "c", "d"].into_iter().for_each(|key| diwan_app_trace::set(key, 7));
             BOOK.run_blocking(work, |()| false);
         }),
         ("opentelemetry", &|| {

@@ -7,10 +7,10 @@
 use std::time::{Duration, Instant};
 
 use diwan_load::process::{cpu_us, rss_mb};
-use diwan_log::LogTime;
-use diwan_scheduler::state::{Command, Scheduler, Spec};
-use diwan_scheduler::{PlanRequest, Schedule};
-use diwan_service_host::{Context, Output, Service as _, State};
+use diwan_service_job::state::{Command, Scheduler, Spec};
+use diwan_service_job::{PlanRequest, Schedule};
+use diwan_storage_log::LogTime;
+use diwan_storage_service_host::{Context, Output, Service as _, State};
 use mimalloc::MiMalloc;
 
 #[global_allocator]

@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Parser;
-use diwan_external::{Address, Client, Host, LogOptions, Options};
-use diwan_external_protocol::{Reply, Request};
-use diwan_log::provider::{ExternalLog, Kind};
-use diwan_log::{Command, SnapshotWriter, StateMachine};
+use diwan_storage_external_protocol::{Reply, Request};
+use diwan_storage_external_runtime::{Address, Client, Host, LogOptions, Options};
+use diwan_storage_log::provider::{ExternalLog, Kind};
+use diwan_storage_log::{Command, SnapshotWriter, StateMachine};
 use tokio::sync::Notify;
 use tokio::task::LocalSet;
 
@@ -179,7 +179,7 @@ async fn keep_commands_in_flight(
         let log = run.log.clone();
         let command = Bytes::from(vec![7; COMMAND_BYTES]);
         let on_committed = move |result: Result<_, _>| {
-            let _committed: diwan_log::Committed = result.unwrap();
+            let _committed: diwan_storage_log::Committed = result.unwrap();
             run.latencies.borrow_mut().push(sent_at.elapsed());
             if Instant::now() < run.deadline {
                 return propose_next(run);

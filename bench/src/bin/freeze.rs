@@ -8,9 +8,9 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use diwan_log::Table;
-use diwan_saga::engine::{Command, Config, Sagas};
-use diwan_saga::host::Shared;
+use diwan_service_saga::engine::{Command, Config, Sagas};
+use diwan_service_saga::host::Shared;
+use diwan_storage_log::Table;
 use serde_json::json;
 
 const WRITES: u64 = 200_000;

@@ -11,9 +11,9 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use diwan_bolt::{Decoded, FrameWriter, Head, Kind, decode};
-use diwan_jraft::{GetLeaderRequest, Message};
 use diwan_load::process;
+use diwan_wire_bolt::{Decoded, FrameWriter, Head, Kind, decode};
+use diwan_wire_jraft::{GetLeaderRequest, Message};
 
 #[derive(Parser)]
 struct Arguments {

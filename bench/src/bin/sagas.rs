@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Parser;
-use diwan_raft::{Configuration, PeerId};
-use diwan_runtime::{GroupOptions, NodeHandle, NodeOptions};
-use diwan_saga::engine::{Call, Config, Outcome, Status};
-use diwan_saga::host::{self, Host, Invoker, Promise, Proposer, Shared, Start};
+use diwan_service_saga::engine::{Call, Config, Outcome, Status};
+use diwan_service_saga::host::{self, Host, Invoker, Promise, Proposer, Shared, Start};
+use diwan_storage_raft::{Configuration, PeerId};
+use diwan_storage_runtime::{GroupOptions, NodeHandle, NodeOptions};
 use serde_json::{Map, Value, json};
 
 const GROUP: &str = "saga";
@@ -170,7 +170,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let members = Configuration::of(vec![arguments.node.clone()]);
     let group = GroupOptions::new(GROUP, members, move || replica.machine());
     let options = NodeOptions::new(arguments.node, arguments.data);
-    let node = diwan_runtime::start(options, vec![group])?;
+    let node = diwan_storage_runtime::start(options, vec![group])?;
 
     let participants = Arc::new(Participants {
         node: node.clone(),

@@ -9,8 +9,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use diwan::trace::{CallDetails, Ended, Kind, Operation, Options, ResultCode, SpanContext, Tracer};
-use diwan_call::{Outcome, Record, now_ns};
-use diwan_otlp::{ExportTraceServiceRequest, KeyValue, ResourceSpans, Span};
+use diwan_core_call::{Outcome, Record, now_ns};
+use diwan_wire_otlp::{ExportTraceServiceRequest, KeyValue, ResourceSpans, Span};
 use prost::Message as _;
 
 const ROUNDS: usize = 9;
@@ -90,7 +90,7 @@ fn main() -> std::io::Result<()> {
         let started = Instant::now();
         let mut span_count = 0;
         while started.elapsed() < ROUND_DURATION {
-            black_box(diwan_otlp::read_protobuf(bytes.clone()).is_ok());
+            black_box(diwan_wire_otlp::read_protobuf(bytes.clone()).is_ok());
             span_count += SPANS;
         }
         started.elapsed().as_nanos() as f64 / span_count as f64

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use diwan_load::histogram::Histogram;
 use diwan_load::process::{cpu_us, rss_mb};
-use diwan_seata::frame::{Decoded, EncodingCodes, FRAME_BYTES_MAX, Kind, decode, write};
-use diwan_seata::{GlobalStatus, IdentifyRequest, Message, Xid, binary};
+use diwan_wire_seata::frame::{Decoded, EncodingCodes, FRAME_BYTES_MAX, Kind, decode, write};
+use diwan_wire_seata::{GlobalStatus, IdentifyRequest, Message, Xid, binary};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 

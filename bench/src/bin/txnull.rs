@@ -7,8 +7,8 @@ use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::SocketAddr;
 
 use clap::Parser;
-use diwan_seata::frame::{Decoded, EncodingCodes, FRAME_BYTES_MAX, Kind, decode, write};
-use diwan_seata::{GlobalStatus, IdentifyResponse, Message, Outcome, binary};
+use diwan_wire_seata::frame::{Decoded, EncodingCodes, FRAME_BYTES_MAX, Kind, decode, write};
+use diwan_wire_seata::{GlobalStatus, IdentifyResponse, Message, Outcome, binary};
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token};
 

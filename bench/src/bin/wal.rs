@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use diwan_wal::{Batch, Entry, GroupId, Options, OsDirectory, Wal};
+use diwan_storage_wal::{Batch, Entry, GroupId, Options, OsDirectory, Wal};
 
 const SEGMENT_BYTES: u32 = 64 << 20;
 /// Size of the headers in a batch of the log. It is subtracted from the payload, so that both sides

@@ -3,8 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use diwan_http::Method;
-use diwan_terminal::print_text;
+use diwan_core_http::Method;
+use diwan_core_terminal::print_text;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -34,7 +34,7 @@ impl Node {
 macro_rules! methods {
     ($($name:ident $method:ident),*) => {$(
         pub(crate) fn $name(self, segments: &[&str]) -> Request<'a> {
-            let inner = diwan_admin_client::Request::new(Method::$method, self.prefix, segments);
+            let inner = diwan_app_admin_client::Request::new(Method::$method, self.prefix, segments);
             Request { api: self, inner, edit: None }
         }
     )*};
@@ -49,7 +49,7 @@ type Edit<'a> = Box<dyn FnOnce(&mut Value) + 'a>;
 #[must_use]
 pub(crate) struct Request<'a> {
     api: Api<'a>,
-    inner: diwan_admin_client::Request,
+    inner: diwan_app_admin_client::Request,
     edit: Option<Edit<'a>>,
 }
 
@@ -112,12 +112,12 @@ impl<'a> Request<'a> {
 
     /// Like [`Self::fetch`], but returns `None` if the object does not exist.
     pub(crate) fn fetch_if_exists<T: DeserializeOwned>(self) -> Result<Option<T>> {
-        use diwan_admin_client::Error::Rejected;
+        use diwan_app_admin_client::Error::Rejected;
         self.fetch()
             .map(Some)
             .or_else(|error| match error.downcast_ref() {
                 Some(Rejected(_, api_error))
-                    if api_error.code == diwan_admin::ErrorCode::NotFound =>
+                    if api_error.code == diwan_wire_admin::ErrorCode::NotFound =>
                 {
                     Ok(None)
                 }

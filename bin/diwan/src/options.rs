@@ -1,8 +1,8 @@
 //! Options that several commands share.
 
 use clap::{Arg, Args};
-use diwan_admin::ListQuery;
-use diwan_admin_client::{Address, AddressError};
+use diwan_app_admin_client::{Address, AddressError};
+use diwan_wire_admin::ListQuery;
 
 /// The options that select a node and the output format.
 #[derive(Args)]
@@ -17,7 +17,7 @@ pub(crate) struct Node {
     pub(crate) json: bool,
     /// Maximum time to wait for each response
     #[arg(long, alias = "timeout-ms", value_name = "DURATION", global = true)]
-    #[arg(default_value = "10s", value_parser = diwan_terminal::time::parse_millis)]
+    #[arg(default_value = "10s", value_parser = diwan_core_terminal::time::parse_millis)]
     pub(crate) request_timeout: u64,
 }
 

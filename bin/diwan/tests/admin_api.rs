@@ -51,7 +51,7 @@ fn start_populated_node(root: &std::path::Path, keep_ended_ms: u64) -> Node {
 
         let span = json!([{
             "traceId": format!("{index:032x}"), "id": format!("{index:016x}"), "name": "pay",
-            "timestamp": diwan_clock::unix_ms() * 1_000, "duration": 5,
+            "timestamp": diwan_core_clock::unix_ms() * 1_000, "duration": 5,
             "localEndpoint": { "serviceName": "item-shop" },
         }]);
         let zipkin = format!("{}:9411", node.host);

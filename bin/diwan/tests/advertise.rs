@@ -1,7 +1,7 @@
 //! Addresses that a node reports to clients, when they differ from its listen addresses.
 
-use diwan_rocketmq::codes::request::SEND_MESSAGE_V2;
 use diwan_testkit::{Cluster, eventually, eventually_value, free_host, raw_http_request};
+use diwan_wire_rocketmq::codes::request::SEND_MESSAGE_V2;
 
 use crate::mq::SEND_FIELDS;
 use crate::mq_segments::connect_to_broker;

@@ -150,7 +150,7 @@ fn backup_under_load_contains_all_acknowledged_writes() {
         decode_output(command.arg(data).output().unwrap())
     };
 
-    let restored_ms = diwan_call::now_ns() / 1_000_000;
+    let restored_ms = diwan_core_call::now_ns() / 1_000_000;
     let (code, out, err) = restore(&backup, &data);
     assert_eq!(code, 0, "{err}");
     assert!(out.contains("the only member of a new cluster"), "{out}");

@@ -5,9 +5,9 @@ use std::fs;
 use std::net::TcpStream;
 use std::path::Path;
 
-use diwan_rocketmq::Route;
-use diwan_rocketmq::codes::request::GET_ROUTEINFO_BY_TOPIC;
 use diwan_testkit::{Cluster, Node, NodeBuilder, eventually, free_host, wait_for_leader};
+use diwan_wire_rocketmq::Route;
+use diwan_wire_rocketmq::codes::request::GET_ROUTEINFO_BY_TOPIC;
 
 use crate::support::remoting::Client;
 use crate::support::{compile_preload_library, node_builder};

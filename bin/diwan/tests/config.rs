@@ -189,7 +189,7 @@ fn gray_release_rollback_export_and_import_work_end_to_end() {
         "Imported 1 configuration into namespace third; 0 already existed.\n"
     );
     assert_eq!(
-        diwan_zip::list_entries(&std::fs::read(zip).unwrap())
+        diwan_wire_zip::list_entries(&std::fs::read(zip).unwrap())
             .unwrap()
             .len(),
         2
@@ -250,7 +250,7 @@ fn an_import_writes_all_entries_or_none() {
     let file = root.path().join("export.zip");
     let entries = [("g/a.yaml", "a: 1"), ("g/b.json", "[1"), (".DS_Store", "")];
     let entries = entries.map(|(name, content)| (name.to_owned(), content.into()));
-    fs::write(&file, diwan_zip::write(&entries).unwrap()).unwrap();
+    fs::write(&file, diwan_wire_zip::write(&entries).unwrap()).unwrap();
     for (settings, expected) in [("", 0), ("validate_format = false", 2)] {
         let id = free_address();
         let server = ConfigNode::start_with(root.path(), &id, &id, settings);

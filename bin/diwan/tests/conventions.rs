@@ -4,8 +4,8 @@ use std::fs;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-use diwan_rocketmq::codes::request;
 use diwan_testkit::{Node, decode_output, free_host, raw_http_request};
+use diwan_wire_rocketmq::codes::request;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

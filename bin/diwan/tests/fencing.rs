@@ -4,10 +4,10 @@ use std::fs;
 use std::net::TcpStream;
 use std::path::Path;
 
-use diwan_rocketmq::codes::request::GET_BROKER_CLUSTER_INFO;
 use diwan_testkit::{
     Cluster, Node, Signal, eventually, eventually_value, raw_http_request, wait_timeout,
 };
+use diwan_wire_rocketmq::codes::request::GET_BROKER_CLUSTER_INFO;
 use serde_json::{Value, json};
 
 use crate::cluster::{ITEM, put_config};

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use diwan_guard::{Call, Decision, Entry, Guard};
+use diwan_app_guard::{Call, Decision, Entry, Guard};
 use diwan_testkit::{
     Node, decode_output, eventually, free_address, raw_http_request, wait_timeout,
 };
@@ -86,15 +86,17 @@ impl TokenServer {
     }
 
     /// Requests one token of a flow rule.
-    pub fn request_token(&self, flow_id: i64) -> diwan_sentinel::Status {
+    pub fn request_token(&self, flow_id: i64) -> diwan_wire_sentinel::Status {
         let mut request = Vec::new();
         let mut response = [0; 16];
-        diwan_sentinel::write_flow(&mut request, 1, flow_id, 1);
+        diwan_wire_sentinel::write_flow(&mut request, 1, flow_id, 1);
         let mut stream = TcpStream::connect(&self.tokens).unwrap();
         stream.set_read_timeout(Some(wait_timeout())).unwrap();
         stream.write_all(&request).unwrap();
         stream.read_exact(&mut response).unwrap();
-        diwan_sentinel::read_reply(&response[2..]).unwrap().status
+        diwan_wire_sentinel::read_reply(&response[2..])
+            .unwrap()
+            .status
     }
 
     /// Sends a command as Sentinel's dashboard does.
@@ -261,7 +263,7 @@ fn split_and_pipelined_frames_are_handled() {
     let server = TokenServer::start(root.path());
     let flow = |id: i32| {
         let mut frame = Vec::new();
-        diwan_sentinel::write_flow(&mut frame, id, 4242, 1);
+        diwan_wire_sentinel::write_flow(&mut frame, id, 4242, 1);
         frame
     };
 
@@ -274,7 +276,7 @@ fn split_and_pipelined_frames_are_handled() {
     let read_reply = |stream: &mut TcpStream| {
         let mut frame = [0; 16];
         stream.read_exact(&mut frame).unwrap();
-        diwan_sentinel::read_reply(&frame[2..]).unwrap()
+        diwan_wire_sentinel::read_reply(&frame[2..]).unwrap()
     };
 
     // One client disconnects in the middle of a frame, and another pauses in the middle of a frame.
@@ -291,7 +293,7 @@ fn split_and_pipelined_frames_are_handled() {
         let reply = read_reply(&mut other);
         assert_eq!(
             (reply.id, reply.status),
-            (id, diwan_sentinel::Status::NoRule)
+            (id, diwan_wire_sentinel::Status::NoRule)
         );
     }
     writer.join().unwrap();
@@ -379,9 +381,9 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
     let pay = guard.resource("pay");
     let call = || {
         let mut entry = Entry::default();
-        let decision = pay.ask(&Call::default(), &mut entry, diwan_guard::now_ns());
+        let decision = pay.ask(&Call::default(), &mut entry, diwan_app_guard::now_ns());
         if decision == Decision::Pass {
-            pay.end(&Call::default(), &entry, diwan_guard::now_ns(), false);
+            pay.end(&Call::default(), &entry, diwan_app_guard::now_ns(), false);
         }
         decision
     };
@@ -467,7 +469,7 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
     let call = || {
         let mut entry = Entry::default();
         loop {
-            match shared.ask(&Call::default(), &mut entry, diwan_guard::now_ns()) {
+            match shared.ask(&Call::default(), &mut entry, diwan_app_guard::now_ns()) {
                 Decision::Wait(wait) => std::thread::sleep(wait),
                 decision => break decision,
             }

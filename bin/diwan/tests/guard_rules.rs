@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use axum::http::{StatusCode, Uri};
-use diwan_guard::{Call, Decision, Entry, Guard};
+use diwan_app_guard::{Call, Decision, Entry, Guard};
 use diwan_testkit::{eventually, free_address};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -78,7 +78,7 @@ impl MockJavaApplication {
         let shared = rules.clone();
         let handle = async move |uri: Uri, form: String| {
             let mut rules = shared.lock().unwrap();
-            let parameters = diwan_nacos::Parameters::new(uri.query(), form.as_bytes());
+            let parameters = diwan_wire_nacos::Parameters::new(uri.query(), form.as_bytes());
             let kind = parameters.get("type").to_owned();
             match uri.path() {
                 _ if rules.contains_key(BROKEN) => {
@@ -90,7 +90,7 @@ impl MockJavaApplication {
                 }
                 "/setRules" => {
                     let twice = format!("data={}", parameters.get("data"));
-                    let data = diwan_nacos::Parameters::new(Some(&twice), &[]);
+                    let data = diwan_wire_nacos::Parameters::new(Some(&twice), &[]);
                     rules.insert(kind, serde_json::from_str(data.get("data")).unwrap());
                     rules.retain(|_, list| *list != json!([]));
                     (StatusCode::OK, "success".into())
@@ -208,10 +208,10 @@ fn the_token_server_follows_the_configuration_store() {
     }
 
     eventually("the limit of 0 to block", || {
-        node.server.request_token(1) == diwan_sentinel::Status::Blocked
+        node.server.request_token(1) == diwan_wire_sentinel::Status::Blocked
     });
     let other = node.server.request_token(2);
-    assert_eq!(other, diwan_sentinel::Status::NoRule);
+    assert_eq!(other, diwan_wire_sentinel::Status::NoRule);
     let listed = node
         .server
         .send_command("cluster/server/flowRules?namespace=shop");
@@ -278,7 +278,7 @@ fn rules_that_were_moved_to_another_source_are_kept() {
         .as_u64()
         .unwrap();
     eventually("the clock to advance", || {
-        diwan_clock::unix_ms() > changed_ms
+        diwan_core_clock::unix_ms() > changed_ms
     });
     java.load(json!({"flow": flow_rules(5)}));
     node.wait_for_delivery(&java, json!({"flow": flow_rules(5)}));
@@ -316,7 +316,7 @@ fn a_rust_application_loses_a_removed_kind() {
     guard.connect(&node.server.commands, "shop").unwrap();
     let pay = guard.resource("pay");
     let passes = || {
-        let now_ns = diwan_guard::now_ns();
+        let now_ns = diwan_app_guard::now_ns();
         pay.ask(&Call::default(), &mut Entry::default(), now_ns) == Decision::Pass
     };
 

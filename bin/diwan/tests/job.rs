@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use diwan_net::{ClientAuth, Pem, ServerTls};
+use diwan_core_net::{ClientAuth, Pem, ServerTls};
 use diwan_testkit::{
     Node, decode_output, eventually_value, free_address, raw_http_request, wait_timeout,
 };

@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::Value;
 
 /// The top-level directories that each layer may depend on, in addition to its own.
-const LAYERS: [(&str, &[&str]); 10] = [
+const LAYERS: [(&str, &[&str]); 12] = [
     // No layer lists `testkit`, so the product can use it only as a dev-dependency.
     ("testkit", &["storage"]),
     ("wire", &[]),
@@ -19,17 +19,27 @@ const LAYERS: [(&str, &[&str]); 10] = [
         "sim",
         &["wire", "core", "storage", "app", "service", "proxy"],
     ),
+    (
+        "tool",
+        &["wire", "core", "storage", "app", "service", "proxy"],
+    ),
+    ("compat", &["storage", "app", "service"]),
     ("node", &["wire", "core", "storage", "app", "service"]),
     (
         "bin",
         &[
-            "wire", "core", "storage", "app", "service", "proxy", "sim", "node", "examples",
+            "wire", "core", "storage", "app", "service", "proxy", "sim", "tool", "node", "examples",
         ],
     ),
 ];
 
 /// Directories with programs that use the product and may depend on any part of it.
 const UNRESTRICTED_DIRECTORIES: [&str; 3] = ["bench", "examples", "interop"];
+
+/// The layers whose packages are named `diwan-LAYER-DIRECTORY`.
+const LIBRARY_LAYERS: [&str; 8] = [
+    "wire", "core", "storage", "service", "app", "proxy", "sim", "tool",
+];
 
 /// Crates that may use one more layer, but only behind a feature.
 const EXCEPTIONS: [(&str, &str); 2] = [("app/diwan", "storage"), ("service/saga", "app")];
@@ -52,8 +62,7 @@ fn is_allowed(from: &str, to: &str, is_optional: bool) -> bool {
     rule.is_some_and(|(name, below)| *name == layer_of(to) || below.contains(&layer_of(to)))
 }
 
-#[test]
-fn crates_depend_only_on_their_own_layer_and_those_below() {
+fn workspace_metadata() -> Value {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--no-deps", "--offline", "--format-version=1"])
         .current_dir(env!("CARGO_MANIFEST_DIR"))
@@ -61,7 +70,29 @@ fn crates_depend_only_on_their_own_layer_and_those_below() {
         .unwrap();
     assert!(output.status.success(), "{output:?}");
 
-    let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[test]
+fn libraries_are_named_after_their_layer_and_directory() {
+    let metadata = workspace_metadata();
+    let root = metadata["workspace_root"].as_str().unwrap();
+
+    for package in metadata["packages"].as_array().unwrap() {
+        let manifest = Path::new(package["manifest_path"].as_str().unwrap());
+        let directory = manifest.parent().unwrap().strip_prefix(root).unwrap();
+        let directory = directory.to_str().unwrap();
+
+        if LIBRARY_LAYERS.contains(&layer_of(directory)) && directory != "app/diwan" {
+            let expected = format!("diwan-{}", directory.replace('/', "-"));
+            assert_eq!(package["name"], expected);
+        }
+    }
+}
+
+#[test]
+fn crates_depend_only_on_their_own_layer_and_those_below() {
+    let metadata = workspace_metadata();
     let root = metadata["workspace_root"].as_str().unwrap();
     let relative = |path: &Path| path.strip_prefix(root).unwrap().display().to_string();
 
@@ -97,7 +128,7 @@ fn upward_and_sideways_dependencies_are_rejected() {
         ("core/net", "storage/log", false),
         ("service/mq", "app/trace", true),
         ("service/config", "service/registry", false),
-        ("service/scheduler", "sim/cluster", false),
+        ("service/job", "sim/cluster", false),
         ("app/rpc", "service/registry", false),
         ("app/diwan", "storage/raft", false),
         ("node", "sim/cluster", false),

@@ -98,7 +98,7 @@ fn serve_http(respond: impl Fn(String) -> String + Send + 'static) -> u16 {
 }
 
 fn otlp_gauge_body(name: &str, value: u64) -> String {
-    let point = json!({ "timeUnixNano": diwan_clock::unix_ns().to_string(), "asInt": value });
+    let point = json!({ "timeUnixNano": diwan_core_clock::unix_ns().to_string(), "asInt": value });
     json!({ "resourceMetrics": [{ "scopeMetrics": [{ "metrics": [{ "name": name, "gauge": { "dataPoints": [point] } }] }] }] }).to_string()
 }
 
@@ -154,7 +154,7 @@ fn every_source_of_a_node_reaches_the_store() {
         200
     );
 
-    let now = diwan_clock::unix_ns();
+    let now = diwan_core_clock::unix_ns();
     let trace = "5b8efff798038103d269b633813fc60c";
     let span = json!({ "traceId": trace, "spanId": "0000000000000001", "name": "checkout", "kind": 2,
         "startTimeUnixNano": now - 5_000_000, "endTimeUnixNano": now, "status": { "code": 2 } });

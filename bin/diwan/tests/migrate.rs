@@ -336,7 +336,7 @@ fn an_apollo_export_is_served_with_the_existing_key_behind_a_login() {
     ];
 
     let entries = entries.map(|(name, content)| (name.to_owned(), content.into()));
-    let export = write("export.zip", &diwan_zip::write(&entries).unwrap());
+    let export = write("export.zip", &diwan_wire_zip::write(&entries).unwrap());
     let keys = write("keys", b"AppId\tSecret\nshop\texisting\n");
 
     for (password, code, text) in [

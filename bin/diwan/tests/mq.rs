@@ -9,12 +9,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use diwan::mq::{Access, Consumer, Decision, MqError, MqOptions, Producer, Refused};
-use diwan_rocketmq::codes::{request as code, response};
-use diwan_rocketmq::{Command, Message};
 use diwan_testkit::{
     Node, decode_output, eventually, eventually_value, eventually_value_async, free_address,
     free_ports, wait_for_listener, wait_timeout,
 };
+use diwan_wire_rocketmq::codes::{request as code, response};
+use diwan_wire_rocketmq::{Command, Message};
 
 use crate::support::remoting::Client;
 use crate::support::{diwan, start_node_with_all_roles};
@@ -82,7 +82,7 @@ impl QueueNode {
     /// Waits until the log has reached the newest version.
     #[track_caller]
     pub fn wait_for_current_version(&self) {
-        let version = format!(r#""version":{},"#, diwan_mq::state::VERSION);
+        let version = format!(r#""version":{},"#, diwan_service_mq::state::VERSION);
         self.node.wait_for_text("GET /raft/mq", &version);
     }
 

@@ -1,9 +1,9 @@
 //! A client's batch is stored whole and in order, or not at all.
 
-use diwan_mq::state::{Position, PositionTarget};
-use diwan_rocketmq::codes::{request as code, response};
-use diwan_rocketmq::proto::{self, Code, SendMessageRequest, SendMessageResponse};
-use diwan_rocketmq::{Message, OffsetId};
+use diwan_service_mq::state::{Position, PositionTarget};
+use diwan_wire_rocketmq::codes::{request as code, response};
+use diwan_wire_rocketmq::proto::{self, Code, SendMessageRequest, SendMessageResponse};
+use diwan_wire_rocketmq::{Message, OffsetId};
 
 use crate::mq::{SEND_FIELDS, pull_fields};
 use crate::mq_groups::start_with_orders_topic;

@@ -3,14 +3,14 @@
 use std::fs;
 use std::path::Path;
 
-use diwan_rocketmq::Route;
-use diwan_rocketmq::codes::request as code;
-use diwan_rocketmq::proto::{
+use diwan_testkit::eventually_value;
+use diwan_wire_rocketmq::Route;
+use diwan_wire_rocketmq::codes::request as code;
+use diwan_wire_rocketmq::proto::{
     Address, AddressScheme, Code, Endpoints, MessageQueue, QueryAssignmentRequest,
     QueryAssignmentResponse, QueryRouteRequest, QueryRouteResponse, RecallMessageRequest,
     RecallMessageResponse, SendMessageRequest, SendMessageResponse, Timestamp,
 };
-use diwan_testkit::eventually_value;
 use serde_json::{Value, json};
 
 use crate::mq::start_queue_with;

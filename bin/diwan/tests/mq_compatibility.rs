@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use diwan_rocketmq::codes::{request as code, response};
-use diwan_rocketmq::proto::{
+use diwan_wire_rocketmq::codes::{request as code, response};
+use diwan_wire_rocketmq::proto::{
     self, AckMessageEntry, AckMessageRequest, Code, FilterExpression, FilterType,
     ReceiveMessageRequest, ReceiveMessageResponse, Received, Resource, SendMessageRequest,
     Timestamp,
 };
-use diwan_rocketmq::{Message, Properties};
+use diwan_wire_rocketmq::{Message, Properties};
 use prost::Message as _;
 use serde_json::{Value, json};
 
@@ -37,7 +37,7 @@ fn request_ok(client: &mut Client, code: i32, fields: &Fields<'_>, body: &str) -
 }
 
 fn request_json(client: &mut Client, code: i32, fields: &Fields<'_>) -> Value {
-    diwan_rocketmq::json::parse(&request_ok(client, code, fields, "")).unwrap()
+    diwan_wire_rocketmq::json::parse(&request_ok(client, code, fields, "")).unwrap()
 }
 
 fn consume_bodies(client: &mut Client, code: i32, fields: &Fields<'_>) -> Vec<String> {

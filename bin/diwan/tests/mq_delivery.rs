@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use diwan_rocketmq::codes::{request as code, response};
 use diwan_testkit::decode_output;
+use diwan_wire_rocketmq::codes::{request as code, response};
 use serde_json::json;
 
 use crate::mq::pull_fields;

@@ -8,10 +8,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use diwan::mq::{Consumer, Message, MqOptions, Producer};
-use diwan_rocketmq::codes::{request, response};
-use diwan_rocketmq::name_server::{Queues, TopicTable, code, read_brokers};
-use diwan_rocketmq::{Command, Route};
 use diwan_testkit::{Node, Signal, decode_output, eventually_value, free_address, wait_timeout};
+use diwan_wire_rocketmq::codes::{request, response};
+use diwan_wire_rocketmq::name_server::{Queues, TopicTable, code, read_brokers};
+use diwan_wire_rocketmq::{Command, Route};
 use serde_json::Value;
 use tokio::sync::mpsc;
 

@@ -1,7 +1,7 @@
 //! Tests of delayed messages, retries and dead letters, and of the operator commands for them.
 
-use diwan_rocketmq::codes::{request as code, response};
-use diwan_rocketmq::{Message, OffsetId};
+use diwan_wire_rocketmq::codes::{request as code, response};
+use diwan_wire_rocketmq::{Message, OffsetId};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

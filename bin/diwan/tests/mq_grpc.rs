@@ -2,14 +2,14 @@
 //! the next call must be served.
 
 use bytes::Bytes;
-use diwan_rocketmq::proto::{
+use diwan_testkit::wait_timeout;
+use diwan_wire_rocketmq::proto::{
     AckMessageEntry, AckMessageRequest, ChangeInvisibleDurationRequest, Code,
     Duration as ProtoDuration, EndTransactionRequest, FilterExpression, FilterType, Message,
     MessageQueue, NotifyClientTerminationRequest, PubSub, RecallMessageRequest,
     ReceiveMessageRequest, Resource, SERVICE, SendMessageRequest, Settings, StatusResponse,
     Subscription, SubscriptionEntry, SystemProperties, Telemetry, TelemetryCommand,
 };
-use diwan_testkit::wait_timeout;
 use http_body_util::{BodyExt as _, Full};
 use hyper::Request;
 use hyper::client::conn::http2::{SendRequest, handshake};

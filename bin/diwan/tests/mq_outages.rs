@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use diwan_rocketmq::Message;
-use diwan_rocketmq::codes::{request as code, response};
 use diwan_testkit::{Signal, eventually, free_host, wait_for_leader};
+use diwan_wire_rocketmq::Message;
+use diwan_wire_rocketmq::codes::{request as code, response};
 
 use crate::mq::{QueueNode, pop_fields, start_queue_with};
 use crate::mq_groups::{override_fields, send_message, start_with_orders_topic};

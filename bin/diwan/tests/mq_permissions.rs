@@ -3,8 +3,8 @@
 
 use std::io::Write as _;
 
-use diwan_rocketmq::codes::{request as code, response};
-use diwan_rocketmq::{Command, OffsetId};
+use diwan_wire_rocketmq::codes::{request as code, response};
+use diwan_wire_rocketmq::{Command, OffsetId};
 use serde_json::json;
 use tempfile::TempDir;
 

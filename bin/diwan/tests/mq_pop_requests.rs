@@ -1,6 +1,6 @@
 //! The requests that accompany pops: batch acknowledgement, peek and notification.
 
-use diwan_rocketmq::codes::{request as code, response};
+use diwan_wire_rocketmq::codes::{request as code, response};
 use serde_json::json;
 
 use crate::mq::pop_fields;

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use diwan_rocketmq::Message;
-use diwan_rocketmq::codes::{request as code, response};
 use diwan_testkit::eventually;
+use diwan_wire_rocketmq::Message;
+use diwan_wire_rocketmq::codes::{request as code, response};
 
 use crate::mq::{pull_fields, start_queue_with};
 use crate::mq_groups::{override_fields, send_message, start_with_orders_topic};

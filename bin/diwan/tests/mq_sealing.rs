@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use diwan_rocketmq::Message;
-use diwan_rocketmq::codes::{request as code, response};
+use diwan_wire_rocketmq::Message;
+use diwan_wire_rocketmq::codes::{request as code, response};
 use serde_json::Value;
 
 use crate::mq::{QueueNode, SEND_FIELDS, pull_fields, start_queue_with};

@@ -8,13 +8,13 @@ use std::process::Command;
 use std::sync::mpsc;
 use std::thread;
 
-use diwan_objects::Bucket;
-use diwan_rocketmq::codes::{request as code, response};
-use diwan_rocketmq::{Message, name_server};
+use diwan_storage_objects::Bucket;
 use diwan_testkit::{
     Node, NodeBuilder, Signal, decode_output, eventually, eventually_value, eventually_within,
     free_host, send_signal, wait_for_listener, wait_timeout,
 };
+use diwan_wire_rocketmq::codes::{request as code, response};
+use diwan_wire_rocketmq::{Message, name_server};
 
 use crate::mq::{SEND_FIELDS, pop_fields, pull_fields};
 use crate::mq_groups::override_fields;

@@ -5,11 +5,11 @@ use std::fs;
 use std::process::Command;
 use std::thread;
 
-use diwan_rocketmq::Message;
-use diwan_rocketmq::codes::{request, response};
 use diwan_testkit::{
     Node, NodeBuilder, S3Health, S3Server, decode_output, eventually, eventually_value, free_host,
 };
+use diwan_wire_rocketmq::Message;
+use diwan_wire_rocketmq::codes::{request, response};
 use tempfile::TempDir;
 
 use crate::mq::{pop_fields, pull_fields};

@@ -7,8 +7,8 @@ use std::net::{Shutdown, TcpStream};
 use std::path::Path;
 use std::process::Stdio;
 
-use diwan_registry_wire::{BaseRegister, Codec, PublisherRegister, Request};
 use diwan_testkit::{Node, Signal, decode_output, eventually_value, free_address, wait_timeout};
+use diwan_wire_registry::{BaseRegister, Codec, PublisherRegister, Request};
 use serde_json::{Value, json};
 
 use crate::support::{diwan, stable_leader_settings, start_node};

@@ -4,10 +4,10 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use diwan_rocketmq::codes::{request, response};
 use diwan_testkit::{
     Cluster, Node, NodeBuilder, decode_output, eventually, free_host, wait_for_leader,
 };
+use diwan_wire_rocketmq::codes::{request, response};
 
 use crate::mq::pull_fields;
 use crate::mq_segments::{
@@ -354,7 +354,8 @@ fn a_corrupt_last_write_is_not_taken_for_a_torn_one() {
 fn a_member_of_another_epoch_supplies_no_copy() {
     let root = tempfile::tempdir().unwrap();
     let mut nodes = Cluster::start(root.path(), 2, |_| {
-        single_role_builder("config", 0).env("DIWAN_LOG", "info,diwan_runtime::integrity=debug")
+        single_role_builder("config", 0)
+            .env("DIWAN_LOG", "info,diwan_storage_runtime::integrity=debug")
     });
     fill_config(&nodes);
     nodes[1].kill();

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use diwan::hessian::Throwable;
 use diwan::rpc::{Binding, Server};
-use diwan_saga::check::{Severity, Source, check_with};
-use diwan_saga::failure::Superclasses;
+use diwan_service_saga::check::{Severity, Source, check_with};
+use diwan_service_saga::failure::Superclasses;
 use diwan_testkit::eventually;
 use serde_json::{Map, Value, json};
 use tokio::net::{TcpListener, TcpStream};

@@ -5,12 +5,12 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use diwan_net::ClientTls;
-use diwan_rocketmq::Command;
+use diwan_core_net::ClientTls;
 use diwan_testkit::{
     Node, decode_output, eventually_value_async, free_address, free_host, raw_http_request,
     wait_timeout,
 };
+use diwan_wire_rocketmq::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};

@@ -7,13 +7,13 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 
-use diwan_seata::frame::{Decoded, EncodingCodes, FRAME_BYTES_MAX, Kind, decode, write};
-use diwan_seata::{
-    BranchEndResponse, BranchRegister, BranchStatus, BranchType, GlobalStatus, IdentifyRequest,
-    Message, Outcome, Xid, binary,
-};
 use diwan_testkit::{
     Node, eventually_value, free_address, raw_http_request, wait_for_listener, wait_timeout,
+};
+use diwan_wire_seata::frame::{Decoded, EncodingCodes, FRAME_BYTES_MAX, Kind, decode, write};
+use diwan_wire_seata::{
+    BranchEndResponse, BranchRegister, BranchStatus, BranchType, GlobalStatus, IdentifyRequest,
+    Message, Outcome, Xid, binary,
 };
 use serde_json::Value;
 

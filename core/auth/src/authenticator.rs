@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use diwan_clock::unix_seconds;
+use diwan_core_clock::unix_seconds;
 use ring::hmac;
 use tokio::sync::SetOnce;
 

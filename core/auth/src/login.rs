@@ -12,7 +12,7 @@ use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use diwan_admin::{ApiError, ErrorCode};
+use diwan_wire_admin::{ApiError, ErrorCode};
 use tokio::time::Instant;
 
 use crate::authenticator::lock_ignoring_poison;

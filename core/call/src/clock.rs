@@ -37,7 +37,7 @@ struct ClockOrigin {
 fn clock_origin() -> &'static ClockOrigin {
     static START: OnceLock<ClockOrigin> = OnceLock::new();
     START.get_or_init(|| {
-        let epoch_ns = diwan_clock::unix_ns();
+        let epoch_ns = diwan_core_clock::unix_ns();
         let (monotonic_ns, ticks) = if counter::is_trusted() {
             read_clock_and_counter()
         } else {

@@ -6,7 +6,11 @@
 //! A variable has no type: `123456` can be a number or a password. A reader that knows the
 //! setting's default uses [`Variable::value_with_type_of`]. Others try [`Variable::candidates`].
 
+mod log_targets;
+
 use toml::{Table, Value};
+
+pub use log_targets::with_current_log_targets;
 
 const SEPARATOR: &str = "__";
 

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use diwan_call::{Outcome, Record};
+use diwan_core_call::{Outcome, Record};
 
 use crate::{Counter, Histogram, Labels, Meter, Timer};
 

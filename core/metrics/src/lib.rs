@@ -9,7 +9,7 @@
 //! twice, but are copied into [`Readings`] at scrape time.
 //!
 //! ```
-//! use diwan_metrics::{Counter, Named, Timer};
+//! use diwan_core_metrics::{Counter, Named, Timer};
 //!
 //! static ORDERS: Named<Counter> = Named::labelled("shop.orders", "Orders taken", &[("region", "north")]);
 //! static PAYMENT: Named<Timer> = Named::new("shop.pay", "Time of a payment");

@@ -137,7 +137,7 @@ impl Timer {
         let exemplar = Exemplar {
             trace: trace.to_owned(),
             value: duration.as_secs_f64(),
-            at: diwan_clock::unix_time().as_secs_f64(),
+            at: diwan_core_clock::unix_time().as_secs_f64(),
         };
         self.0.set_exemplar(saturating_nanos(duration), exemplar);
     }

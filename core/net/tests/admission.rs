@@ -6,11 +6,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_net::admission::{
+use diwan_core_net::admission::{
     Admission, BodyError, ConnectionPool, GrpcReader, MemoryBudget, read_body,
 };
-use diwan_net::bolt::SessionOptions;
-use diwan_net::{Server, ServerOptions};
+use diwan_core_net::bolt::SessionOptions;
+use diwan_core_net::{Server, ServerOptions};
 use diwan_testkit::eventually_value_async;
 use http_body::{Body, Frame, SizeHint};
 use tokio::sync::mpsc;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
-use diwan_bolt::{FrameWriter, Head, Kind, Status};
-use diwan_net::bolt::{Bolt, Client, ClientOptions, SessionOptions};
-use diwan_net::*;
+use diwan_core_net::bolt::{Bolt, Client, ClientOptions, SessionOptions};
+use diwan_core_net::*;
 use diwan_testkit::eventually_async;
+use diwan_wire_bolt::{FrameWriter, Head, Kind, Status};
 use tokio::time::Instant;
 
 use crate::support::*;
@@ -71,7 +71,7 @@ async fn a_wrong_crc_closes_the_connection() {
     let server = start_bolt_server(ServerOptions::default(), SessionOptions::default());
     let mut frame = Vec::new();
     let head = Head {
-        version: diwan_bolt::Version::V2Crc,
+        version: diwan_wire_bolt::Version::V2Crc,
         switch: 1,
         ..Head::request(5, 1, 0)
     };
@@ -324,7 +324,7 @@ async fn oneway_gets_no_response_and_unknown_command_gets_an_error() {
     }
 
     let head = Head {
-        command: diwan_bolt::Command::Other(99),
+        command: diwan_wire_bolt::Command::Other(99),
         ..Head::request(10, 1, 0)
     };
     FrameWriter::begin(&mut out, head, b"echo")

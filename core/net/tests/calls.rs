@@ -6,8 +6,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_net::bolt::{CallError, Client, ClientEvent, ClientOptions, PeerState, SessionOptions};
-use diwan_net::{Server, ServerOptions};
+use diwan_core_net::bolt::{
+    CallError, Client, ClientEvent, ClientOptions, PeerState, SessionOptions,
+};
+use diwan_core_net::{Server, ServerOptions};
 use tokio::sync::mpsc;
 
 use crate::support::*;
@@ -204,7 +206,7 @@ async fn client_reconnects_after_a_server_restart() {
 
     let second = Server::start(
         addr,
-        vec![diwan_net::bolt::Bolt::new(
+        vec![diwan_core_net::bolt::Bolt::new(
             Arc::new(|| Rc::new(ActionHandler)),
             SessionOptions::default(),
         )],
@@ -336,12 +338,12 @@ async fn stopping_server_finishes_in_flight_calls_and_rejects_new_ones() {
         });
         let response = response.await.unwrap();
         match response.frame().head.kind {
-            diwan_bolt::Kind::Response { status: 0 } => {}
+            diwan_wire_bolt::Kind::Response { status: 0 } => {}
             other => break other,
         }
     };
 
-    assert_eq!(rejected, diwan_bolt::Kind::Response { status: 4 });
+    assert_eq!(rejected, diwan_wire_bolt::Kind::Response { status: 4 });
     assert_eq!(in_flight_call.await.unwrap(), Ok(b"150".to_vec()));
     stopped.await.unwrap();
     assert!(

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use diwan_bolt::{Frame, Status};
-use diwan_net::ServerOptions;
-use diwan_net::bolt::{
+use diwan_core_net::ServerOptions;
+use diwan_core_net::bolt::{
     Bolt, CallError, Client, ClientOptions, Handler, Incoming, Opening, SessionOptions,
 };
+use diwan_wire_bolt::{Frame, Status};
 
 use crate::support::*;
 

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use diwan_net::bolt::{Client, ClientOptions, SessionOptions};
-use diwan_net::{ClientTls, Server, ServerOptions, ServerTls, WithoutTls};
+use diwan_core_net::bolt::{Client, ClientOptions, SessionOptions};
+use diwan_core_net::{ClientTls, Server, ServerOptions, ServerTls, WithoutTls};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
 use crate::support;

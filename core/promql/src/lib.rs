@@ -27,7 +27,7 @@ mod select;
 mod storage;
 mod vector;
 
-pub use diwan_samples::{METRIC_NAME, STALE_MARKER, Sample};
+pub use diwan_wire_samples::{METRIC_NAME, STALE_MARKER, Sample};
 pub use durations::parse_duration_ms;
 pub use error::{Annotation, QueryError};
 pub use labels::Labels;

@@ -1,6 +1,6 @@
 //! Queries that are invalid, unsupported or too expensive.
 
-use diwan_promql::{Options, Query, QueryError, Sample};
+use diwan_core_promql::{Options, Query, QueryError, Sample};
 use proptest::prelude::*;
 
 use crate::memory::MemoryStorage;

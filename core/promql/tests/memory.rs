@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use diwan_promql::{Labels, Matcher, QueryError, Sample, Storage, Visitor};
+use diwan_core_promql::{Labels, Matcher, QueryError, Sample, Storage, Visitor};
 
 #[derive(Default)]
 pub struct MemoryStorage {

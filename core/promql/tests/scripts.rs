@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_promql::{
+use diwan_core_promql::{
     Annotation, Labels, METRIC_NAME, Options, Query, QueryError, QueryOutcome, STALE_MARKER,
     Sample, Series, Value,
 };

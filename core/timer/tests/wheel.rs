@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_timer::Wheel;
+use diwan_core_timer::Wheel;
 use proptest::prelude::*;
 
 #[derive(Clone, Debug)]

@@ -1,6 +1,6 @@
 use std::fmt::Write;
 
-use diwan_random::SplitMix64;
+use diwan_core_random::SplitMix64;
 
 use crate::money::{Cents, account_name};
 

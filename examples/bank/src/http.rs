@@ -3,8 +3,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_http::client::{Client, Limits, Origin, ReusePolicy};
-use diwan_http::{Method, Request, StatusCode};
+use diwan_core_http::client::{Client, Limits, Origin, ReusePolicy};
+use diwan_core_http::{Method, Request, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

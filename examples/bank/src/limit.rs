@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
-use diwan_http::{Method, StatusCode};
+use diwan_core_http::{Method, StatusCode};
 use serde::Deserialize;
 use tokio::time::sleep;
 

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use diwan_http::{Method, StatusCode};
+use diwan_core_http::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -271,7 +271,7 @@ fn saga_definition(from: Shard, to: Shard) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use diwan_saga::check::{Source, check};
+    use diwan_service_saga::check::{Source, check};
 
     use super::*;
 

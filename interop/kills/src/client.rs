@@ -5,7 +5,7 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, SocketAddrV4, TcpStream};
 use std::time::{Duration, Instant};
 
-use diwan_bolt::{Decoded, FrameWriter, Head, Kind, decode};
+use diwan_wire_bolt::{Decoded, FrameWriter, Head, Kind, decode};
 
 /// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use diwan_sim::{Action, Operation, Random, is_linearizable};
+use diwan_sim_cluster::{Action, Operation, Random, is_linearizable};
 
 /// A key is retired after this many operations, or after `UNKNOWN_MAX` puts with an unknown
 /// outcome. The cost of the linearizability check grows with both.

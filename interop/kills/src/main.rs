@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use diwan_kills::network::Network;
 use diwan_kills::rewind::{LossShare, Losses};
-use diwan_sim::{Action, Random};
+use diwan_sim_cluster::{Action, Random};
 
 use crate::client::{Client, RequestResult};
 use crate::history::{History, decode_value, encode_value};

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use diwan_kills::process::{Process, command_in_namespace};
 use diwan_kills::rewind::{LossShare, Losses, undo_unsynced_changes};
-use diwan_sim::Random;
+use diwan_sim_cluster::Random;
 use rustix::process::Signal;
 
 /// Settings for starting a member.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use diwan_load::http::Connection;
-use diwan_sim::Random;
+use diwan_sim_cluster::Random;
 use rustix::process::Signal;
 
 use crate::process::Process;

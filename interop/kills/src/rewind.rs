@@ -10,7 +10,7 @@ use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use diwan_sim::Random;
+use diwan_sim_cluster::Random;
 
 const SECTOR_BYTES: u64 = 512;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use diwan::Hessian;
 use diwan::hessian::{Decode, Decoder, Dialect, Encode, Encoder, Throwable};
 use diwan::net::bolt::{CallError, Handler, Incoming, OwnedFrame, Peer, Responder};
-use diwan_bolt::{Frame, FrameWriter, Head, Kind, Status};
+use diwan_wire_bolt::{Frame, FrameWriter, Head, Kind, Status};
 
 /// The request and response type of the Bolt cases.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]

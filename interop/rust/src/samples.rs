@@ -7,7 +7,7 @@ use diwan::hessian::{
     Locale, MonthDay, OffsetDateTime, OffsetTime, Period, Shared, Year, YearMonth, ZoneId,
     ZoneOffset, ZonedDateTime,
 };
-use diwan_random::SplitMix64;
+use diwan_core_random::SplitMix64;
 
 use crate::{Cook, Dish, Drawer, Everything, Heat, Item, Knife, Node, Pan, Spice, Times, Tool};
 

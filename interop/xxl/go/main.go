@@ -1,4 +1,4 @@
-// xxl-job-executor-go, an executor of XXL-JOB, with the handlers of interop/check-xxl.
+// xxl-job-executor-go, an executor of XXL-JOB, with the handlers of interop/check-job.
 package main
 
 import (

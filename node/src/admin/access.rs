@@ -5,7 +5,7 @@ use axum::extract::{Query, Request};
 use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::Response;
-use diwan_auth::{Denied, Principal, Role, json_rejection};
+use diwan_core_auth::{Denied, Principal, Role, json_rejection};
 
 /// Prefixes of the routes that only an administrator may use.
 const ADMIN_ONLY_PREFIXES: [&str; 8] = [

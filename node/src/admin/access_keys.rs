@@ -1,10 +1,10 @@
 //! `GET /access-keys`: the access keys of all roles.
 
 use axum::Json;
-use diwan_admin::registry::RegistryKeyList;
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_admin::users::{AccessKey, AccessKeyKind, UserList};
-use diwan_admin::{Rows, SortField};
+use diwan_wire_admin::registry::RegistryKeyList;
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::users::{AccessKey, AccessKeyKind, UserList};
+use diwan_wire_admin::{Rows, SortField};
 
 use super::reader::{RouteReader, RouteReaderState};
 

@@ -1,9 +1,9 @@
 //! `GET /audit`: the changes made through this node.
 
 use axum::Json;
-use diwan_admin::node::{AuditEntry, AuditLog, AuditQuery};
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_admin::{ApiError, Period};
+use diwan_wire_admin::node::{AuditEntry, AuditLog, AuditQuery};
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::{ApiError, Period};
 use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
 

@@ -1,10 +1,10 @@
 //! Routes below `/log`, for a node whose logs are in etcd or PostgreSQL.
 
 use axum::Json;
-use diwan_admin::ApiError;
-use diwan_admin::logs::{ExternalLog, ExternalLogList, ExternalSnapshot, SnapshotRequested};
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_external::{LogStatus, Logs};
+use diwan_storage_external_runtime::{LogStatus, Logs};
+use diwan_wire_admin::ApiError;
+use diwan_wire_admin::logs::{ExternalLog, ExternalLogList, ExternalSnapshot, SnapshotRequested};
+use diwan_wire_admin::server::{ApiRequest, Reply};
 
 use super::{Admin, node_stopped_error, unknown_group_error};
 

@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
-use diwan_admin::ApiError;
-use diwan_metrics::{Format, Meter};
-use diwan_raft::PeerId;
-use diwan_role::Availability;
-use diwan_runtime::GroupMetrics;
+use diwan_core_metrics::{Format, Meter};
+use diwan_service_role::Availability;
+use diwan_storage_raft::PeerId;
+use diwan_storage_runtime::GroupMetrics;
+use diwan_wire_admin::ApiError;
 
 use super::Admin;
 use crate::cluster::conflict;
@@ -178,7 +178,7 @@ pub(crate) async fn export_metrics(
 }
 
 /// Returns the source from which the metrics store reads this node's metrics.
-pub(crate) fn own_metrics_source(admin: Admin) -> diwan_role::OwnMetrics {
+pub(crate) fn own_metrics_source(admin: Admin) -> diwan_service_role::OwnMetrics {
     Box::new(move || {
         let admin = admin.clone();
         Box::pin(async move { metrics_text(&admin, Format::OpenMetrics).await.ok() })

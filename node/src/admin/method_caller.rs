@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Json;
-use diwan_admin::catalog::{CallException, CallMethod, CallResult};
-use diwan_admin::server::Reply;
-use diwan_admin::{ApiError, ErrorCode, Reason};
-use diwan_generic::{CallError, MethodCall, SignatureCache, parse_method};
-use diwan_hessian::{Throwable, Value};
-use diwan_java::{Types, from_value, parse_exact_json};
-use diwan_registry::api::{MethodCaller, MethodRequest};
-use diwan_rpc::client::CallOptions;
-use diwan_rpc::{Consumer, ConsumerOptions, RpcError};
+use diwan_app_generic::{CallError, MethodCall, SignatureCache, parse_method};
+use diwan_app_rpc::client::CallOptions;
+use diwan_app_rpc::{Consumer, ConsumerOptions, RpcError};
+use diwan_service_registry::api::{MethodCaller, MethodRequest};
+use diwan_wire_admin::catalog::{CallException, CallMethod, CallResult};
+use diwan_wire_admin::server::Reply;
+use diwan_wire_admin::{ApiError, ErrorCode, Reason};
+use diwan_wire_hessian::{Throwable, Value};
+use diwan_wire_java::{Types, from_value, parse_exact_json};
 
 pub(super) const METHOD_CALLER: MethodCaller =
     MethodCaller(|request| Box::pin(call_method(request)));

@@ -24,16 +24,16 @@ use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
 use axum::{Extension, Json, Router, middleware};
-use diwan_admin::cluster::{ClusterStatus, MembershipQuery};
-use diwan_admin::node::BackupQuery;
-use diwan_admin::server::{ApiRequest, Handlers, Reply};
-use diwan_admin::{ApiError, ErrorCode};
-use diwan_auth::{Authenticator, LOCAL_ONLY, Principal, reject_foreign_pages};
-use diwan_external::{LogStatus, Logs};
-use diwan_http::server::{serve_with_pool, with_body_rules};
-use diwan_role::read_barrier::{RouteLogs, wait_until_current};
-use diwan_role::{Availability, Cluster, ClusterView, RoleDescriptor, Running};
-use diwan_runtime::{NodeHandle, NodeMetrics};
+use diwan_core_auth::{Authenticator, LOCAL_ONLY, Principal, reject_foreign_pages};
+use diwan_core_http::server::{serve_with_pool, with_body_rules};
+use diwan_service_role::read_barrier::{RouteLogs, wait_until_current};
+use diwan_service_role::{Availability, Cluster, ClusterView, RoleDescriptor, Running};
+use diwan_storage_external_runtime::{LogStatus, Logs};
+use diwan_storage_runtime::{NodeHandle, NodeMetrics};
+use diwan_wire_admin::cluster::{ClusterStatus, MembershipQuery};
+use diwan_wire_admin::node::BackupQuery;
+use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::{ApiError, ErrorCode};
 use tokio::net::TcpListener;
 use tower::ServiceExt as _;
 
@@ -45,7 +45,7 @@ use crate::meta::Registers;
 use crate::transport::{self, Transport};
 use crate::{certificate, clock, cluster, console_assets, limits};
 use access::authorize_request;
-use diwan_role::ChangeFailed;
+use diwan_service_role::ChangeFailed;
 
 /// State shared by the handlers of the admin API.
 #[derive(Clone)]

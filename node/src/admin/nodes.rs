@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use axum::Json;
 use bytes::Bytes;
-use diwan_admin::node::{CertificateExpiry, NodeDetails, NodeList, Setting, SettingList};
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_raft::PeerId;
-use diwan_runtime::{NodeHandle, ServiceReply};
+use diwan_storage_raft::PeerId;
+use diwan_storage_runtime::{NodeHandle, ServiceReply};
+use diwan_wire_admin::node::{CertificateExpiry, NodeDetails, NodeList, Setting, SettingList};
+use diwan_wire_admin::server::{ApiRequest, Reply};
 use tokio::task::JoinSet;
 
 use super::Admin;
@@ -56,7 +56,7 @@ impl ProcessInfo {
         Arc::new(Self {
             name: settings.node.to_string(),
             version,
-            started_ms: diwan_clock::unix_ms(),
+            started_ms: diwan_core_clock::unix_ms(),
             data: settings.data.clone(),
             settings: rows.collect(),
         })

@@ -1,17 +1,17 @@
 //! `GET /overview`: the current problems of all roles.
 
 use axum::Json;
-use diwan_admin::alerts::AlertList;
-use diwan_admin::catalog::Catalog;
-use diwan_admin::job::JobList;
-use diwan_admin::mq::{ConsumerGroup, ConsumerGroupList, TopicList};
-use diwan_admin::namespaces::NamespaceList;
-use diwan_admin::observe::ServiceCalls;
-use diwan_admin::overview::{Affected, Overview, OverviewTotals};
-use diwan_admin::saga::SagaList;
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_admin::tx::TransactionList;
-use diwan_auth::Role;
+use diwan_core_auth::Role;
+use diwan_wire_admin::alerts::AlertList;
+use diwan_wire_admin::catalog::Catalog;
+use diwan_wire_admin::job::JobList;
+use diwan_wire_admin::mq::{ConsumerGroup, ConsumerGroupList, TopicList};
+use diwan_wire_admin::namespaces::NamespaceList;
+use diwan_wire_admin::observe::ServiceCalls;
+use diwan_wire_admin::overview::{Affected, Overview, OverviewTotals};
+use diwan_wire_admin::saga::SagaList;
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::tx::TransactionList;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 

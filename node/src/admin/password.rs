@@ -1,11 +1,11 @@
 //! `POST /password`: lets a user change their own password.
 
 use axum::Json;
-use diwan_admin::node::ChangePassword;
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_admin::{ApiError, Empty, ErrorCode, Reason};
-use diwan_auth::{AuthError, Principal, UserChange, hash_password};
-use diwan_config::api::PASSWORD_BYTES_MIN;
+use diwan_core_auth::{AuthError, Principal, UserChange, hash_password};
+use diwan_service_config::api::PASSWORD_BYTES_MIN;
+use diwan_wire_admin::node::ChangePassword;
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::{ApiError, Empty, ErrorCode, Reason};
 
 use super::Admin;
 

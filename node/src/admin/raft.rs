@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use diwan_admin::ApiError;
-use diwan_admin::logs::{
+use diwan_storage_raft::{ErrorCode, PeerId};
+use diwan_storage_runtime::GroupMetrics;
+use diwan_wire_admin::ApiError;
+use diwan_wire_admin::logs::{
     RaftError, RaftFollower, RaftGroup, RaftGroupList, RaftPeersQuery, RaftSnapshot,
 };
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_jraft::Message;
-use diwan_raft::{ErrorCode, PeerId};
-use diwan_runtime::GroupMetrics;
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_jraft::Message;
 use tokio::sync::oneshot;
 
 use super::{Admin, node_stopped_error, unknown_group_error};

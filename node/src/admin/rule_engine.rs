@@ -1,10 +1,10 @@
 //! Gives the quota service access to the SDK's engine for local rules.
 
-use diwan_admin::ApiError;
-use diwan_admin::quota::{Replay, ReplayResult};
-use diwan_guard::{Recording, RuleFile};
-use diwan_quota::api::RuleEngine;
-use diwan_sentinel::rules::RuleError;
+use diwan_app_guard::{Recording, RuleFile};
+use diwan_service_guard::api::RuleEngine;
+use diwan_wire_admin::ApiError;
+use diwan_wire_admin::quota::{Replay, ReplayResult};
+use diwan_wire_sentinel::rules::RuleError;
 use serde_json::Value;
 
 pub(super) const RULE_ENGINE: RuleEngine = RuleEngine {

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use axum::Json;
-use diwan_admin::catalog::Catalog;
-use diwan_admin::config::ConfigItemList;
-use diwan_admin::job::{JobList, Run};
-use diwan_admin::mq::{ConsumerGroupList, Message, MessageList, TopicList};
-use diwan_admin::overview::{SearchHit, SearchKind, SearchQuery, SearchResults};
-use diwan_admin::saga::{MachineList, Saga, SagaList};
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_admin::tx::Transaction;
-use diwan_admin::{ApiError, ListQuery};
+use diwan_wire_admin::catalog::Catalog;
+use diwan_wire_admin::config::ConfigItemList;
+use diwan_wire_admin::job::{JobList, Run};
+use diwan_wire_admin::mq::{ConsumerGroupList, Message, MessageList, TopicList};
+use diwan_wire_admin::overview::{SearchHit, SearchKind, SearchQuery, SearchResults};
+use diwan_wire_admin::saga::{MachineList, Saga, SagaList};
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::tx::Transaction;
+use diwan_wire_admin::{ApiError, ListQuery};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 

@@ -2,8 +2,8 @@
 
 use axum::Json;
 use axum::extract::State;
-use diwan_admin::node::{NodeStatus, RoleStatus};
-use diwan_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::node::{NodeStatus, RoleStatus};
+use diwan_wire_admin::server::{ApiRequest, Reply};
 
 use super::{Admin, cluster_status, health};
 

@@ -3,10 +3,10 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use diwan_admin::ApiError;
-use diwan_admin::node::{StoreError, StoreResult};
-use diwan_admin::server::ApiRequest;
-use diwan_log::ProposalError;
+use diwan_storage_log::ProposalError;
+use diwan_wire_admin::ApiError;
+use diwan_wire_admin::node::{StoreError, StoreResult};
+use diwan_wire_admin::server::ApiRequest;
 use tokio::sync::oneshot;
 
 use super::{Admin, node_stopped_error};

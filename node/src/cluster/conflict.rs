@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use diwan_raft::{ClusterId, PeerId, Status};
-use diwan_runtime::GroupMetrics;
+use diwan_storage_raft::{ClusterId, PeerId, Status};
+use diwan_storage_runtime::GroupMetrics;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 

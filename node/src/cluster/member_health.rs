@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use diwan_role::Availability;
-use diwan_runtime::NodeHandle;
+use diwan_service_role::Availability;
+use diwan_storage_runtime::NodeHandle;
 
 use super::monitor::{HealthReport, Monitor, STALLED_AFTER, refuses_connections};
 use super::{NodeReport, PROBE_TIMEOUT, probe_nodes};

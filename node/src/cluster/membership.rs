@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use diwan_admin::cluster::{GroupChange, MembershipQuery, MembershipResult};
-use diwan_raft::{ChangeError, PeerId};
-use diwan_runtime::NodeHandle;
+use diwan_storage_raft::{ChangeError, PeerId};
+use diwan_storage_runtime::NodeHandle;
+use diwan_wire_admin::cluster::{GroupChange, MembershipQuery, MembershipResult};
 
 use super::monitor::Monitor;
 use super::{

@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use diwan_admin::logs::{RaftGroup, RaftResult};
-use diwan_jraft::Message;
-use diwan_raft::{ErrorCode, PeerId};
-use diwan_role::Epoch;
-use diwan_runtime::{CliClient, NAME_CLASS, NodeHandle, ServiceReply};
+use diwan_service_role::Epoch;
+use diwan_storage_raft::{ErrorCode, PeerId};
+use diwan_storage_runtime::{CliClient, NAME_CLASS, NodeHandle, ServiceReply};
+use diwan_wire_admin::logs::{RaftGroup, RaftResult};
+use diwan_wire_jraft::Message;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;

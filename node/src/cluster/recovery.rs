@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use diwan_admin::cluster::{GroupChange, MembershipResult};
-use diwan_raft::PeerId;
-use diwan_role::Epoch;
-use diwan_runtime::{GroupMetrics, NodeHandle};
+use diwan_service_role::Epoch;
+use diwan_storage_raft::PeerId;
+use diwan_storage_runtime::{GroupMetrics, NodeHandle};
+use diwan_wire_admin::cluster::{GroupChange, MembershipResult};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -111,7 +111,7 @@ pub(crate) async fn recover_cluster(
         return Err(RecoveryError::EarlierRelease((*old).clone()));
     }
 
-    let new_epoch = epoch.next(diwan_clock::unix_ms(), diwan_runtime::random());
+    let new_epoch = epoch.next(diwan_core_clock::unix_ms(), diwan_storage_runtime::random());
     execute_recovery(node, &metrics.id, &plans, &new_epoch).await?;
     wait_for_leaders(node, &plans).await?;
     Ok(describe_recovery(&plans, &new_epoch))

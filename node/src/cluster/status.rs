@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use diwan_admin::cluster::{ClusterGroup, ClusterNode, ClusterStatus};
-use diwan_external::LogStatus;
-use diwan_runtime::NodeHandle;
+use diwan_storage_external_runtime::LogStatus;
+use diwan_storage_runtime::NodeHandle;
+use diwan_wire_admin::cluster::{ClusterGroup, ClusterNode, ClusterStatus};
 use tokio::task::JoinSet;
 
 use super::member_health::{self, MemberHealth};

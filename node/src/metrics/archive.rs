@@ -1,7 +1,7 @@
 //! Metrics of the archives of finished transactions and sagas.
 
-use diwan_archive::Status;
-use diwan_metrics::Readings;
+use diwan_core_metrics::Readings;
+use diwan_storage_archive::Status;
 
 /// Adds the metrics of each archive, labelled with the name of its log.
 pub(crate) fn read_archive_metrics(archives: &[(&'static str, Status)], readings: &Readings) {

@@ -1,7 +1,7 @@
 //! Metrics of the logs in an external log store.
 
-use diwan_external::LogStatus;
-use diwan_metrics::Readings;
+use diwan_core_metrics::Readings;
+use diwan_storage_external_runtime::LogStatus;
 
 /// A metric family with one sample per log: name, help text and value function.
 type LogMetricFamily = (&'static str, &'static str, fn(&LogStatus) -> u64);

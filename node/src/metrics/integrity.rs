@@ -1,7 +1,7 @@
 //! Metrics of the verification and repair of stored files.
 
-use diwan_metrics::Readings;
-use diwan_runtime::IntegrityMetrics;
+use diwan_core_metrics::Readings;
+use diwan_storage_runtime::IntegrityMetrics;
 
 pub(super) fn read_integrity_metrics(metrics: IntegrityMetrics, readings: &Readings) {
     for (name, help, value) in [

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_http::client::{self, Limits, Origin};
-use diwan_http::{Request, Response, StatusCode, Uri, header};
-use diwan_net::ClientTls;
+use diwan_core_http::client::{self, Limits, Origin};
+use diwan_core_http::{Request, Response, StatusCode, Uri, header};
+use diwan_core_net::ClientTls;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 

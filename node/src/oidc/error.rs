@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use axum::http::StatusCode;
-use diwan_auth::StoreError;
-use diwan_metrics::{Counter, Named};
+use diwan_core_auth::StoreError;
+use diwan_core_metrics::{Counter, Named};
 
 /// A login through the provider failed.
 #[derive(Debug, thiserror::Error)]

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use diwan_auth::{constant_time_eq, random_token};
+use diwan_core_auth::{constant_time_eq, random_token};
 use ring::digest::{SHA256, digest};
 
 /// Name of the login flow's cookie. The `__Host-` prefix prevents other hosts of the domain from

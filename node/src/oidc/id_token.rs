@@ -1,7 +1,7 @@
 //! Validation of ID tokens (OpenID Connect Core 1.0, section 3.1.3.7).
 
-use diwan_auth::constant_time_eq;
-use diwan_jwt::VerifyError;
+use diwan_core_auth::constant_time_eq;
+use diwan_core_jwt::VerifyError;
 use serde::Deserialize;
 
 use super::claims::Claims;
@@ -26,11 +26,11 @@ pub(crate) enum TokenError {
 
 /// The public keys of a provider.
 #[derive(Debug, Deserialize)]
-#[serde(from = "diwan_jwt::KeySet")]
-pub(crate) struct KeySet(diwan_jwt::KeySet);
+#[serde(from = "diwan_core_jwt::KeySet")]
+pub(crate) struct KeySet(diwan_core_jwt::KeySet);
 
-impl From<diwan_jwt::KeySet> for KeySet {
-    fn from(keys: diwan_jwt::KeySet) -> Self {
+impl From<diwan_core_jwt::KeySet> for KeySet {
+    fn from(keys: diwan_core_jwt::KeySet) -> Self {
         Self(keys.without_secrets())
     }
 }

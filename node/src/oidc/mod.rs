@@ -16,8 +16,8 @@ use std::net::SocketAddr;
 use axum::extract::Query;
 use axum::http::{Uri, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
-use diwan_auth::Authenticator;
-use diwan_metrics::{Counter, Named};
+use diwan_core_auth::Authenticator;
+use diwan_core_metrics::{Counter, Named};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 

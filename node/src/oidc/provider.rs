@@ -148,7 +148,7 @@ impl Provider {
         let verified = match discovered.keys.verify(&tokens.id_token, &expected) {
             // The provider may have rotated its keys. The token came from the provider itself, so
             // an anonymous client cannot cause this refresh.
-            Err(TokenError::Invalid(diwan_jwt::VerifyError::UnknownKey)) => {
+            Err(TokenError::Invalid(diwan_core_jwt::VerifyError::UnknownKey)) => {
                 let refreshed = self.discover(&settings.issuer).await?;
                 refreshed.keys.verify(&tokens.id_token, &expected)
             }

@@ -3,13 +3,13 @@
 use std::fmt;
 use std::path::Path;
 
-use diwan_auth::Role;
-use diwan_net::ClientTls;
+use diwan_core_auth::Role;
+use diwan_core_net::ClientTls;
 
 use super::client::parse_https_url;
 use crate::ConfigError;
 use crate::settings::ConsoleOidc;
-use diwan_role::secrets::read_secret_file;
+use diwan_service_role::secrets::read_secret_file;
 
 const SECRET_BYTES_MAX: u64 = 4_096;
 

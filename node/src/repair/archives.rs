@@ -9,10 +9,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use diwan_archive::{Archive, ArchiveError, Position};
-use diwan_backup::{decode_records, encode_records};
-use diwan_raft::PeerParseError;
-use diwan_runtime::{Damage, DamageKind, NodeHandle, ServiceError};
+use diwan_storage_archive::{Archive, ArchiveError, Position};
+use diwan_storage_backup::{decode_records, encode_records};
+use diwan_storage_raft::PeerParseError;
+use diwan_storage_runtime::{Damage, DamageKind, NodeHandle, ServiceError};
 use serde::{Deserialize, Serialize};
 use tokio::task::{JoinError, spawn_blocking};
 
@@ -63,7 +63,7 @@ enum RepairError {
 }
 
 pub(super) fn start_archive_repair(
-    node: &diwan_role::Node,
+    node: &diwan_service_role::Node,
     handle: &NodeHandle,
     archives: Vec<(String, Archive)>,
     scrub_interval: Option<Duration>,
@@ -138,7 +138,7 @@ async fn read_page(
 
 /// The task that verifies and repairs one archive.
 struct ArchiveWatcher {
-    node: diwan_role::Node,
+    node: diwan_service_role::Node,
     handle: NodeHandle,
     log: &'static str,
     archive: Archive,

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use diwan_role::Storage;
-use diwan_runtime::{Damage, DamageKind, NodeHandle, ScrubOptions};
+use diwan_service_role::Storage;
+use diwan_storage_runtime::{Damage, DamageKind, NodeHandle, ScrubOptions};
 
 use crate::settings;
 
@@ -27,7 +27,7 @@ pub(crate) fn scrub_options(settings: &settings::Storage) -> ScrubOptions {
 }
 
 pub(crate) fn start_damage_detection(
-    node: &diwan_role::Node,
+    node: &diwan_service_role::Node,
     handle: &NodeHandle,
     storage: &Storage,
     options: ScrubOptions,
@@ -55,7 +55,8 @@ async fn watch_telemetry(node: NodeHandle, store: &'static str, directory: PathB
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let directory = directory.clone();
-        let track = move || diwan_spool::track_files(&directory, &["wal", "block", "spans"]);
+        let track =
+            move || diwan_storage_spool::track_files(&directory, &["wal", "block", "spans"]);
         let damaged = tokio::task::spawn_blocking(track).await.unwrap_or_default();
 
         for (deleted, _) in reported.iter().filter(|item| !damaged.contains(item)) {

@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use diwan_raft::PeerId;
+use diwan_storage_raft::PeerId;
 use toml::{Table, Value};
 
 use crate::settings::settings_tables;

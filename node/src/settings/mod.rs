@@ -12,17 +12,17 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use diwan_external::{Address, AddressError};
-use diwan_raft::{Configuration, PeerId};
-use diwan_runtime::JraftAddress;
+use diwan_storage_external_runtime::{Address, AddressError};
+use diwan_storage_raft::{Configuration, PeerId};
+use diwan_storage_runtime::JraftAddress;
 use toml::Table;
 
 use crate::probe::ProbeAccess;
 use crate::security::Security;
 use crate::transport::{self, NodePorts, Transport};
 use crate::{ROLES, console_port, environment};
-use diwan_role::settings::{ConfigError, Keys, check_in_range, redacted_toml_error};
-use diwan_role::{Role, RoleDescriptor};
+use diwan_service_role::settings::{ConfigError, Keys, check_in_range, redacted_toml_error};
+use diwan_service_role::{Role, RoleDescriptor};
 use sections::TABLES;
 pub(crate) use sections::{
     Archive, ClientSecurity, Clock, Cluster, Console, ConsoleOidc, Engine, File, Limits, Log,
@@ -187,7 +187,7 @@ impl Settings {
         let node = match (&arguments.node, &file.node) {
             (Some(node), _) => node.clone(),
             (None, Some(node)) => node.parse().map_err(|error| config_error(&error))?,
-            (None, None) => match (host, diwan_runtime::node_of(&data)) {
+            (None, None) => match (host, diwan_storage_runtime::node_of(&data)) {
                 (Some(host), _) => host::default_node_name(host),
                 (None, Some(node)) => node.parse().map_err(|error| config_error(&error))?,
                 (None, None) => PeerId::new("127.0.0.1", host::NODE_PORT),
@@ -317,7 +317,7 @@ impl Settings {
 
         let jraft = file.raft.jraft.iter().map(|address| address.parse());
         let jraft: Result<_, _> = jraft.collect();
-        let jraft = jraft.map_err(|error: diwan_runtime::JraftAddressError| {
+        let jraft = jraft.map_err(|error: diwan_storage_runtime::JraftAddressError| {
             ConfigError(format!("raft.jraft: {error}"))
         })?;
 

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use diwan_backup::{SETTINGS_FILE, restored_settings};
-use diwan_role::settings::ConfigError;
+use diwan_service_role::settings::ConfigError;
+use diwan_storage_backup::{SETTINGS_FILE, restored_settings};
 use toml::{Table, Value};
 
 use super::settings_tables;

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use diwan_role::section;
-use diwan_role::settings::Keys;
+use diwan_service_role::section;
+use diwan_service_role::settings::Keys;
 
 use crate::logging::Format;
 use crate::security::TlsMode;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use diwan_role::RoleDescriptor;
+use diwan_service_role::RoleDescriptor;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};

@@ -1,6 +1,6 @@
 //! Every port of a node: its own ports, and those of its roles.
 
-use diwan_role::{PortKind, TlsSupport};
+use diwan_service_role::{PortKind, TlsSupport};
 
 use crate::ROLES;
 use crate::settings::all_keys;

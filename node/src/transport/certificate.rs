@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use diwan_metrics::{Gauge, Named};
-use diwan_net::{ClientAuth, Pem, ServerTls};
+use diwan_core_metrics::{Gauge, Named};
+use diwan_core_net::{ClientAuth, Pem, ServerTls};
 
 use crate::ConfigError;
 use crate::certificate::{read_expiry_time, reload_on_change};

@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 
-use diwan_admin::security::{PortReport, PortStatus, Tls};
+use diwan_wire_admin::security::{PortReport, PortStatus, Tls};
 use ipnet::IpNet;
 
 use super::catalog::own_allow_key;
 use super::port::Port;
-use diwan_role::TlsSupport;
+use diwan_service_role::TlsSupport;
 
 /// Assesses `port` as bound to `address`.
 pub(crate) fn assess_port(port: &Port, address: SocketAddr) -> PortReport {

@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use axum::Json;
-use diwan_admin::security::{PortReport, PortStatus, SecurityReport, Tls};
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_metrics::Readings;
-use diwan_net::{Listener, PortPolicy};
-use diwan_raft::PeerId;
+use diwan_core_metrics::Readings;
+use diwan_core_net::{Listener, PortPolicy};
+use diwan_storage_raft::PeerId;
+use diwan_wire_admin::security::{PortReport, PortStatus, SecurityReport, Tls};
+use diwan_wire_admin::server::{ApiRequest, Reply};
 use toml::{Table, Value};
 
 pub(crate) use defaults::add_defaults;
@@ -29,7 +29,7 @@ use super::settings::{ClientSecurity, settings_tables};
 use crate::ConfigError;
 pub(crate) use catalog::all_ports;
 use certificate::Certificate;
-use diwan_role::TlsSupport;
+use diwan_service_role::TlsSupport;
 use exposure::assess_port;
 pub(crate) use port::is_set;
 use port::{Port, setting_value};

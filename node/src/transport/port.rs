@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use diwan_auth::AllowList;
-use diwan_net::{AddressFilter, Encryption, PortPolicy};
+use diwan_core_auth::AllowList;
+use diwan_core_net::{AddressFilter, Encryption, PortPolicy};
 use toml::{Table, Value};
 
 use super::catalog::own_allow_key;
 use super::certificate::Certificate;
 use crate::ConfigError;
 use crate::settings::ClientSecurity;
-use diwan_admin::security::Tls;
-use diwan_role::{PortKind, TlsSupport};
+use diwan_service_role::{PortKind, TlsSupport};
+use diwan_wire_admin::security::Tls;
 
 /// A port with its configured protection.
 #[derive(Debug)]

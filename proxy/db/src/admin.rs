@@ -7,12 +7,12 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Json, Router};
-use diwan_admin::db::{
+use diwan_core_metrics::{Format, Meter, Readings};
+use diwan_wire_admin::db::{
     ClientCounts, Database, OpenTransaction, ProxyStatus, Resolved, TransactionCounts,
 };
-use diwan_admin::server::{ApiRequest, Handlers, Reply, with_total};
-use diwan_admin::{ApiError, ErrorCode};
-use diwan_metrics::{Format, Meter, Readings};
+use diwan_wire_admin::server::{ApiRequest, Handlers, Reply, with_total};
+use diwan_wire_admin::{ApiError, ErrorCode};
 
 use crate::{Proxy, ResolveError};
 

@@ -8,7 +8,7 @@
 //!   rows are relayed unchanged. The handshake carries the server's connection ID, so `KILL` and
 //!   `CONNECTION_ID()` work as usual.
 //! - With several databases, the proxy manages the session (`session/`) and commits transactions
-//!   (`xa/`). `diwan-sharding` routes the statements, and `live/` changes the rules.
+//!   (`xa/`). `diwan-proxy-sharding` routes the statements, and `live/` changes the rules.
 //!
 //! Start reading at `serve.rs`, which accepts clients and selects one of the two modes.
 
@@ -36,9 +36,9 @@ pub use config::{
     DataSource, Diagnostic, FederationBudget, Group, InTransaction, LoadBalancer, LogicalDatabase,
     ServerKey, Settings, Severity, TransactionKind, User, load_settings,
 };
-pub use diwan_db_decisions::{NODE_CLASS, read_reply, write_request};
+pub use diwan_service_db_decisions::{NODE_CLASS, read_reply, write_request};
 /// Request and response types of the store that holds the shared decision logs.
-pub use diwan_external_protocol::{Reply as LogReply, Request as LogRequest};
+pub use diwan_storage_external_protocol::{Reply as LogReply, Request as LogRequest};
 pub use live::ChangeError;
 pub use serve::{ClientTotals, Proxy};
 pub use status::{DatabaseStatus, OpenTransaction, ResolveError, TransactionTotals};

@@ -5,7 +5,7 @@ use std::io;
 use std::pin::Pin;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use diwan_mysql::PAYLOAD_BYTES_MAX;
+use diwan_wire_mysql::PAYLOAD_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 
 /// Maximum size of a command, row or parameter, in bytes.

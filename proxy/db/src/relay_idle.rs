@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use diwan_mysql::{Command, OkPacket, ServerStatus, write_packet};
+use diwan_wire_mysql::{Command, OkPacket, ServerStatus, write_packet};
 use tokio::io::{
     self, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, copy_buf,
 };

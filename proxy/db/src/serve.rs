@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use diwan_mysql::{CommandScanner, OkPacket, ServerHandshake};
-use diwan_net::{ServerTls, Workers};
+use diwan_core_net::{ServerTls, Workers};
+use diwan_wire_mysql::{CommandScanner, OkPacket, ServerHandshake};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};

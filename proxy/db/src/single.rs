@@ -4,8 +4,10 @@
 use std::io;
 use std::net::IpAddr;
 
-use diwan_mysql::{Capabilities, ChangeUser, CommandScanner, Login, ServerError, ServerHandshake};
-use diwan_net::ServerTls;
+use diwan_core_net::ServerTls;
+use diwan_wire_mysql::{
+    Capabilities, ChangeUser, CommandScanner, Login, ServerError, ServerHandshake,
+};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, join, split};
 use tokio::net::TcpStream;
 use tokio::sync::watch;

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use diwan_admin::db::{self, ProxyReport};
-use diwan_clock::unix_ms;
+use diwan_core_clock::unix_ms;
+use diwan_wire_admin::db::{self, ProxyReport};
 
 use crate::Proxy;
 use crate::backend::{Backend, BackendError, PoolCounts};

@@ -5,9 +5,9 @@ use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
-use diwan_mysql::auth::{NATIVE_PASSWORD, SALT_BYTES};
-use diwan_mysql::{Capabilities, ServerHandshake, write_packet};
 use diwan_testkit::eventually;
+use diwan_wire_mysql::auth::{NATIVE_PASSWORD, SALT_BYTES};
+use diwan_wire_mysql::{Capabilities, ServerHandshake, write_packet};
 
 use crate::support::{RunningProxy, Server, TestClient, is_mysql, shared_servers};
 

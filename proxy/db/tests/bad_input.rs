@@ -3,8 +3,8 @@
 use std::io::Write as _;
 use std::net::TcpStream;
 
-use diwan_mysql::{ColumnType, Command, PAYLOAD_BYTES_MAX, Parameter, write_packet};
 use diwan_testkit::eventually_value;
+use diwan_wire_mysql::{ColumnType, Command, PAYLOAD_BYTES_MAX, Parameter, write_packet};
 
 use crate::support::{RunningProxy, Server, TestClient, shared_servers};
 

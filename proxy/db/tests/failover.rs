@@ -1,7 +1,7 @@
 //! Tests with servers that fail, hang or change their roles. `interop/db_operations` does the same
 //! with real replication and several proxies.
 
-use diwan_db::StartError;
+use diwan_proxy_db::StartError;
 use diwan_testkit::{eventually, eventually_value};
 
 use crate::sessions::integer_parameter;

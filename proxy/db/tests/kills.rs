@@ -12,9 +12,9 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use diwan_db::{Proxy, StartOptions, load_settings};
-use diwan_mysql::Command as Query;
+use diwan_proxy_db::{Proxy, StartOptions, load_settings};
 use diwan_testkit::{eventually, eventually_value, wait_timeout};
+use diwan_wire_mysql::Command as Query;
 use tokio::net::TcpListener;
 
 use crate::support::{

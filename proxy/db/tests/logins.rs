@@ -1,7 +1,7 @@
 //! Tests of each client authentication plugin, with one database and with several.
 
-use diwan_mysql::Command;
-use diwan_mysql::auth::{CACHING_SHA2, NATIVE_PASSWORD};
+use diwan_wire_mysql::Command;
+use diwan_wire_mysql::auth::{CACHING_SHA2, NATIVE_PASSWORD};
 
 use crate::support::{TestClient, start_relayed_and_sharded};
 

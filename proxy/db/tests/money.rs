@@ -190,7 +190,7 @@ fn deadlock_on_one_database_rolls_back_all_branches() {
     // Further statements run outside the rolled-back transaction.
     let response = loser.query_ok("SELECT 1");
     assert_eq!(
-        response.done.status & diwan_mysql::ServerStatus::IN_TRANSACTION,
+        response.done.status & diwan_wire_mysql::ServerStatus::IN_TRANSACTION,
         0
     );
     winner.query_ok("ROLLBACK");

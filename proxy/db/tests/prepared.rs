@@ -1,7 +1,7 @@
 //! Tests of cursors and bulk execution. Each runs directly on MariaDB and through the proxy on
 //! three servers.
 
-use diwan_mysql::{ColumnType, Command, ExecuteRequest, ServerStatus};
+use diwan_wire_mysql::{ColumnType, Command, ExecuteRequest, ServerStatus};
 
 use crate::sessions::integer_parameter;
 use crate::support::{RunningProxy, Server, TestClient, shared_servers};
@@ -225,7 +225,7 @@ fn a_prepared_set_assigns_its_parameters() {
         let set = client.prepare("SET @n := ? + 1, @s = ?").unwrap().statement;
         for text in ["plain", r"zoë's \ ?"] {
             let value = Some([&[text.len() as u8], text.as_bytes()].concat());
-            let parameter = diwan_mysql::Parameter {
+            let parameter = diwan_wire_mysql::Parameter {
                 kind: ColumnType::VAR_STRING,
                 is_unsigned: false,
                 value,

@@ -1,6 +1,6 @@
 //! Tests of encrypted and masked columns on real servers.
 
-use diwan_mysql::{ColumnType, ExecuteRequest, Parameter, write_length_encoded_bytes};
+use diwan_wire_mysql::{ColumnType, ExecuteRequest, Parameter, write_length_encoded_bytes};
 
 use crate::sessions::integer_parameter;
 use crate::support::{
@@ -353,7 +353,7 @@ fn new_rules_and_privileges_reach_prepared_statements() {
     let original = bank_configuration(&shared_servers().map(Server::address), name);
     let reload = |text: String| {
         let (settings, _) =
-            diwan_db::load_settings(&write_config(running.folder.path(), &text)).unwrap();
+            diwan_proxy_db::load_settings(&write_config(running.folder.path(), &text)).unwrap();
         running
             .runtime
             .block_on(running.proxy.reload(settings))

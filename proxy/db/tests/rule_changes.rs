@@ -1,6 +1,6 @@
 //! Tests of reloads and DistSQL on one proxy, and of DDL that another proxy has run.
 
-use diwan_db::{Proxy, StartOptions};
+use diwan_proxy_db::{Proxy, StartOptions};
 use diwan_testkit::eventually;
 
 use crate::sessions::integer_parameter;
@@ -221,7 +221,7 @@ fn a_restart_keeps_distsql_and_verifies_changed_files() {
         std::fs::copy(stored, data.path().join("configuration.json")).unwrap();
 
         let (settings, _) =
-            diwan_db::load_settings(&write_config(running.folder.path(), text)).unwrap();
+            diwan_proxy_db::load_settings(&write_config(running.folder.path(), text)).unwrap();
         let options = StartOptions {
             data: Some(data.path().into()),
             ..StartOptions::default()

@@ -1,7 +1,7 @@
 //! Tests that three sharded databases behave like a single database.
 
-use diwan_mysql::{ColumnType, Command, Parameter, ServerError, ServerStatus, SessionChange};
 use diwan_testkit::wait_timeout;
+use diwan_wire_mysql::{ColumnType, Command, Parameter, ServerError, ServerStatus, SessionChange};
 
 use crate::support::{
     RunningProxy, Server, TestClient, bank_configuration, shared_servers,
@@ -466,7 +466,7 @@ fn reload_keeps_transactions_and_rejects_moved_data_sources() {
     let (running, mut before) = start_with_item_table("reload");
     let reload = |text: String| {
         let (settings, _) =
-            diwan_db::load_settings(&write_config(running.folder.path(), &text)).unwrap();
+            diwan_proxy_db::load_settings(&write_config(running.folder.path(), &text)).unwrap();
         running.runtime.block_on(running.proxy.reload(settings))
     };
 
@@ -478,7 +478,10 @@ fn reload_keeps_transactions_and_rejects_moved_data_sources() {
 
     addresses.swap(0, 1);
     let rejected = reload(bank_configuration(&addresses, "reload"));
-    assert!(matches!(rejected, Err(diwan_db::StartError::Moved(_))));
+    assert!(matches!(
+        rejected,
+        Err(diwan_proxy_db::StartError::Moved(_))
+    ));
     let mut after = TestClient::connect(running.address, "bob", "bob", "bank").unwrap();
     assert_eq!(after.query_text("SELECT id FROM item ORDER BY id"), "1, 2");
 }

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use diwan_net::ServerTls;
+use diwan_core_net::ServerTls;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tempfile::TempDir;
 

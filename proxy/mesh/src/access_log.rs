@@ -16,8 +16,8 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
-use diwan_calendar::{Date, DateTime};
-use diwan_net::Address;
+use diwan_core_net::Address;
+use diwan_wire_calendar::{Date, DateTime};
 
 use crate::config::Section;
 use crate::request::Request;
@@ -260,7 +260,7 @@ pub(crate) fn escape_control_chars(text: &str) -> String {
 
 /// Formats a time as `2006/01/02 15:04:05.000`, in UTC.
 pub(crate) fn format_timestamp(time: SystemTime) -> String {
-    let date_time = DateTime::from_unix_ms(diwan_clock::since_epoch(time).as_millis() as i64);
+    let date_time = DateTime::from_unix_ms(diwan_core_clock::since_epoch(time).as_millis() as i64);
     let Date { year, month, day } = date_time.date;
     format!("{year}/{month:02}/{day:02} {}", date_time.time())
 }

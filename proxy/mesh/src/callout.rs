@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_http::client::{Client, Limits, Origin, UrlError};
+use diwan_core_http::client::{Client, Limits, Origin, UrlError};
 use hyper::Method;
 use tokio::time::timeout;
 

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use diwan_call::{Outcome, Record, instant_to_ns};
-use diwan_metrics::{CallMeter, Side};
+use diwan_core_call::{Outcome, Record, instant_to_ns};
+use diwan_core_metrics::{CallMeter, Side};
 use tokio::time::Instant;
 
 use crate::failure::{Cause, Failure};

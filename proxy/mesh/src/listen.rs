@@ -1,9 +1,9 @@
-//! Adapters that serve a listener's protocols on a `diwan-net` server.
+//! Adapters that serve a listener's protocols on a `diwan-core-net` server.
 
 use std::rc::Rc;
 use std::sync::Arc;
 
-use diwan_net::{Connection, HandOver, Protocol, ProtocolWorker, Recognition, Session};
+use diwan_core_net::{Connection, HandOver, Protocol, ProtocolWorker, Recognition, Session};
 
 use crate::config::{HttpVersions, Listener, Mode};
 use crate::rpc::{CODECS, Codec, Downstream};

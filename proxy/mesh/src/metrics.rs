@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use diwan_call::log_buckets;
+use diwan_core_call::log_buckets;
 
 macro_rules! counters {
     ($(#[$doc:meta])* $kind:ident { $($variant:ident = $name:literal,)* }) => {

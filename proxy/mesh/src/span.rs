@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use diwan_call::{Outcome, Record};
-use diwan_random::random;
-use diwan_trace::{ERROR_MESSAGE, Ended, Kind, ResultCode, SpanContext, Tracer};
+use diwan_app_trace::{ERROR_MESSAGE, Ended, Kind, ResultCode, SpanContext, Tracer};
+use diwan_core_call::{Outcome, Record};
+use diwan_core_random::random;
 
 use crate::failure::Failure;
 use crate::request::Request;

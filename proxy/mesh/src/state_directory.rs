@@ -14,7 +14,7 @@ pub(crate) struct StateDirectory(pub(crate) PathBuf);
 impl StateDirectory {
     /// Returns the value that was saved under `key`, unless its file is missing or corrupt.
     pub(crate) fn load<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
-        diwan_state_file::load(&self.path_for_key(key))
+        diwan_storage_state_file::load(&self.path_for_key(key))
     }
 
     /// Replaces a value durably, on a thread for blocking work.
@@ -27,10 +27,10 @@ impl StateDirectory {
         let path = self.path_for_key(key);
 
         let write = move || {
-            diwan_directories::create_durably(&directory)?;
+            diwan_core_directories::create_durably(&directory)?;
             let lock = File::open(&directory)?;
             lock.lock()?;
-            diwan_state_file::write(&path, &value)
+            diwan_storage_state_file::write(&path, &value)
         };
         tokio::task::spawn_blocking(write).await?
     }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use diwan_net::{CloseReason, Dialer, Instruction, Serving, Socket};
-use diwan_random::random;
+use diwan_core_net::{CloseReason, Dialer, Instruction, Serving, Socket};
+use diwan_core_random::random;
 use tokio::io::{AsyncRead as _, AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, sleep_until, timeout};
 

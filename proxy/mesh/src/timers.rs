@@ -2,7 +2,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Weak;
 use std::time::Duration;
 
-use diwan_timer::{TimerKey, Wheel};
+use diwan_core_timer::{TimerKey, Wheel};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use diwan_random::random;
+use diwan_core_random::random;
 use tokio::time::sleep;
 
 use crate::cluster::{Cluster, Host};

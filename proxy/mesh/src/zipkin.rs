@@ -7,8 +7,8 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use diwan_http::client::{Limits, Origin, send_blocking};
-use diwan_random::random;
+use diwan_core_http::client::{Limits, Origin, send_blocking};
+use diwan_core_random::random;
 use serde::Serialize;
 
 use crate::config::Section;
@@ -173,7 +173,7 @@ impl Reporter {
             shared,
             name: request.http()?.raw_path().chars().take(1024).collect(),
             kind: "SERVER",
-            timestamp: diwan_clock::since_epoch(SystemTime::now()).as_micros(),
+            timestamp: diwan_core_clock::since_epoch(SystemTime::now()).as_micros(),
             duration: 0,
             local_endpoint: Endpoint {
                 service_name: self.service.clone(),

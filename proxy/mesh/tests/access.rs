@@ -1,6 +1,6 @@
 //! Access checks must judge the path, the address and the certificate that are really used.
 
-use diwan_net::{ClientTls, Pem};
+use diwan_core_net::{ClientTls, Pem};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -41,7 +41,7 @@ async fn admin_api_toggles_plugins_and_logging_as_in_mosn() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("mosn.json");
     std::fs::write(&file, text).unwrap();
-    let (mesh, diagnostics) = diwan_mesh::Mesh::start(file.to_str().unwrap()).unwrap();
+    let (mesh, diagnostics) = diwan_proxy_mesh::Mesh::start(file.to_str().unwrap()).unwrap();
     assert_eq!(diagnostics, []);
 
     let status =

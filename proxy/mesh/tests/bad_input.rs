@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use diwan_dubbo::{Kind, write_event};
+use diwan_wire_dubbo::{Kind, write_event};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

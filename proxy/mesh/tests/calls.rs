@@ -1,10 +1,10 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use diwan_bolt::{Decoded, FrameWriter, HeaderMap, Status, write_entry};
-use diwan_dubbo::Kind;
-use diwan_mesh::Mesh;
+use diwan_proxy_mesh::Mesh;
 use diwan_testkit::{eventually_value_async, free_port};
+use diwan_wire_bolt::{Decoded, FrameWriter, HeaderMap, Status, write_entry};
+use diwan_wire_dubbo::Kind;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -100,7 +100,7 @@ async fn draining_host_gets_no_new_calls_and_completes_pending_ones() {
     let (_, first_id, _) = old_connection.receive().await.unwrap();
 
     let mut readonly = Vec::new();
-    diwan_dubbo::write_readonly(&mut readonly, 99);
+    diwan_wire_dubbo::write_readonly(&mut readonly, 99);
     old_connection.send(&readonly).await;
 
     // A new connection for the next call shows that the event has been processed.
@@ -183,7 +183,7 @@ async fn each_call_has_a_line_in_the_access_log() {
 
     let mut unreadable = Vec::new();
     let kind = Kind::Request { two_way: true };
-    diwan_dubbo::write_event(&mut unreadable, kind, 2, 3, b"\xff");
+    diwan_wire_dubbo::write_event(&mut unreadable, kind, 2, 3, b"\xff");
     caller.send(&unreadable).await;
     assert_eq!(caller.receive_status().await, 60);
 
@@ -196,7 +196,8 @@ async fn each_call_has_a_line_in_the_access_log() {
 async fn read_bolt_frame(stream: &mut TcpStream) -> Vec<u8> {
     let mut buffer = Vec::new();
     loop {
-        if let Decoded::Frame { bytes, .. } = diwan_bolt::decode(&buffer, usize::MAX).unwrap() {
+        if let Decoded::Frame { bytes, .. } = diwan_wire_bolt::decode(&buffer, usize::MAX).unwrap()
+        {
             buffer.truncate(bytes);
             return buffer;
         }
@@ -218,7 +219,7 @@ async fn route_adds_headers_to_bolt_responses() {
     assert_eq!(diagnostics, []);
 
     let mut caller = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-    let head = diwan_bolt::Head::request(7, 1, 3000);
+    let head = diwan_wire_bolt::Head::request(7, 1, 3000);
     let mut out = Vec::new();
     let mut frame = FrameWriter::begin(&mut out, head, b"class");
     frame.header(|out| write_entry(out, "service", "com.x.Echo"));
@@ -227,7 +228,7 @@ async fn route_adds_headers_to_bolt_responses() {
 
     let mut host = listener.accept().await.unwrap().0;
     let request = read_bolt_frame(&mut host).await;
-    let Ok(Decoded::Frame { frame, .. }) = diwan_bolt::decode(&request, usize::MAX) else {
+    let Ok(Decoded::Frame { frame, .. }) = diwan_wire_bolt::decode(&request, usize::MAX) else {
         panic!("no frame")
     };
     let mut out = Vec::new();
@@ -238,7 +239,7 @@ async fn route_adds_headers_to_bolt_responses() {
     host.write_all(&out).await.unwrap();
 
     let response = read_bolt_frame(&mut caller).await;
-    let Ok(Decoded::Frame { frame, .. }) = diwan_bolt::decode(&response, usize::MAX) else {
+    let Ok(Decoded::Frame { frame, .. }) = diwan_wire_bolt::decode(&response, usize::MAX) else {
         panic!("no frame")
     };
     let headers: Vec<_> = HeaderMap::new(frame.header).iter().flatten().collect();

@@ -1,4 +1,4 @@
-use diwan_mesh::{check_config, fuzz};
+use diwan_proxy_mesh::{check_config, fuzz};
 use proptest::prelude::*;
 
 use crate::support::*;

@@ -3,8 +3,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
-use diwan_bolt::{Command, Decoded, FrameWriter, Head, Kind, Status, decode, write_entry};
 use diwan_testkit::eventually_value_async;
+use diwan_wire_bolt::{Command, Decoded, FrameWriter, Head, Kind, Status, decode, write_entry};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 

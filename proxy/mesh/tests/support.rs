@@ -1,9 +1,9 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use diwan_dubbo::{Decoded, Kind, decode, write_event};
-use diwan_mesh::Mesh;
+use diwan_proxy_mesh::Mesh;
 use diwan_testkit::{free_port, wait_timeout};
+use diwan_wire_dubbo::{Decoded, Kind, decode, write_event};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -72,7 +72,7 @@ pub fn dubbo_request(id: u64, content: &[u8]) -> Vec<u8> {
         body.push(word.len() as u8);
         body.extend_from_slice(word.as_bytes());
     }
-    diwan_hessian::Encoder::new(diwan_hessian::Dialect::Final, &mut body).bytes(content);
+    diwan_wire_hessian::Encoder::new(diwan_wire_hessian::Dialect::Final, &mut body).bytes(content);
     body.extend_from_slice(b"HZ");
     let mut frame = Vec::new();
     write_event(&mut frame, Kind::Request { two_way: true }, 2, id, &body);
@@ -144,7 +144,7 @@ impl DubboPeer {
         let Some((Kind::Response { status }, id, body)) = self.receive().await else {
             panic!("no answer");
         };
-        let text = diwan_hessian::Decoder::new(&body)
+        let text = diwan_wire_hessian::Decoder::new(&body)
             .get::<String>()
             .unwrap_or_default();
         (id, status, text)

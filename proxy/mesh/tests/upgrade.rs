@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use diwan_dubbo::Kind;
-use diwan_mesh::Mesh;
+use diwan_proxy_mesh::Mesh;
 use diwan_testkit::eventually_async;
+use diwan_wire_dubbo::Kind;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;

@@ -1,7 +1,7 @@
 //! WebAssembly filters, with the module in `wasm.wat`. `interop/mosn/wasm_filters.py` tests modules
 //! that are built with the `proxy-wasm` crate.
 
-use diwan_dubbo::RequestBody;
+use diwan_wire_dubbo::RequestBody;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 

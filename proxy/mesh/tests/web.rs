@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use diwan_mesh::{Diagnostic, Mesh};
+use diwan_proxy_mesh::{Diagnostic, Mesh};
 use diwan_testkit::{eventually_async, free_port, wait_timeout};
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
@@ -83,7 +83,7 @@ pub fn check_setup(setup: &Value) -> Result<String, String> {
             .map(|diagnostic| format!("{diagnostic}\n"))
             .collect()
     };
-    diwan_mesh::check_config(&write_configuration(&directory, setup, addr, addr))
+    diwan_proxy_mesh::check_config(&write_configuration(&directory, setup, addr, addr))
         .map(join)
         .map_err(join)
 }

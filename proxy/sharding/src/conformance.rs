@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use diwan_document::{Node, Value as Json, parse};
+use diwan_core_document::{Node, Value as Json, parse};
 
 use crate::algorithm::{Algorithm, NamingScheme};
 use crate::key::Key;

@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use diwan_document::{Node, parse};
+use diwan_core_document::{Node, parse};
 
 use crate::merge::{Column, Format, Merger, Step};
 use crate::{Action, Context, Merge, Options, Planner, Rules, Schema, Value, first_statement};
@@ -173,7 +173,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         .lines()
         .filter_map(|line| parse(line, false).ok());
     let sql = cases.filter_map(|case| match &case.get("sql")?.value {
-        diwan_document::Value::Text(sql) => Some(sql.replace("t_account_detail", "t_b")),
+        diwan_core_document::Value::Text(sql) => Some(sql.replace("t_account_detail", "t_b")),
         _ => None,
     });
 

@@ -1,7 +1,7 @@
 //! Tests of the statements of ordinary applications: functions, migrations, bulk changes and lists.
 
-use diwan_document::{Node, parse};
-use diwan_sharding::{
+use diwan_core_document::{Node, parse};
+use diwan_proxy_sharding::{
     Access, Action, Context, FragmentRows, Options, Part, Plan, Planner, Rejection, Rules, Schema,
     WriteStep, json_expression,
 };

@@ -1,6 +1,6 @@
 //! Tests of the rows that a federation copies. The proxy's differential tests verify its results.
 
-use diwan_sharding::{Column, Context, FragmentRows};
+use diwan_proxy_sharding::{Column, Context, FragmentRows};
 
 use crate::planning::bank_planner;
 

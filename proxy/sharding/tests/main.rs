@@ -11,8 +11,8 @@ mod route_templates;
 mod rule_changes;
 mod rules;
 
-use diwan_document::{Node, parse};
-use diwan_sharding::{Options, Planner, Rules, Schema};
+use diwan_core_document::{Node, parse};
+use diwan_proxy_sharding::{Options, Planner, Rules, Schema};
 
 /// Creates a planner from rules that must produce no diagnostics.
 fn build_planner(text: &str, sources: &[&str], options: Options) -> Planner {

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use diwan_sharding::{
+use diwan_proxy_sharding::{
     Action, Column, Context, Format, Merge, Merger, Options, Planner, Rejection, RowMerge, Schema,
     Step,
 };
@@ -275,11 +275,11 @@ proptest! {
     /// Arbitrary bytes as a statement, rule or row cause no panic.
     #[test]
     fn any_bytes_are_borne(seed in 0usize..400, at in 0usize..200, bytes in prop::collection::vec(any::<u8>(), 0..8)) {
-        let seeds = diwan_sharding::fuzz::seeds();
+        let seeds = diwan_proxy_sharding::fuzz::seeds();
         let mut input = seeds[seed % seeds.len()].clone();
         let at = at.min(input.len());
         let end = (at + bytes.len() / 2).min(input.len());
         input.splice(at..end, bytes);
-        diwan_sharding::fuzz::fuzz_all(&input);
+        diwan_proxy_sharding::fuzz::fuzz_all(&input);
     }
 }

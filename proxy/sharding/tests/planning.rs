@@ -1,4 +1,4 @@
-use diwan_sharding::{
+use diwan_proxy_sharding::{
     Access, Action, Context, Merge, Options, Plan, Planner, Rejection, Schema, Value,
 };
 

@@ -1,6 +1,6 @@
 //! Tests of the statements that a restricted user may run.
 
-use diwan_sharding::{Context, Denial, Options};
+use diwan_proxy_sharding::{Context, Denial, Options};
 
 use crate::{add_tables, build_planner};
 
@@ -56,8 +56,8 @@ fn the_queries_of_shardingspheres_suite_are_allowed() {
     let mut count = 0;
 
     for line in cases.into_iter().flat_map(str::lines) {
-        let case = diwan_document::parse(line, false).unwrap();
-        let diwan_document::Value::Text(sql) = &case.get("sql").unwrap().value else {
+        let case = diwan_core_document::parse(line, false).unwrap();
+        let diwan_core_document::Value::Text(sql) = &case.get("sql").unwrap().value else {
             panic!("{line}");
         };
         let outcome = planner.authorize(

@@ -1,6 +1,6 @@
 //! Tests of encrypted and masked columns.
 
-use diwan_sharding::{Column, Context, Options, Planner, Rules, Value, ValueRule};
+use diwan_proxy_sharding::{Column, Context, Options, Planner, Rules, Value, ValueRule};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::RngSeed;
@@ -256,7 +256,7 @@ fn unsupported_rules_are_fatal_errors() {
         ("'*'", "'**'", "one character"),
     ] {
         let root =
-            diwan_document::parse(&rules_yaml(COLUMN, MASK).replace(from, to), true).unwrap();
+            diwan_core_document::parse(&rules_yaml(COLUMN, MASK).replace(from, to), true).unwrap();
         let (_, diagnostics) = Rules::read(
             &Vec::from_iter(root.get("rules").unwrap().items()),
             &["ds_0"],
@@ -281,7 +281,7 @@ proptest! {
         let protected = planner.protect(b"UPDATE person SET secret = ?", &parameters, &Context::default());
 
         let arguments = protected.unwrap().unwrap().statement.unwrap().parameters;
-        let diwan_sharding::Argument::New(Value::Text(cipher)) = &arguments[0] else {
+        let diwan_proxy_sharding::Argument::New(Value::Text(cipher)) = &arguments[0] else {
             panic!("{arguments:?}");
         };
         prop_assert_eq!(value_rule(&planner, "secret").apply(cipher), Ok(Some(text.into())));

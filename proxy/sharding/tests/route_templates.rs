@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use diwan_sharding::{Context, Options, Planner, Schema, Value};
+use diwan_proxy_sharding::{Context, Options, Planner, Schema, Value};
 
 use crate::{add_tables, build_planner};
 

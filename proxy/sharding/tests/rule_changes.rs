@@ -1,7 +1,7 @@
 //! Tests of DistSQL, and of the checks that a change of rules needs.
 
-use diwan_document::{Value, parse};
-use diwan_sharding::{
+use diwan_core_document::{Value, parse};
+use diwan_proxy_sharding::{
     Context, DistSql, Options, Planner, Rejection, Requirement, Schema, describe_table_rules,
     write_yaml,
 };
@@ -324,7 +324,7 @@ fn lookup_also_reads_the_midnight_shard_used_by_earlier_releases() {
             &Context::default(),
         );
 
-        let diwan_sharding::Action::Run { parts, .. } = plan.unwrap().action else {
+        let diwan_proxy_sharding::Action::Run { parts, .. } = plan.unwrap().action else {
             panic!("{sql}");
         };
         let is_used = |table| {

@@ -1,5 +1,5 @@
-use diwan_document::{Node, parse};
-use diwan_sharding::Rules;
+use diwan_core_document::{Node, parse};
+use diwan_proxy_sharding::Rules;
 
 fn rule_diagnostics(rules: &str) -> Vec<String> {
     let text = format!("rules:\n{rules}");

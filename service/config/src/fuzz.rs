@@ -1,6 +1,6 @@
 //! Fuzz target of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
 
-use diwan_properties as properties;
+use diwan_wire_properties as properties;
 
 use crate::api::export_format;
 use crate::check_syntax;
@@ -13,7 +13,7 @@ pub fn fuzz_values(data: &[u8]) {
         // Either result is acceptable. The validator must only not panic.
         let _ = check_syntax(kind, &text);
     }
-    let metadata = diwan_zip::write(&[(".metadata.yml".to_owned(), data.to_vec())]);
+    let metadata = diwan_wire_zip::write(&[(".metadata.yml".to_owned(), data.to_vec())]);
     for file in [data, &metadata.unwrap_or_default()] {
         let _ = export_format::read_export(file, 1 << 20);
     }

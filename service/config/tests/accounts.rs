@@ -1,8 +1,8 @@
 //! Users, roles and permissions over Nacos' Open API, and credentials as parameters.
 
-use diwan_auth::{Permission, UserChange};
-use diwan_config::api::ChangeError;
-use diwan_config::state::Command;
+use diwan_core_auth::{Permission, UserChange};
+use diwan_service_config::api::ChangeError;
+use diwan_service_config::state::Command;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, ClusterOptions, Node, unrestricted_caller};

@@ -4,9 +4,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use diwan_config::api::{self, CONTENT_BYTES_MAX, Configuration};
-use diwan_config::state::md5_of;
-use diwan_nacos::Payload;
+use diwan_service_config::api::{self, CONTENT_BYTES_MAX, Configuration};
+use diwan_service_config::state::md5_of;
+use diwan_wire_nacos::Payload;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};

@@ -1,7 +1,7 @@
 //! The response shapes and errors of Nacos' Open API.
 
-use diwan_archive::{Archive, Retention};
-use diwan_config::state::md5_of;
+use diwan_service_config::state::md5_of;
+use diwan_storage_archive::{Archive, Retention};
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, ClusterOptions};

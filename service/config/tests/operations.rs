@@ -1,6 +1,6 @@
 //! Parameters that select an operation on Nacos' configuration routes.
 
-use diwan_config::state::md5_of;
+use diwan_service_config::state::md5_of;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;

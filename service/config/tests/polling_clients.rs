@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_config::state::Audience;
+use diwan_service_config::state::Audience;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -72,7 +72,7 @@ async fn nacos_http_clients_are_listed_with_their_release_between_polls() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
     node.publish("a=1", None).await;
-    let md5 = diwan_config::state::md5_of("a=1");
+    let md5 = diwan_service_config::state::md5_of("a=1");
     let form = format!("Listening-Configs=limits%02g%02{md5}%01");
     let headers = [("Long-Pulling-Timeout", "30000")];
     let path = "/nacos/v1/cs/configs/listener";

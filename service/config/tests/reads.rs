@@ -1,6 +1,6 @@
 //! Tests of scans, and of reading missing configurations on a node without a leader.
 
-use diwan_config::state::md5_of;
+use diwan_service_config::state::md5_of;
 
 use crate::cluster::Cluster;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use diwan_auth::UserChange;
-use diwan_config::api::CONTENT_BYTES_MAX;
-use diwan_config::state::Command;
+use diwan_core_auth::UserChange;
+use diwan_service_config::api::CONTENT_BYTES_MAX;
+use diwan_service_config::state::Command;
 
 use crate::cluster::Cluster;
 

@@ -1,11 +1,11 @@
 //! Tests of the state machine's commands: publishing, rollback, gray releases and snapshots.
 
-use diwan_config::state::{
+use diwan_service_config::state::{
     About, Audience, Client, Command, CommandResult, Configs, Key, Publish, Rejection, Release,
     md5_of,
 };
-use diwan_log::{Command as Entry, LogTime, StateMachine};
-use diwan_service_host::{Service, State};
+use diwan_storage_log::{Command as Entry, LogTime, StateMachine};
+use diwan_storage_service_host::{Service, State};
 
 struct TestLog {
     state: State<Configs>,

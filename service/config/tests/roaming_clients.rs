@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use diwan_config::state::{Audience, Command, md5_of};
-use diwan_sim::Random;
+use diwan_service_config::state::{Audience, Command, md5_of};
+use diwan_sim_cluster::Random;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, test_key};

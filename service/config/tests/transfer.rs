@@ -1,6 +1,6 @@
 //! Import, export, clone and batch delete over Nacos' Open API.
 
-use diwan_config::api::export_format;
+use diwan_service_config::api::export_format;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Node};
@@ -19,7 +19,7 @@ async fn import_files(node: &Node, path: &str, files: &[(&str, &[u8])]) -> Value
     let files = files
         .iter()
         .map(|(name, content)| (name.to_string(), content.to_vec()));
-    let file = diwan_zip::write(&Vec::from_iter(files)).unwrap();
+    let file = diwan_wire_zip::write(&Vec::from_iter(files)).unwrap();
     let head = b"--b\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\n";
     post_for_json(node, path, [&head[..], &file, b"\r\n--b--\r\n"].concat()).await
 }

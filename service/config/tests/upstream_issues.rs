@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use diwan_config::api::{ClientValue, Watcher};
-use diwan_config::state::{Audience, Client, Command, md5_of};
+use diwan_service_config::api::{ClientValue, Watcher};
+use diwan_service_config::state::{Audience, Client, Command, md5_of};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, Node, test_key};

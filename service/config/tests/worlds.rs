@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use diwan_config::state::{About, Command, CommandResult, Configs, Key, Publish, md5_of};
-use diwan_sim::Random;
-use diwan_sim::service::{Script, run_simulation};
+use diwan_service_config::state::{About, Command, CommandResult, Configs, Key, Publish, md5_of};
+use diwan_sim_cluster::Random;
+use diwan_sim_cluster::service::{Script, run_simulation};
 
 /// Simulated publishers, with the newest acknowledged revision and value of each configuration.
 #[derive(Clone, Default)]
@@ -71,13 +71,13 @@ impl Script for Publishers {
 #[test]
 fn no_acknowledged_release_is_lost() {
     let mut leader_crashes = 0;
-    for seed in diwan_sim::seed_range(0..diwan_sim::sample_size(200)) {
+    for seed in diwan_sim_cluster::seed_range(0..diwan_sim_cluster::sample_size(200)) {
         let report = run_simulation(seed, Publishers::default());
         assert!(report.violation.is_none(), "{report}");
         leader_crashes += report.counts.get("leaders crashed");
     }
     assert!(
-        leader_crashes > diwan_sim::sample_size(200),
+        leader_crashes > diwan_sim_cluster::sample_size(200),
         "{leader_crashes}"
     );
 }

@@ -1,5 +1,5 @@
 //! Storage of the database proxies' decision logs on cluster nodes: a replicated log store that
-//! implements the requests of `diwan-external-protocol`.
+//! implements the requests of `diwan-storage-external-protocol`.
 
 /// Frame class of the requests that proxies send to nodes.
 pub const NODE_CLASS: &str = "diwan.db";

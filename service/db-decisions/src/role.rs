@@ -3,14 +3,14 @@
 
 use axum::{Json, Router};
 use bytes::Bytes;
-use diwan_admin::db::{ProxyList, ProxyLog, ProxyReport};
-use diwan_admin::server::{ApiRequest, Handlers, Reply};
-use diwan_metrics::Readings;
-use diwan_role::settings::ConfigError;
-use diwan_role::{
+use diwan_core_metrics::Readings;
+use diwan_service_role::settings::ConfigError;
+use diwan_service_role::{
     LogSpec, Node, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, role_section,
 };
-use diwan_service_host::submit_entry;
+use diwan_storage_service_host::submit_entry;
+use diwan_wire_admin::db::{ProxyList, ProxyLog, ProxyReport};
+use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
 use tokio::runtime::Handle;
 
 use crate::{CONFIGURATION_LOG, NODE_CLASS, NodeLogStatus, NodeLogs, REPORT_LOG_PREFIX};
@@ -100,7 +100,7 @@ impl Running for NodeLogs {
 
 fn parse_proxy_report(log: &NodeLogStatus) -> Option<ProxyReport> {
     let mut report: ProxyReport = serde_json::from_str(log.snapshot.as_ref()?).ok()?;
-    let age_ms = diwan_clock::unix_ms().saturating_sub(report.reported_ms);
+    let age_ms = diwan_core_clock::unix_ms().saturating_sub(report.reported_ms);
     report.running = log.owner.is_some() && age_ms < REPORT_AGE_MS_MAX;
     Some(report)
 }

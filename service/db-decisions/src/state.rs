@@ -5,8 +5,8 @@ use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use diwan_external_protocol::{Failure, Head, Reply, Request, Seen};
-use diwan_log::{Command, SnapshotWriter, StateMachine};
+use diwan_storage_external_protocol::{Failure, Head, Reply, Request, Seen};
+use diwan_storage_log::{Command, SnapshotWriter, StateMachine};
 
 use super::wire::{VersionMismatch, is_change, read_request, write_reply};
 
@@ -369,7 +369,7 @@ impl StateMachine for DecisionStateMachine {
 
 #[cfg(test)]
 mod tests {
-    use diwan_log::LogTime;
+    use diwan_storage_log::LogTime;
 
     use super::super::wire::{read_reply, write_request};
     use super::*;
@@ -396,7 +396,7 @@ mod tests {
             let reply = send_request(&logs, &log, &request);
             async { reply }
         };
-        diwan_external_protocol::contract::check_conformance("db", engine).await;
+        diwan_storage_external_protocol::contract::check_conformance("db", engine).await;
 
         let mut snapshot = Vec::new();
         logs.machine().snapshot()(&mut snapshot).unwrap();

@@ -4,7 +4,7 @@
 //! arrays are length-prefixed.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use diwan_external_protocol::{Failure, Head, Reply, Request, Seen};
+use diwan_storage_external_protocol::{Failure, Head, Reply, Request, Seen};
 
 /// Error for bytes that are not a valid request or response in this protocol version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use diwan_promql::{
+use diwan_core_promql::{
     Annotation, Labels, Matcher, Query, QueryError, QueryOutcome, Storage, Visitor,
 };
-use diwan_samples::key;
-use diwan_tsdb::{Cursor, Selection};
+use diwan_storage_tsdb::{Cursor, Selection};
+use diwan_wire_samples::key;
 use tokio::sync::Semaphore;
 
 use crate::Metrics;
@@ -66,7 +66,7 @@ impl QueryContext<'_> {
         query: &Query,
         times: EvaluationTimes,
     ) -> Result<QueryOutcome, QueryError> {
-        let options = diwan_promql::Options {
+        let options = diwan_core_promql::Options {
             samples_max: self.metrics.options.query_samples_max,
             values_max: VALUES_MAX,
             is_cancelled: self.is_cancelled,

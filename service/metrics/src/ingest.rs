@@ -3,10 +3,10 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
-use diwan_otlp::metrics::{self, ExportMetricsPartialSuccess, ExportMetricsServiceResponse};
-use diwan_otlp::{Encoding, MessageType, read_repaired};
-use diwan_role::{MetricsService, SamplesError, Task};
-use diwan_samples::{Batch, Drops};
+use diwan_service_role::{MetricsService, SamplesError, Task};
+use diwan_wire_otlp::metrics::{self, ExportMetricsPartialSuccess, ExportMetricsServiceResponse};
+use diwan_wire_otlp::{Encoding, MessageType, read_repaired};
+use diwan_wire_samples::{Batch, Drops};
 
 use crate::Metrics;
 use crate::service::{lock_ignoring_poison, now_ms};
@@ -18,9 +18,9 @@ fn unavailable_error(error: impl Display) -> SamplesError {
     SamplesError::Unavailable(error.to_string())
 }
 
-pub(crate) fn from_decode_error(error: diwan_samples::Error) -> SamplesError {
+pub(crate) fn from_decode_error(error: diwan_wire_samples::Error) -> SamplesError {
     match error {
-        diwan_samples::Error::TooLarge => SamplesError::TooLarge(error.to_string()),
+        diwan_wire_samples::Error::TooLarge => SamplesError::TooLarge(error.to_string()),
         _ => SamplesError::Malformed(error.to_string()),
     }
 }
@@ -104,7 +104,7 @@ impl Metrics {
             );
             let (request, _) =
                 parsed.map_err(|error| SamplesError::Malformed(error.to_string()))?;
-            diwan_samples::from_otlp(&request).map_err(from_decode_error)
+            diwan_wire_samples::from_otlp(&request).map_err(from_decode_error)
         };
 
         let drops = self

@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
-use diwan_promql::{Matcher, Operator, Sample};
-use diwan_service_host::{Caller, PendingCall};
-use diwan_tsdb::{Cursor, Selection, read_series, write_series};
+use diwan_core_promql::{Matcher, Operator, Sample};
+use diwan_storage_service_host::{Caller, PendingCall};
+use diwan_storage_tsdb::{Cursor, Selection, read_series, write_series};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -176,7 +176,7 @@ impl Metrics {
                         key,
                         it.labels,
                         it.sample.time_ms,
-                        diwan_promql::format_value(it.sample.value),
+                        diwan_core_promql::format_value(it.sample.value),
                     )
                 });
                 json!((exemplars.collect::<Vec<FoundExemplar>>(), warnings))
@@ -302,7 +302,9 @@ impl Metrics {
 
         // Every node then prefers the same sample if two nodes have one for the same time.
         sources.sort_by(|left, right| left.0.cmp(&right.0));
-        diwan_tsdb::MergedCursor::new(sources.into_iter().map(|(_, cursor)| cursor).collect())
+        diwan_storage_tsdb::MergedCursor::new(
+            sources.into_iter().map(|(_, cursor)| cursor).collect(),
+        )
     }
 }
 

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use diwan_admin::metrics::{Forwarding, NodeMetricsStatus, SourceCounts};
-use diwan_samples::{Batch, DropReason, Metadata, remote_write};
-use diwan_spool::{Endpoint, Forwarder, Protocol};
-use diwan_tsdb::{SampleTap, Store};
+use diwan_storage_spool::{Endpoint, Forwarder, Protocol};
+use diwan_storage_tsdb::{SampleTap, Store};
+use diwan_wire_admin::metrics::{Forwarding, NodeMetricsStatus, SourceCounts};
+use diwan_wire_samples::{Batch, DropReason, Metadata, remote_write};
 use tokio::sync::Semaphore;
 
 use crate::Peers;
@@ -50,7 +50,7 @@ fn snappy_compress(plain: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn now_ms() -> i64 {
-    diwan_clock::unix_ms() as i64
+    diwan_core_clock::unix_ms() as i64
 }
 
 pub(crate) fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -59,7 +59,7 @@ pub(crate) fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    pub store: diwan_tsdb::Options,
+    pub store: diwan_storage_tsdb::Options,
     pub query_timeout: Duration,
     /// Maximum number of stored samples that one query reads.
     pub query_samples_max: u64,

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_service_host::{CallError, caller_fn};
+use diwan_storage_service_host::{CallError, caller_fn};
 use tokio::time::Instant;
 
 use crate::Peers;

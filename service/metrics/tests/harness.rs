@@ -7,11 +7,11 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
-use diwan_metrics_service::{Metrics, Options, Peers};
-use diwan_samples::exposition::{self, Scrape};
-use diwan_samples::remote_write;
-use diwan_service_host::{CallError, caller_fn};
+use diwan_service_metrics::{Metrics, Options, Peers};
+use diwan_storage_service_host::{CallError, caller_fn};
 use diwan_testkit::eventually_value_async;
+use diwan_wire_samples::exposition::{self, Scrape};
+use diwan_wire_samples::remote_write;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -27,7 +27,7 @@ pub struct TestNode {
 }
 
 pub fn now_ms() -> i64 {
-    diwan_clock::unix_ms() as i64
+    diwan_core_clock::unix_ms() as i64
 }
 
 impl TestNetwork {
@@ -38,7 +38,7 @@ impl TestNetwork {
         adjust: impl FnOnce(&mut Options),
     ) -> TestNode {
         let directory = tempfile::tempdir().unwrap();
-        let store = diwan_tsdb::Options {
+        let store = diwan_storage_tsdb::Options {
             directory: directory.path().into(),
             keep_ms: 86_400_000,
             bytes_max: 1 << 30,

@@ -1,7 +1,7 @@
 use std::io::Write as _;
 
 use axum::http::Request;
-use diwan_spool::Endpoint;
+use diwan_storage_spool::Endpoint;
 use serde_json::{Value, json};
 
 use crate::harness::{TestNode, now_ms, serve_on_loopback, start_single_node};

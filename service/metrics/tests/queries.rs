@@ -1,5 +1,5 @@
 use axum::http::Request;
-use diwan_spool::Endpoint;
+use diwan_storage_spool::Endpoint;
 use serde_json::json;
 
 use crate::harness::{TestNode, now_ms, serve_on_loopback, start_single_node};

@@ -4,7 +4,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::get;
-use diwan_metrics_service::{ScrapeOptions, StaticTarget};
+use diwan_service_metrics::{ScrapeOptions, StaticTarget};
 use diwan_testkit::eventually_value_async;
 use serde_json::Value;
 

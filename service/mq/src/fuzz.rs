@@ -1,7 +1,7 @@
 //! Fuzz target of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
 
 use bytes::Bytes;
-use diwan_service_host::Service as _;
+use diwan_storage_service_host::Service as _;
 
 use crate::state::{Broker, Command, StoredMessage};
 
@@ -31,7 +31,7 @@ pub fn fuzz_log(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     crate::api::fuzz_handles(&text);
     crate::api::fuzz_filter(&text);
-    let _ = text.parse::<diwan_objects::Location>();
+    let _ = text.parse::<diwan_storage_objects::Location>();
 }
 
 /// Returns a valid log entry, snapshot, receipt handle and filters as fuzz seeds.

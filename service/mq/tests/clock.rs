@@ -1,6 +1,8 @@
 //! Tests in which the wall clock is a year ahead for a while and is then corrected.
 
-use diwan_mq::state::{Command, CommandResult, Delivery, DeliveryTime, Event, Pop, Put, Receipt};
+use diwan_service_mq::state::{
+    Command, CommandResult, Delivery, DeliveryTime, Event, Pop, Put, Receipt,
+};
 
 use crate::log::{TestLog, test_message};
 use crate::retention::run_expiry;

@@ -1,6 +1,6 @@
 //! What remains after a topic or a consumer group is deleted.
 
-use diwan_mq::state::{Command, CommandResult, DeliveryTime, Put, Rejection, TopicConfig};
+use diwan_service_mq::state::{Command, CommandResult, DeliveryTime, Put, Rejection, TopicConfig};
 
 use crate::log::{TestLog, test_message};
 use crate::retention::{commit_offset, committed_offset, run_expiry};

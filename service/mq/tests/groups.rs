@@ -1,6 +1,6 @@
 //! Tests of consumer groups: offsets, pops, retries and dead letters.
 
-use diwan_mq::state::{
+use diwan_service_mq::state::{
     Command, CommandResult, Delivery, FilterSelection, GroupConfig, Pop, Position, READABLE,
     Receipt, Rejection, SendBack, VERSION, checksum,
 };

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_log::{Command as Entry, LogTime, StateMachine, WallTime};
-use diwan_mq::segment::Access;
-use diwan_mq::state::{
+use diwan_service_mq::segment::Access;
+use diwan_service_mq::state::{
     Broker, Command, CommandResult, Delivery, DeliveryTime, Event, IndexRecord, MessageContent,
     MessageLocation, Name, NewMessage, Position, Put, Receipt, StoredLocation, StoredMessage,
     Topic, TopicConfig, VERSION, checksum, retry_topic,
 };
-use diwan_service_host::{Service as _, Signal, Signals, State};
+use diwan_storage_log::{Command as Entry, LogTime, StateMachine, WallTime};
+use diwan_storage_service_host::{Service as _, Signal, Signals, State};
 
 use crate::segments::TestSegmentStore;
 

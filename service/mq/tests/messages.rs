@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use diwan_mq::state::{
+use diwan_service_mq::state::{
     Command, CommandResult, DeduplicationKey, DeliveryTime, Event, Position, Put, Rejection,
     TopicConfig, WRITABLE, checksum,
 };
@@ -58,7 +58,7 @@ fn messages_get_consecutive_offsets_and_are_read_from_the_log() {
     assert!(log.bodies("t", 1).is_empty());
     // The first entry created the topic.
     assert_eq!(
-        diwan_service_host::Service::oldest_needed(&*log.state.lock()),
+        diwan_storage_service_host::Service::oldest_needed(&*log.state.lock()),
         Some(2)
     );
 }
@@ -312,7 +312,7 @@ fn deleting_a_topic_releases_its_messages_and_log_entries() {
     log.apply(Command::Topic(config));
     assert!(log.bodies("t", 0).is_empty());
     assert_eq!(
-        diwan_service_host::Service::oldest_needed(&*log.state.lock()),
+        diwan_storage_service_host::Service::oldest_needed(&*log.state.lock()),
         None
     );
 }

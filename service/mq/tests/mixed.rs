@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use diwan_mq::state::{
+use diwan_service_mq::state::{
     Command, CommandResult, GroupConfig, Pop, Position, Receipt, Rejection, SendBack, retry_topic,
 };
-use diwan_sim::Random;
+use diwan_sim_cluster::Random;
 
 use crate::log::{TestLog, test_message};
 
@@ -200,7 +200,7 @@ impl MixedConsumers {
 #[test]
 fn no_message_is_lost_when_pull_and_pop_consumers_alternate() {
     let mut dead_letter_count = 0;
-    for seed in 0..diwan_sim::sample_size(200) {
+    for seed in 0..diwan_sim_cluster::sample_size(200) {
         let mut simulation = MixedConsumers::new(seed);
         for step in 0..200 {
             simulation.run_random_step();

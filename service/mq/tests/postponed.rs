@@ -1,6 +1,6 @@
 //! Pops while the index of a sealed segment is unreadable.
 
-use diwan_mq::state::{Command, CommandResult, Pop, Postpone};
+use diwan_service_mq::state::{Command, CommandResult, Pop, Postpone};
 
 use crate::groups::{group_command, pop_request};
 use crate::log::{TestLog, test_message};

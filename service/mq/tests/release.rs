@@ -1,6 +1,6 @@
 //! Pops whose messages were not sent, and pops that request ordered delivery.
 
-use diwan_mq::state::{Command, Delivery, Pop, Release};
+use diwan_service_mq::state::{Command, Delivery, Pop, Release};
 
 use crate::groups::{INVISIBLE_MS, group_command, pop_request};
 use crate::log::{TestLog, test_message};

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use diwan_mq::state::{
+use diwan_service_mq::state::{
     Broker, Command, CommandResult, Position, Put, RetentionRule, SendBack, TopicConfig,
 };
-use diwan_service_host::Service as _;
+use diwan_storage_service_host::Service as _;
 
 use crate::log::{TestLog, test_message};
 

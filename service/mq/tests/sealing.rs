@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use diwan_mq::segment::{Access, SegmentError};
-use diwan_mq::state::{
+use diwan_service_mq::segment::{Access, SegmentError};
+use diwan_service_mq::state::{
     Command, CommandResult, DeliveryTime, Pop, Position, Put, Rejection, Segment, SendBack,
     TopicConfig, checksum,
 };
-use diwan_sim::Random;
+use diwan_sim_cluster::Random;
 
 use crate::log::{TestLog, test_message};
 use crate::retention::{dead_letter_command, drop_queue};
@@ -29,7 +29,7 @@ fn send_back_as_dead_letter(
     log.apply(Command::Back(SendBack { from, ..back }))
 }
 
-fn load_and_pop(log: &mut TestLog, count: u32) -> Vec<diwan_mq::state::Delivery> {
+fn load_and_pop(log: &mut TestLog, count: u32) -> Vec<diwan_service_mq::state::Delivery> {
     log.load_records_if_needed("g", 0, 100);
 
     let CommandResult::Popped(deliveries) = log.apply(Command::Pop(Pop {
@@ -381,7 +381,7 @@ impl SealingSimulation {
                     .unwrap()
                     .unwrap();
                 assert_eq!((found.queue, found.offset), (queue, *offset));
-                if let Some(diwan_mq::state::MessageLocation::Segment(segment, _)) =
+                if let Some(diwan_service_mq::state::MessageLocation::Segment(segment, _)) =
                     state.locate(*position)
                 {
                     let ms = reader
@@ -418,7 +418,7 @@ impl SealingSimulation {
 
 #[test]
 fn no_message_is_lost_under_sealing_restarts_and_tier_faults() {
-    for seed in diwan_sim::seed_range(0..8) {
+    for seed in diwan_sim_cluster::seed_range(0..8) {
         println!("seed {seed}");
         let mut simulation = SealingSimulation {
             log: TestLog::default(),

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use diwan_mq::segment::{Access, IndexReader, LogEntry, SegmentError, SegmentStore, Tier};
-use diwan_mq::state::{Broker, Command, RecordLoad, Segment};
-use diwan_objects::ListedObject;
-use diwan_role::Epoch;
+use diwan_service_mq::segment::{Access, IndexReader, LogEntry, SegmentError, SegmentStore, Tier};
+use diwan_service_mq::state::{Broker, Command, RecordLoad, Segment};
+use diwan_service_role::Epoch;
+use diwan_storage_objects::ListedObject;
 use tempfile::TempDir;
 
 use crate::log::TestLog;

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use diwan_mq::segment::{Access, AdoptionScope, ObjectInventory, ReviewFindings, SegmentError};
-use diwan_mq::state::{Broker, Command, Position, Segment};
-use diwan_role::Epoch;
+use diwan_service_mq::segment::{
+    Access, AdoptionScope, ObjectInventory, ReviewFindings, SegmentError,
+};
+use diwan_service_mq::state::{Broker, Command, Position, Segment};
+use diwan_service_role::Epoch;
 
 use crate::log::{TestLog, test_message};
 

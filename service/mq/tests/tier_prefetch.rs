@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use diwan_mq::segment::{Access, SegmentError};
-use diwan_mq::state::{Command, Put, Segment};
+use diwan_service_mq::segment::{Access, SegmentError};
+use diwan_service_mq::state::{Command, Put, Segment};
 
 use crate::log::{TestLog, test_message};
 

@@ -1,6 +1,6 @@
 //! Retention times of single topics, and of messages that enter their queue late.
 
-use diwan_mq::state::{Command, DeliveryTime, Put, RETENTION_ATTRIBUTE, TopicConfig};
+use diwan_service_mq::state::{Command, DeliveryTime, Put, RETENTION_ATTRIBUTE, TopicConfig};
 
 use crate::log::{TestLog, test_message};
 use crate::retention::{commit_offset, run_expiry, run_expiry_with_limit};

@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use diwan_log::LogTime;
-use diwan_mq::state::{
+use diwan_service_mq::state::{
     Broker, CheckSchedule, Command, CommandResult, DeduplicationKey, DeliveryTime, GroupConfig,
     IndexRecord, Pop, Position, Postpone, Put, Receipt, RecordLoad, RecordLookup, Release,
     TieredObject, TopicConfig, VERSION,
 };
-use diwan_sim::Random;
-use diwan_sim::service::{Script, run_simulation};
+use diwan_sim_cluster::Random;
+use diwan_sim_cluster::service::{Script, run_simulation};
+use diwan_storage_log::LogTime;
 
 use crate::log::test_message;
 
@@ -484,13 +484,13 @@ impl Script for QueueScript {
 #[test]
 fn acknowledged_messages_are_stored_exactly_once_despite_leader_crashes() {
     let mut leader_crashes = 0;
-    for seed in diwan_sim::seed_range(0..diwan_sim::sample_size(100)) {
+    for seed in diwan_sim_cluster::seed_range(0..diwan_sim_cluster::sample_size(100)) {
         let report = run_simulation(seed, QueueScript::default());
         assert!(report.violation.is_none(), "{report}");
         leader_crashes += report.counts.get("leaders crashed");
     }
     assert!(
-        leader_crashes > diwan_sim::sample_size(100),
+        leader_crashes > diwan_sim_cluster::sample_size(100),
         "{leader_crashes}"
     );
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use diwan_registry_wire::nodes::{NodesMessage, NodesResponse};
-use diwan_registry_wire::{DataBox, Version};
+use diwan_wire_registry::nodes::{NodesMessage, NodesResponse};
+use diwan_wire_registry::{DataBox, Version};
 use prost::Message as _;
 
 use crate::api::journal;

@@ -6,11 +6,11 @@ use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use diwan_log::{LogTime, SnapshotWriter, StateMachine};
-use diwan_registry_wire::Version;
-use diwan_service_host::{
+use diwan_storage_log::{LogTime, SnapshotWriter, StateMachine};
+use diwan_storage_service_host::{
     Barrier, Context, Host, Options, Output, Proposer, Service, Signals, State,
 };
+use diwan_wire_registry::Version;
 use serde::{Deserialize, Serialize};
 
 use crate::state::{ServiceName, Setting};
@@ -254,7 +254,7 @@ impl Settings {
 
         let settings = self.clone();
         let changed = move |(name, setting)| settings.notify_watcher(&name, &setting);
-        diwan_service_host::start(options, |_, ()| {}, changed)
+        diwan_storage_service_host::start(options, |_, ()| {}, changed)
     }
 
     fn watcher(&self) -> MutexGuard<'_, Option<Watcher>> {

@@ -33,7 +33,7 @@ fn run_until_converged(seed: u64, nodes: usize, services: usize, faults: Faults)
 
 #[test]
 fn nodes_converge_without_faults() {
-    for seed in diwan_sim::seed_range(1..6) {
+    for seed in diwan_sim_cluster::seed_range(1..6) {
         let counts = run_until_converged(seed, 3, 3, NO_FAULTS);
         assert!(
             counts.established > 10 && counts.withdrawn > 5,
@@ -44,7 +44,7 @@ fn nodes_converge_without_faults() {
 
 #[test]
 fn nodes_converge_despite_client_disconnects() {
-    for seed in diwan_sim::seed_range(1..1 + diwan_sim::sample_size(10)) {
+    for seed in diwan_sim_cluster::seed_range(1..1 + diwan_sim_cluster::sample_size(10)) {
         let faults = Faults {
             cuts: true,
             clocks: true,
@@ -57,7 +57,7 @@ fn nodes_converge_despite_client_disconnects() {
 
 #[test]
 fn nodes_converge_despite_crashes() {
-    for seed in diwan_sim::seed_range(1..1 + diwan_sim::sample_size(10)) {
+    for seed in diwan_sim_cluster::seed_range(1..1 + diwan_sim_cluster::sample_size(10)) {
         let faults = Faults {
             crashes: true,
             cuts: true,
@@ -70,7 +70,7 @@ fn nodes_converge_despite_crashes() {
 
 #[test]
 fn nodes_converge_despite_partitions() {
-    for seed in diwan_sim::seed_range(1..1 + diwan_sim::sample_size(10)) {
+    for seed in diwan_sim_cluster::seed_range(1..1 + diwan_sim_cluster::sample_size(10)) {
         let faults = Faults {
             partitions: true,
             cuts: true,
@@ -83,7 +83,7 @@ fn nodes_converge_despite_partitions() {
 
 #[test]
 fn nodes_converge_despite_power_failures() {
-    for seed in diwan_sim::seed_range(1..1 + diwan_sim::sample_size(10)) {
+    for seed in diwan_sim_cluster::seed_range(1..1 + diwan_sim_cluster::sample_size(10)) {
         let faults = Faults {
             power: true,
             ..NO_FAULTS
@@ -94,7 +94,7 @@ fn nodes_converge_despite_power_failures() {
 
 #[test]
 fn single_node_recovers_its_instances_after_crashes() {
-    for seed in diwan_sim::seed_range(1..1 + diwan_sim::sample_size(10)) {
+    for seed in diwan_sim_cluster::seed_range(1..1 + diwan_sim_cluster::sample_size(10)) {
         let faults = Faults {
             crashes: true,
             cuts: true,
@@ -106,7 +106,7 @@ fn single_node_recovers_its_instances_after_crashes() {
 
 #[test]
 fn nodes_converge_with_all_faults_combined() {
-    for seed in diwan_sim::seed_range(1..1 + diwan_sim::sample_size(20)) {
+    for seed in diwan_sim_cluster::seed_range(1..1 + diwan_sim_cluster::sample_size(20)) {
         let faults = Faults {
             crashes: true,
             partitions: true,
@@ -120,7 +120,7 @@ fn nodes_converge_with_all_faults_combined() {
 
 #[test]
 fn rolling_restarts_lose_no_instances() {
-    for seed in diwan_sim::seed_range(1..6) {
+    for seed in diwan_sim_cluster::seed_range(1..6) {
         let mut simulation = Simulation::new(seed, 3, 20, 2, NO_FAULTS);
         simulation.run(10_000, false).unwrap();
         assert!(simulation.established_count() > 10);

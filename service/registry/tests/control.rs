@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use diwan_registry::state::{BlackList, ConnectionId, Control, Setting};
-use diwan_registry_wire::{Scope, Version};
+use diwan_service_registry::state::{BlackList, ConnectionId, Control, Setting};
+use diwan_wire_registry::{Scope, Version};
 
 use crate::standalone::{self, CELL};
 

@@ -1,9 +1,9 @@
 //! Tests of edits and of `lastRefTime`, in virtual time.
 
-use diwan_registry::state::edit::{DISABLED, Edit, EditTarget, Parameter};
-use diwan_registry::state::{Config, Control, RefTimeUnit, Registry, Setting, StartState};
-use diwan_registry_wire::nodes::{Incarnation, NodeStatus, NodesMessage};
-use diwan_registry_wire::{Scope, Version};
+use diwan_service_registry::state::edit::{DISABLED, Edit, EditTarget, Parameter};
+use diwan_service_registry::state::{Config, Control, RefTimeUnit, Registry, Setting, StartState};
+use diwan_wire_registry::nodes::{Incarnation, NodeStatus, NodesMessage};
+use diwan_wire_registry::{Scope, Version};
 
 use crate::standalone::{CELL, RegistryHarness, service_name, strings};
 

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use diwan_registry::state::{Config, Now, Registry, StartState};
-use diwan_registry_wire::Version;
-use diwan_registry_wire::nodes::{
+use diwan_service_registry::state::{Config, Now, Registry, StartState};
+use diwan_wire_registry::Version;
+use diwan_wire_registry::nodes::{
     DataItem, Digest, Incarnation, Instance, InstanceChange, Name, NodeStatus, NodesMessage,
     NodesResponse, SlotCopy, SlotRequest, Tombstone,
 };

@@ -3,13 +3,13 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use diwan_log::{Command, LogTime, StateMachine};
-use diwan_registry::settings::{
+use diwan_service_registry::settings::{
     SettingChange, Settings, SettingsTable, VALUE_BYTES_MAX, VERSION_CONFLICT,
 };
-use diwan_registry::state::ServiceName;
-use diwan_registry_wire::Version;
-use diwan_service_host::{Service as _, barrier_fn, proposer_fn};
+use diwan_service_registry::state::ServiceName;
+use diwan_storage_log::{Command, LogTime, StateMachine};
+use diwan_storage_service_host::{Service as _, barrier_fn, proposer_fn};
+use diwan_wire_registry::Version;
 
 fn apply_entry(machine: &mut dyn StateMachine, data: &Bytes) -> Bytes {
     machine.apply(Command {

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use diwan_registry::state::{
+use diwan_service_registry::state::{
     Config, ConnectionId, Publication, PushContent, PushId, RegistId, Registry, Rejection, Setting,
     Subscription,
 };
-use diwan_registry_wire::{DataBox, Scope, Version};
+use diwan_wire_registry::{DataBox, Scope, Version};
 
 use crate::standalone::*;
 

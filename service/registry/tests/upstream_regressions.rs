@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use diwan_registry::state::{
+use diwan_service_registry::state::{
     Config, ConnectionId, Publication, RegistId, Registry, StartState, Subscription,
 };
-use diwan_registry_wire::nodes::{Digest, Incarnation, NodeStatus, NodesMessage};
-use diwan_registry_wire::{DataBox, Scope, Version};
+use diwan_wire_registry::nodes::{Digest, Incarnation, NodeStatus, NodesMessage};
+use diwan_wire_registry::{DataBox, Scope, Version};
 
 use crate::standalone::*;
 

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use diwan_registry::state::{
+use diwan_service_registry::state::{
     Config, ConnectionId, Now, Publication, RegistId, Registry, ServiceName, Subscription,
 };
-use diwan_registry_wire::{DataBox, Scope};
+use diwan_wire_registry::{DataBox, Scope};
 
 fn service_name() -> ServiceName {
     ServiceName::new("com.x.S:1.0@DEFAULT", None, Some("SOFA"))

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_log::LogTime;
-use diwan_service_host::{Barrier, Caller, Proposer};
+use diwan_storage_log::LogTime;
+use diwan_storage_service_host::{Barrier, Caller, Proposer};
 
 use crate::{Epoch, Task};
 

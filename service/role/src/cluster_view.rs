@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use diwan_archive::Retention;
+use diwan_storage_archive::Retention;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 

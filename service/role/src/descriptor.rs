@@ -3,7 +3,7 @@
 use axum::http::Method;
 use axum::http::request::Parts;
 use bytes::Bytes;
-use diwan_http::server::Syntax;
+use diwan_core_http::server::Syntax;
 
 use crate::settings::{ConfigError, Keys};
 use crate::{PortKind, Role};

@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use diwan_otlp::Encoding;
-use diwan_otlp::metrics::ExportMetricsServiceResponse;
-use diwan_samples::{Batch, Drops};
+use diwan_wire_otlp::Encoding;
+use diwan_wire_otlp::metrics::ExportMetricsServiceResponse;
+use diwan_wire_samples::{Batch, Drops};
 
 use crate::{Notifier, Task};
 

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
-use diwan_auth::Principal;
-use diwan_nacos::{Failure, Payload, Request};
+use diwan_core_auth::Principal;
+use diwan_wire_nacos::{Failure, Payload, Request};
 use tokio::sync::watch;
 
 use crate::{Availability, Task};

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use axum::Router;
 use bytes::Bytes;
-use diwan_archive::Archive;
-use diwan_auth::Authenticator;
-use diwan_service_host::{Options, Service, Signals, State};
+use diwan_core_auth::Authenticator;
+use diwan_storage_archive::Archive;
+use diwan_storage_service_host::{Options, Service, Signals, State};
 use tokio::sync::watch;
 
 use crate::{
@@ -36,7 +36,7 @@ impl Storage {
     /// Creates the archive of a log's finished objects.
     pub fn archive(&self, log: &str) -> Result<Archive, RoleError> {
         let view = self.view.clone();
-        let archive = Archive::with_options(diwan_archive::Options {
+        let archive = Archive::with_options(diwan_storage_archive::Options {
             path: self.data.join("archive").join(format!("{log}.redb")),
             marker: Some(self.data.join(format!(".archive-{log}.created"))),
             retention: Box::new(move || view.archive_retention()),

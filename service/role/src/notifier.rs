@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_service_host::SubmitError;
+use diwan_storage_service_host::SubmitError;
 
 use crate::Task;
 

@@ -7,7 +7,7 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::map_request_with_state;
-use diwan_net::{Listener, PortPolicy};
+use diwan_core_net::{Listener, PortPolicy};
 
 use crate::{RoleError, Task};
 

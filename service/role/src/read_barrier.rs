@@ -7,14 +7,14 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method};
 use axum::middleware::Next;
 use axum::response::Response;
-use diwan_service_host::Barrier;
+use diwan_storage_service_host::Barrier;
 
 use crate::Cluster;
 
 /// Maximum wait for the leader's confirmation.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The header on a response that may be outdated.
-pub const STALE_HEADER: &str = diwan_admin::STALE_HEADER;
+pub const STALE_HEADER: &str = diwan_wire_admin::STALE_HEADER;
 
 /// The logs that a route reads.
 #[derive(Clone)]
@@ -34,7 +34,7 @@ pub async fn wait_until_current(
 ) -> Response {
     let is_read = request.method() == Method::GET;
     let is_stale =
-        is_read && !diwan_service_host::wait_for_barriers(&groups.0, BARRIER_TIMEOUT).await;
+        is_read && !diwan_storage_service_host::wait_for_barriers(&groups.0, BARRIER_TIMEOUT).await;
     let mut response = next.run(request).await;
     if is_stale {
         let reason =

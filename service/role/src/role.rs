@@ -6,9 +6,9 @@ use std::pin::Pin;
 use std::{fmt, io};
 
 use axum::Router;
-use diwan_archive::Status;
-use diwan_log::StateMachine;
-use diwan_metrics::Readings;
+use diwan_core_metrics::Readings;
+use diwan_storage_archive::Status;
+use diwan_storage_log::StateMachine;
 
 use crate::settings::ConfigError;
 use crate::{Node, Storage};

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use diwan_auth::{PasswordFile, SHARED_TOKEN_BYTES};
+use diwan_core_auth::{PasswordFile, SHARED_TOKEN_BYTES};
 
 use crate::settings::ConfigError;
 

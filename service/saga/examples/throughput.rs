@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use diwan_saga::engine::{Command, Config, Effect, Outcome, Sagas};
+use diwan_service_saga::engine::{Command, Config, Effect, Outcome, Sagas};
 use serde_json::{Value, json};
 
 #[global_allocator]

@@ -4,7 +4,7 @@
 //! to states by handle instead of by name, so a transition cannot point to a missing state.
 //!
 //! ```
-//! use diwan_saga::build::{Machine, Recover, Status, Task};
+//! use diwan_service_saga::build::{Machine, Recover, Status, Task};
 //!
 //! let mut transfer = Machine::new("transfer", "1").recover(Recover::Pivot);
 //! let succeed = transfer.succeed("Succeed");
@@ -30,7 +30,7 @@
 //! let json = transfer.start(&debit);
 //!
 //! let text = json.to_string();
-//! let found = diwan_saga::check::check(&[diwan_saga::check::Source { file: "transfer", text: &text }], true);
+//! let found = diwan_service_saga::check::check(&[diwan_service_saga::check::Source { file: "transfer", text: &text }], true);
 //! assert!(found.is_empty(), "{found:?}");
 //! ```
 

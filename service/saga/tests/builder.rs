@@ -1,10 +1,10 @@
 //! Tests for the Rust builder of definitions and for their diagrams.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use diwan_saga::build::{Machine, Recover, Status, Task};
-use diwan_saga::check::{Rule, Source, check};
-use diwan_saga::draw;
-use diwan_saga::lang::{Money, StateKind, StatusWhen, Work, load};
+use diwan_service_saga::build::{Machine, Recover, Status, Task};
+use diwan_service_saga::check::{Rule, Source, check};
+use diwan_service_saga::draw;
+use diwan_service_saga::lang::{Money, StateKind, StatusWhen, Work, load};
 use serde_json::{Value, json};
 
 const ANY: &[&str] = &["java.lang.Throwable"];

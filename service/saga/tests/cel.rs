@@ -1,10 +1,10 @@
 //! Tests for definitions in seata-go's format, with CEL expressions.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use diwan_saga::check::{Source, check};
-use diwan_saga::engine::{Code, Config};
-use diwan_saga::expr::{Dialect, Expr, Root, Vars};
-use diwan_saga::lang::load;
+use diwan_service_saga::check::{Source, check};
+use diwan_service_saga::engine::{Code, Config};
+use diwan_service_saga::expr::{Dialect, Expr, Root, Vars};
+use diwan_service_saga::lang::load;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -184,7 +184,7 @@ fn order_definition() -> Value {
 #[test]
 fn seata_go_definition_runs() {
     let params = json!({"order": {"items": ["x", "y"], "total": 9}});
-    let respond = |call: &diwan_saga::engine::Call| match &*call.service.method {
+    let respond = |call: &diwan_service_saga::engine::Call| match &*call.service.method {
         "create" => succeeds_with(json!({"code": "SUCCESS"})),
         "check" => succeeds_with(json!({"available": true})),
         _ => succeeds_with(json!(true)),

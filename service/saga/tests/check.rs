@@ -4,8 +4,8 @@
 
 use std::path::Path;
 
-use diwan_saga::check::{Finding, Rule, Severity, Source, check};
-use diwan_saga::lang::load;
+use diwan_service_saga::check::{Finding, Rule, Severity, Source, check};
+use diwan_service_saga::lang::load;
 use serde_json::{Value, json};
 
 use crate::harness::{build_definition, json_object, service_task};

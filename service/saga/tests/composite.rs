@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use diwan_saga::engine::{Call, Code, Command, Outcome, Refused, Status};
+use diwan_service_saga::engine::{Call, Code, Command, Outcome, Refused, Status};
 use serde_json::{Value, json};
 
 use crate::harness::*;
@@ -348,15 +348,15 @@ fn retried_child_saga_resumes_at_its_failed_state() {
 #[test]
 fn recursive_or_missing_child_sagas_stop_the_parent() {
     let first = build_definition(
-            "one",
-            json!(null),
-            json!({"A": {"Type": "SubStateMachine", "StateMachineName": "other"}}),
-        );
+        "one",
+        json!(null),
+        json!({"A": {"Type": "SubStateMachine", "StateMachineName": "other"}}),
+    );
     let second = build_definition(
-            "other",
-            json!(null),
-            json!({"A": {"Type": "SubStateMachine", "StateMachineName": "one"}}),
-        );
+        "other",
+        json!(null),
+        json!({"A": {"Type": "SubStateMachine", "StateMachineName": "one"}}),
+    );
 
     let mut harness = SagaHarness::with_definition(&first, echo_method_name);
     harness.define(&second);

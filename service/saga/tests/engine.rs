@@ -4,10 +4,10 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use diwan_saga::engine::{
+use diwan_service_saga::engine::{
     Code, Command, Config, Exception, Kind, Outcome, Refused, Reply, Sagas, Status,
 };
-use diwan_saga::expr::Vars;
+use diwan_service_saga::expr::Vars;
 use serde_json::{Value, json};
 
 use crate::harness::*;

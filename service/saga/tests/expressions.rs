@@ -2,7 +2,7 @@
 //! long.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use diwan_saga::expr::{Expr, Program, Root, Vars};
+use diwan_service_saga::expr::{Expr, Program, Root, Vars};
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 

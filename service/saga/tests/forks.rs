@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use diwan_saga::engine::{Call, Code, Outcome, Reply};
+use diwan_service_saga::engine::{Call, Code, Outcome, Reply};
 use serde_json::{Value, json};
 
 use crate::harness::*;

@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-use diwan_saga::engine::{
+use diwan_service_saga::engine::{
     Call, Command, Config, Effect, Exception, Outcome, Record, Refused, Saga, Sagas,
 };
-use diwan_saga::lang::{Fault, Machine, Work, load};
+use diwan_service_saga::lang::{Fault, Machine, Work, load};
 use serde_json::{Map, Value, json};
 
 use crate::demo_service::{self, DemoService};

@@ -1,7 +1,7 @@
 //! Tests for loading valid and invalid definitions, and for the resulting errors and warnings.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use diwan_saga::lang::{Fault, Recover, WarningKind, load, load_named};
+use diwan_service_saga::lang::{Fault, Recover, WarningKind, load, load_named};
 
 fn definition_with_states(states: &str) -> String {
     format!(r#"{{"Name": "m", "Version": "1", "StartState": "A", "States": {{{states}}}}}"#)

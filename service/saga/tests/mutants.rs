@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use diwan_saga::check::{Finding, Severity, Source, check};
+use diwan_service_saga::check::{Finding, Severity, Source, check};
 use serde_json::Value;
 
 use crate::bank::{self, Random, Violation};
@@ -114,7 +114,7 @@ fn judge_mutant(mutant: &Mutant) -> (Verdict, Option<Violation>, Vec<Finding>) {
         };
     }
 
-    let loads = |machine: &Value| diwan_saga::lang::load(&machine.to_string()).is_ok();
+    let loads = |machine: &Value| diwan_service_saga::lang::load(&machine.to_string()).is_ok();
     if findings.iter().all(|finding| finding.rule.is_structural())
         || !mutant.machines.iter().all(loads)
     {

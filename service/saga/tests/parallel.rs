@@ -4,9 +4,9 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use diwan_saga::check::{Source, check};
-use diwan_saga::engine::{Call, Outcome};
-use diwan_saga::lang::load_named;
+use diwan_service_saga::check::{Source, check};
+use diwan_service_saga::engine::{Call, Outcome};
+use diwan_service_saga::lang::load_named;
 use serde_json::{Value, json};
 
 use crate::harness::*;

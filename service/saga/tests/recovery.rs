@@ -5,7 +5,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use diwan_saga::engine::{Command, Config, Effect, Kind, Refused, Reply, Sagas, Status};
+use diwan_service_saga::engine::{Command, Config, Effect, Kind, Refused, Reply, Sagas, Status};
 use serde_json::{Value, json};
 
 use crate::harness::*;

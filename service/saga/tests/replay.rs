@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use diwan_saga::check::{Source, check};
-use diwan_saga::draw;
-use diwan_saga::engine::{
+use diwan_service_saga::check::{Source, check};
+use diwan_service_saga::draw;
+use diwan_service_saga::engine::{
     Call, CallId, Command, Config, Effect, Exception, Kind, Outcome, Sagas, Snapshot, Status,
 };
-use diwan_saga::expr::Vars;
-use diwan_saga::host::Shared;
-use diwan_saga::lang::load;
+use diwan_service_saga::expr::Vars;
+use diwan_service_saga::host::Shared;
+use diwan_service_saga::lang::load;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -33,7 +33,7 @@ impl Random {
 }
 
 fn seed_range(count: u64) -> std::ops::Range<u64> {
-    diwan_sim::seed_range(1..count + 1)
+    diwan_sim_cluster::seed_range(1..count + 1)
 }
 
 fn test_definitions() -> Vec<Value> {
@@ -207,7 +207,7 @@ fn snapshot_json(sagas: &Sagas) -> String {
 #[test]
 fn the_same_commands_give_the_same_state_with_or_without_a_snapshot() {
     let mut ends = BTreeMap::new();
-    for seed in seed_range(diwan_sim::sample_size(300)) {
+    for seed in seed_range(diwan_sim_cluster::sample_size(300)) {
         let mut random = Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
         let mut now_ms = 0;
         let mut pending = Vec::new();
@@ -366,7 +366,7 @@ fn snapshot_is_consistent_while_sagas_keep_running() {
 
 #[test]
 fn every_saga_finishes_once_participants_respond() {
-    for seed in seed_range(diwan_sim::sample_size(200)) {
+    for seed in seed_range(diwan_sim_cluster::sample_size(200)) {
         let mut random = Random(seed.wrapping_mul(0xD134_2543_DE82_EF95) | 1);
         let mut now_ms = 0;
         let mut pending = Vec::new();

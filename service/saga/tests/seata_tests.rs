@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 use std::path::PathBuf;
 
-use diwan_saga::engine::{
+use diwan_service_saga::engine::{
     Call, CallId, Command, Config, Effect, Outcome, Refused, Saga, Sagas, Status,
 };
 use serde::Deserialize;

@@ -2,7 +2,7 @@
 //!
 //! Usage: `seeded_bugs FIRST COUNT [BUG [PART OF THE VIOLATION]]`.
 
-use diwan_raft::seeded_bugs::{Bug, Bugs};
+use diwan_storage_raft::seeded_bugs::{Bug, Bugs};
 
 fn main() {
     let mut arguments = std::env::args().skip(1);
@@ -25,11 +25,11 @@ fn main() {
         }
 
         let detections = (first..first + count).filter_map(|seed| {
-            let report = diwan_sim::run_simulation(&diwan_sim::Options {
+            let report = diwan_sim_cluster::run_simulation(&diwan_sim_cluster::Options {
                 bugs,
                 trusts_page_cache,
                 minutes: 1,
-                ..diwan_sim::Options::new(seed)
+                ..diwan_sim_cluster::Options::new(seed)
             });
             let violation = report
                 .violation

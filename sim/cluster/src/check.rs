@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use diwan_raft::{Entry, Payload, Raft, Role};
+use diwan_storage_raft::{Entry, Payload, Raft, Role};
 
 use crate::disk_loss::DiskLoss;
 use crate::group;

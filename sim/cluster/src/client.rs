@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_raft::Role;
+use diwan_storage_raft::Role;
 
 use crate::linearizability::{Action, Operation, is_linearizable};
 use crate::machine;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use diwan_wal::{Directory, File};
+use diwan_storage_wal::{Directory, File};
 
 use crate::random::Random;
 

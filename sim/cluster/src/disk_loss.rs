@@ -3,7 +3,7 @@
 //! The loss of one disk must not lose an acknowledged write. After the loss of a majority, the empty
 //! nodes bootstrap a second cluster, and the intact node must not follow it.
 
-use diwan_raft::{Configuration, PeerId, Raft};
+use diwan_storage_raft::{Configuration, PeerId, Raft};
 
 use crate::simulation::{Event, Simulation};
 use crate::store::Store;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_raft::{HardState, LogId, LogState, Start, Write};
+use diwan_storage_raft::{HardState, LogId, LogState, Start, Write};
 
 /// Durable state of one group, and the writes submitted since.
 #[derive(Debug, Default)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_raft::{Configuration, PeerId, Role};
+use diwan_storage_raft::{Configuration, PeerId, Role};
 
 use crate::disk_loss::DiskLoss;
 use crate::network::Network;

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use diwan_wal::GroupId;
+use diwan_storage_wal::GroupId;
 
 use crate::check::SafetyChecker;
 use crate::simulation::Simulation;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use diwan_raft::{ClusterId, Config, Configuration, Raft, Start, Time};
-use diwan_replica::{Group, WriteQueue};
+use diwan_storage_raft::{ClusterId, Config, Configuration, Raft, Start, Time};
+use diwan_storage_replica::{Group, WriteQueue};
 
 use crate::disk_loss::DiskLoss;
 use crate::group;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use diwan_raft::Time;
-use diwan_replica::Liveness;
+use diwan_storage_raft::Time;
+use diwan_storage_replica::Liveness;
 
 use crate::simulation::{ELECTION_TIMEOUT_MICROS, Event, Simulation};
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use diwan_raft::{Configuration, Payload, PeerId, Priority, Time, Token, Write};
-use diwan_replica::wire::RequestKind;
-use diwan_replica::{FlushOutcome, Group, Liveness, WriteQueue};
+use diwan_storage_raft::{Configuration, Payload, PeerId, Priority, Time, Token, Write};
+use diwan_storage_replica::wire::RequestKind;
+use diwan_storage_replica::{FlushOutcome, Group, Liveness, WriteQueue};
 
 use crate::machine::RegisterMachine;
 use crate::store::{Snapshot, Store};

@@ -5,9 +5,9 @@
 //! ID must be new because a candidate with an old configuration could otherwise get a second vote
 //! from the empty member in the same term.
 
-use diwan_raft::{Configuration, Start};
-use diwan_replica::store::StoreError;
-use diwan_wal::Error;
+use diwan_storage_raft::{Configuration, Start};
+use diwan_storage_replica::store::StoreError;
+use diwan_storage_wal::Error;
 
 use crate::fault::CorruptedNode;
 use crate::node::Node;

@@ -34,7 +34,7 @@ pub struct Options {
     pub drift_ppm: u64,
     /// Seeded bugs to enable.
     #[cfg(feature = "seeded-bugs")]
-    pub bugs: diwan_raft::seeded_bugs::Bugs,
+    pub bugs: diwan_storage_raft::seeded_bugs::Bugs,
     /// Enables the seeded bug in which the WAL trusts data that a failed sync left in the page
     /// cache.
     #[cfg(feature = "seeded-bugs")]
@@ -60,7 +60,7 @@ impl Options {
             padding_bytes: if seed % 4 == 2 { 1_500 } else { 0 },
             drift_ppm: 10_000,
             #[cfg(feature = "seeded-bugs")]
-            bugs: diwan_raft::seeded_bugs::Bugs::default(),
+            bugs: diwan_storage_raft::seeded_bugs::Bugs::default(),
             #[cfg(feature = "seeded-bugs")]
             trusts_page_cache: false,
         }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use diwan_replica::FlushOutcome;
+use diwan_storage_replica::FlushOutcome;
 
 use crate::group;
 use crate::simulation::{Event, Simulation};

@@ -1,6 +1,6 @@
 //! The only source of randomness in a simulation.
 
-use diwan_random::SplitMix64;
+use diwan_core_random::SplitMix64;
 
 /// A SplitMix64 random number generator, which produces the same sequence on every platform.
 #[derive(Clone, Debug)]

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use diwan_raft::{Event as RaftEvent, Payload, Role, Time};
-use diwan_replica::Outcome;
+use diwan_storage_raft::{Event as RaftEvent, Payload, Role, Time};
+use diwan_storage_replica::Outcome;
 
 use crate::simulation::{ELECTION_TIMEOUT_MICROS, Event, Simulation};
 use crate::{group, machine};
@@ -200,7 +200,7 @@ impl Simulation {
         &mut self,
         node: usize,
         group: usize,
-        apply: Vec<diwan_replica::CommittedEntry>,
+        apply: Vec<diwan_storage_replica::CommittedEntry>,
     ) {
         let Some(last_index) = apply.last().map(|apply| apply.entry.id.index) else {
             return;
@@ -208,7 +208,7 @@ impl Simulation {
 
         let member = self.nodes[node].member(group);
         let term = member.map_or(0, |member| member.group.raft().term());
-        for diwan_replica::CommittedEntry { entry, ticket } in apply {
+        for diwan_storage_replica::CommittedEntry { entry, ticket } in apply {
             if !self.is_in_second_cluster(node) {
                 let safety = &mut self.groups[group].safety;
                 let result = safety.check_applied_entry(node, term, &entry);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_raft::{PeerId, Purpose, Token};
+use diwan_storage_raft::{PeerId, Purpose, Token};
 
 use crate::client::{Client, History, PendingOperation};
 use crate::fault::{FaultInjector, FaultRates};

@@ -1,6 +1,6 @@
 //! Taking, offering and fetching snapshots.
 
-use diwan_raft::{PeerId, Token};
+use diwan_storage_raft::{PeerId, Token};
 
 use crate::simulation::{Event, Simulation};
 use crate::store::Snapshot;

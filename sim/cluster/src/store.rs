@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use diwan_raft::{Entry, SnapshotMeta, Start};
-use diwan_replica::store::{self, StoreError};
-use diwan_replica::{FlushOutcome, WriteQueue};
-use diwan_wal::{Options, Position, Reader, Wal};
+use diwan_storage_raft::{Entry, SnapshotMeta, Start};
+use diwan_storage_replica::store::{self, StoreError};
+use diwan_storage_replica::{FlushOutcome, WriteQueue};
+use diwan_storage_wal::{Options, Position, Reader, Wal};
 
 use crate::disk::{SimDisk, SimFile};
 use crate::durable::DurabilityChecker;
@@ -101,14 +101,14 @@ impl Store {
     pub(crate) fn flush(
         &mut self,
         queue: &mut WriteQueue,
-    ) -> Result<FlushOutcome, diwan_wal::Error> {
+    ) -> Result<FlushOutcome, diwan_storage_wal::Error> {
         match &mut self.open {
             Some((wal, _)) => queue.flush(wal),
             None => Ok(FlushOutcome::default()),
         }
     }
 
-    pub(crate) fn sync(&mut self) -> Result<(), diwan_wal::Error> {
+    pub(crate) fn sync(&mut self) -> Result<(), diwan_storage_wal::Error> {
         let Some((wal, _)) = &mut self.open else {
             return Ok(());
         };
@@ -121,7 +121,7 @@ impl Store {
     }
 
     /// Runs several rounds of WAL maintenance to reclaim space.
-    pub(crate) fn reclaim_space(&mut self) -> Result<(), diwan_wal::Error> {
+    pub(crate) fn reclaim_space(&mut self) -> Result<(), diwan_storage_wal::Error> {
         (0..4).try_for_each(|_| self.sync())
     }
 

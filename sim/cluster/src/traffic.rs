@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
-use diwan_jraft::Message;
-use diwan_raft::{Body, PeerId, StepError, Token};
-use diwan_replica::batch::{self, BatchItem};
-use diwan_replica::identity;
-use diwan_replica::wire::{self, RequestKind};
+use diwan_storage_raft::{Body, PeerId, StepError, Token};
+use diwan_storage_replica::batch::{self, BatchItem};
+use diwan_storage_replica::identity;
+use diwan_storage_replica::wire::{self, RequestKind};
+use diwan_wire_jraft::Message;
 
 use crate::group;
 use crate::simulation::{Event, Simulation};

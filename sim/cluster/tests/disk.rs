@@ -3,8 +3,8 @@
 
 use std::io::ErrorKind;
 
-use diwan_sim::{DiskCounts, SimDisk};
-use diwan_wal::{Directory, File};
+use diwan_sim_cluster::{DiskCounts, SimDisk};
+use diwan_storage_wal::{Directory, File};
 
 /// Returns a disk with a synced file of four sectors filled with 1. Two sectors are then
 /// overwritten with 2, and one of those again with 3, without a sync.

@@ -1,7 +1,7 @@
 //! Simulation runs with an external log store, from fixed seeds.
 
-use diwan_sim::Counts;
-use diwan_sim::engine::{Options, SeededBug, run_simulation};
+use diwan_sim_cluster::Counts;
+use diwan_sim_cluster::engine::{Options, SeededBug, run_simulation};
 
 /// Events that must occur at least once across the fixed seeds. A fault that is never injected
 /// tests nothing.
@@ -35,7 +35,7 @@ const REQUIRED_EVENTS: [&str; 24] = [
 #[test]
 fn no_command_is_lost_or_duplicated_and_reads_are_linearizable() {
     let mut counts = Counts::default();
-    for seed in diwan_sim::seed_range(1..60) {
+    for seed in diwan_sim_cluster::seed_range(1..60) {
         let report = run_simulation(&Options {
             seed,
             seeded_bug: None,

@@ -10,8 +10,8 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_external_protocol::{Block, Config, Leadership, Log, Rejection, Step, contract};
-use diwan_sim::engine::LogStoreModel;
+use diwan_sim_cluster::engine::LogStoreModel;
+use diwan_storage_external_protocol::{Block, Config, Leadership, Log, Rejection, Step, contract};
 
 /// Runs a log against a store that responds immediately, until it is idle. Returns the steps that
 /// the log produced.
@@ -224,6 +224,6 @@ fn command_larger_than_a_block_is_rejected() {
     run_until_idle(&mut log, &mut model, &mut now);
     assert_eq!(
         model.block(0).unwrap().len(),
-        diwan_external_protocol::VALUE_BYTES_MAX
+        diwan_storage_external_protocol::VALUE_BYTES_MAX
     );
 }

@@ -1,11 +1,11 @@
 //! Reintroduces published Raft bugs and checks that the simulator detects each one. The same seeds
 //! must pass without the bug.
 //!
-//! Run with `cargo test -p diwan-sim --features seeded-bugs --test
+//! Run with `cargo test -p diwan-sim-cluster --features seeded-bugs --test
 //! seeded_bugs`. `docs/seeded-bugs.md` describes the bugs.
 
-use diwan_raft::seeded_bugs::{Bug, Bugs};
-use diwan_sim::{Options, run_simulation};
+use diwan_sim_cluster::{Options, run_simulation};
+use diwan_storage_raft::seeded_bugs::{Bug, Bugs};
 
 /// Each bug with a seed that detects it and a substring of the expected violation.
 const SEEDED_BUGS: [(Bug, u64, &str); 13] = [

@@ -1,6 +1,6 @@
 //! Raft simulation runs from fixed and fresh seeds.
 
-use diwan_sim::{Counts, Options, run_simulation};
+use diwan_sim_cluster::{Counts, Options, run_simulation};
 
 /// Events that must occur at least once across the fixed seeds. A fault that is never injected
 /// tests nothing.
@@ -94,7 +94,7 @@ fn fixed_seeds_pass_and_cover_every_required_event() {
     // that lack each other's configuration, a single-member group that guessing clients never find,
     // delayed votes that elect a leader for a past term, and a member that starts after the first
     // leader has failed.
-    let total = run_seeds((0..diwan_sim::sample_size(64)).chain([
+    let total = run_seeds((0..diwan_sim_cluster::sample_size(64)).chain([
         95,
         184,
         1075,
@@ -105,7 +105,7 @@ fn fixed_seeds_pass_and_cover_every_required_event() {
     ]));
 
     // The rarest events need all seeds.
-    if !diwan_sim::is_long_tier() {
+    if !diwan_sim_cluster::is_long_tier() {
         return;
     }
     for name in REQUIRED_EVENTS {
@@ -116,13 +116,13 @@ fn fixed_seeds_pass_and_cover_every_required_event() {
 #[test]
 #[ignore = "needs SEEDS"]
 fn fresh_seeds_violate_no_invariant() {
-    run_seeds(diwan_sim::seed_range(1_000..1_024));
+    run_seeds(diwan_sim_cluster::seed_range(1_000..1_024));
 }
 
 #[test]
 fn new_groups_elect_and_keep_a_leader_on_slow_disks() {
     // In seed 433, both followers finish catching up just after the first commit.
-    for seed in diwan_sim::seed_range(0..diwan_sim::sample_size(200)).chain([433]) {
+    for seed in diwan_sim_cluster::seed_range(0..diwan_sim_cluster::sample_size(200)).chain([433]) {
         let report = run_simulation(&Options {
             minutes: 0,
             slow_disks: true,

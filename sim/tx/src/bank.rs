@@ -5,7 +5,7 @@ use std::future::{Future, ready};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use diwan_tx_client::fence::{
+use diwan_app_tx::fence::{
     Entered, FenceError, FenceKey, FenceStatus, FenceStore, Operation, Rejection, enter,
 };
 

@@ -1,7 +1,7 @@
 //! Invariants checked after all transfers have finished.
 
-use diwan_saga::engine::Status;
-use diwan_tx_client::fence::FenceStatus;
+use diwan_app_tx::fence::FenceStatus;
+use diwan_service_saga::engine::Status;
 
 use crate::bank::Side;
 use crate::requests::{branch_key, step_key};

@@ -1,6 +1,6 @@
 //! Saga definitions for transfers. All of them pass `diwan saga check --strict`.
 
-use diwan_saga::build::{Machine, Recover, State, Status, Task};
+use diwan_service_saga::build::{Machine, Recover, State, Status, Task};
 use serde_json::Value;
 
 pub(crate) const REJECTION_EXCEPTION: &str = "com.diwan.bank.Refused";
@@ -101,7 +101,7 @@ fn fork_saga() -> Value {
 
 #[cfg(test)]
 mod tests {
-    use diwan_saga::check::{Source, check};
+    use diwan_service_saga::check::{Source, check};
 
     use super::*;
 

@@ -16,5 +16,5 @@ mod simulation;
 mod tcc;
 
 pub use definitions::saga_definitions;
-pub use diwan_sim::{Counts, Report, Violation};
+pub use diwan_sim_cluster::{Counts, Report, Violation};
 pub use simulation::{Options, SeededBug, run_simulation};

@@ -1,9 +1,9 @@
 //! Conversion between saga or TCC calls and bank orders, and between bank responses and outcomes.
 
-use diwan_saga::engine::{Call, CallId, Exception, Kind, Outcome};
-use diwan_seata::{BranchEndRequest, BranchStatus};
-use diwan_tx_client::Branch;
-use diwan_tx_client::fence::{FenceKey, KeyTooLong, Operation};
+use diwan_app_tx::Branch;
+use diwan_app_tx::fence::{FenceKey, KeyTooLong, Operation};
+use diwan_service_saga::engine::{Call, CallId, Exception, Kind, Outcome};
+use diwan_wire_seata::{BranchEndRequest, BranchStatus};
 use serde_json::Value;
 
 use crate::bank::{BankOrder, BankReply, Side};

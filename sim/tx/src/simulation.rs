@@ -5,16 +5,16 @@ mod messages;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use diwan_log::StateMachine;
-use diwan_saga::engine::{Command, Config as SagaConfig, Saga};
-use diwan_saga::expr::Vars;
-use diwan_saga::host::{self, Shared as Sagas, Signal as SagaSignal};
-use diwan_sim::service::{Group, NODES, ProposalOutcome, Replicated};
-use diwan_sim::{Counts, Random, Report, Violation};
-use diwan_tx::state::{
+use diwan_service_saga::engine::{Command, Config as SagaConfig, Saga};
+use diwan_service_saga::expr::Vars;
+use diwan_service_saga::host::{self, Shared as Sagas, Signal as SagaSignal};
+use diwan_service_tx::state::{
     Batch, CommandResult, CommandResults, Config as TxConfig, Coordinator as TxState, Effect, Kind,
     SharedCoordinator as Coordinator, Signal as TxSignal,
 };
+use diwan_sim_cluster::service::{Group, NODES, ProposalOutcome, Replicated};
+use diwan_sim_cluster::{Counts, Random, Report, Violation};
+use diwan_storage_log::StateMachine;
 use prost::Message as _;
 use serde_json::{Map, Value, json};
 use tokio::sync::mpsc::UnboundedReceiver;

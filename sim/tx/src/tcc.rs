@@ -1,9 +1,9 @@
 //! Simulated application that runs transfers as TCC transactions: begin, try both sides, then
 //! commit or roll back.
 
-use diwan_seata::{BranchType, GlobalStatus};
-use diwan_tx::state::{Begin, Kind, Register};
-use diwan_tx_client::fence::Operation;
+use diwan_app_tx::fence::Operation;
+use diwan_service_tx::state::{Begin, Kind, Register};
+use diwan_wire_seata::{BranchType, GlobalStatus};
 
 use crate::bank::{BankOrder, BankReply, Side};
 use crate::requests::{CallFailure, Waiter, branch_key, encode_branch_data, resource_name};

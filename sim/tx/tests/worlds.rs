@@ -2,12 +2,12 @@
 //! must finish.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use diwan_tx_sim::{Counts, Options, SeededBug, run_simulation};
+use diwan_sim_tx::{Counts, Options, SeededBug, run_simulation};
 
 #[test]
 fn no_fault_schedule_loses_money() {
     let mut counts = Counts::default();
-    for seed in diwan_sim::seed_range(1..diwan_sim::sample_size(2_001)) {
+    for seed in diwan_sim_cluster::seed_range(1..diwan_sim_cluster::sample_size(2_001)) {
         let report = run_simulation(&Options {
             seed,
             seeded_bug: None,

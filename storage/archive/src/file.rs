@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
-use diwan_directories::{create_durably, sync_parent};
+use diwan_core_directories::{create_durably, sync_parent};
 use redb::{Database, Error};
 
 use crate::Options;

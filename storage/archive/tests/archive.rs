@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use diwan_archive::{Archive, Entry, Position, Record, Retention};
+use diwan_storage_archive::{Archive, Entry, Position, Record, Retention};
 use diwan_testkit::eventually;
 use proptest::prelude::*;
 

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use diwan_log::provider::{self, Applier};
-use diwan_log::{RequiredObject, StateMachine};
-use diwan_runtime::{AttachmentChecksum, attachment_directory};
+use diwan_storage_log::provider::{self, Applier};
+use diwan_storage_log::{RequiredObject, StateMachine};
+use diwan_storage_runtime::{AttachmentChecksum, attachment_directory};
 
 use crate::format::{Entry, Log, Part};
 use crate::objects::ObjectsByLog;

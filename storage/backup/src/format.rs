@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use diwan_archive::{Position, Record};
-use diwan_raft::LogId;
+use diwan_storage_archive::{Position, Record};
+use diwan_storage_raft::LogId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

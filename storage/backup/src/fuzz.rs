@@ -1,8 +1,8 @@
 //! Fuzz target for the backup format.
 
 use bytes::Bytes;
-use diwan_archive::{Position, Record};
-use diwan_raft::LogId;
+use diwan_storage_archive::{Position, Record};
+use diwan_storage_raft::LogId;
 
 use crate::format::{Entry, Head, Log, Part, PartWriter, Total};
 

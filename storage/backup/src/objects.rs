@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use diwan_log::RequiredObject;
-use diwan_objects::{Bucket, Location, LocationError};
+use diwan_storage_log::RequiredObject;
+use diwan_storage_objects::{Bucket, Location, LocationError};
 use serde::{Deserialize, Serialize};
 
 use crate::format::{BackupError, Head, Total};

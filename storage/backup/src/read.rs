@@ -12,7 +12,10 @@ pub(crate) trait Sink {
     fn begin_log(&mut self, log: &Log) -> Result<(), Self::Error>;
     fn write_state(&mut self, data: &[u8]) -> Result<(), Self::Error>;
     fn write_entries(&mut self, entries: Vec<Entry>) -> Result<(), Self::Error>;
-    fn write_records(&mut self, records: Vec<diwan_archive::Record>) -> Result<(), Self::Error>;
+    fn write_records(
+        &mut self,
+        records: Vec<diwan_storage_archive::Record>,
+    ) -> Result<(), Self::Error>;
     fn begin_file(&mut self, path: &str) -> Result<(), Self::Error>;
     fn write_file_data(&mut self, data: &[u8]) -> Result<(), Self::Error>;
 }
@@ -106,7 +109,7 @@ impl Sink for DiscardSink {
     fn write_entries(&mut self, _: Vec<Entry>) -> Result<(), BackupError> {
         Ok(())
     }
-    fn write_records(&mut self, _: Vec<diwan_archive::Record>) -> Result<(), BackupError> {
+    fn write_records(&mut self, _: Vec<diwan_storage_archive::Record>) -> Result<(), BackupError> {
         Ok(())
     }
     fn begin_file(&mut self, _: &str) -> Result<(), BackupError> {

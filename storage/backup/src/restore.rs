@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_archive::{Archive, Record, Retention};
-use diwan_log::LogTime;
-use diwan_log::provider::{Envelope, Kind};
-use diwan_objects::Location;
-use diwan_raft::{Configuration, Entry as RaftEntry, LogId, Payload, PeerId, SnapshotMeta};
-use diwan_runtime::{NewSnapshot, StartError, Stopped, is_half_copied};
+use diwan_storage_archive::{Archive, Record, Retention};
+use diwan_storage_log::LogTime;
+use diwan_storage_log::provider::{Envelope, Kind};
+use diwan_storage_objects::Location;
+use diwan_storage_raft::{Configuration, Entry as RaftEntry, LogId, Payload, PeerId, SnapshotMeta};
+use diwan_storage_runtime::{NewSnapshot, StartError, Stopped, is_half_copied};
 
 use crate::attachments::MachineFactory;
 use crate::format::{BackupError, Entry, Head, Log, Total};
@@ -156,7 +156,9 @@ impl RestoreSink {
         match fs::read_dir(path) {
             Ok(mut directory_entries) => {
                 let is_used = directory_entries.any(|entry| {
-                    !entry.is_ok_and(|entry| entry.file_name() == diwan_runtime::OF_FILE_SYSTEM)
+                    !entry.is_ok_and(|entry| {
+                        entry.file_name() == diwan_storage_runtime::OF_FILE_SYSTEM
+                    })
                 });
                 if is_used && !is_half_copied(path) {
                     return Err(RestoreError::NotEmpty(path.to_owned()));
@@ -309,7 +311,7 @@ impl Sink for RestoreSink {
         };
 
         for (number, record) in records.into_iter().enumerate() {
-            archive.add(diwan_archive::Entry {
+            archive.add(diwan_storage_archive::Entry {
                 place: record.place,
                 id: record.id,
                 ended_ms: record.ended_ms,

@@ -12,7 +12,7 @@ const MARKER_FILE: &str = "restored-settings.created";
 
 pub(crate) fn store_settings(data: &Path, settings: &BTreeMap<String, String>) -> io::Result<()> {
     File::create(data.join(MARKER_FILE))?;
-    diwan_state_file::write(&data.join(SETTINGS_FILE), settings)
+    diwan_storage_state_file::write(&data.join(SETTINGS_FILE), settings)
 }
 
 /// Returns the [settings](crate::Head::settings) of the backup from which `data` was restored. The
@@ -24,7 +24,7 @@ pub(crate) fn store_settings(data: &Path, settings: &BTreeMap<String, String>) -
 pub fn restored_settings(data: &Path) -> io::Result<BTreeMap<String, String>> {
     let path = data.join(SETTINGS_FILE);
     if path.exists() || data.join(MARKER_FILE).exists() {
-        diwan_state_file::read(&path)
+        diwan_storage_state_file::read(&path)
     } else {
         Ok(BTreeMap::new())
     }

@@ -6,11 +6,13 @@ use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use diwan_archive::{Archive, ArchiveError, Record};
-use diwan_log::RequiredObject;
-use diwan_objects::{Bucket, Location};
-use diwan_raft::Payload;
-use diwan_runtime::{AttachmentChecksum, CopyError, LogCopy, NodeHandle, attachment_directory};
+use diwan_storage_archive::{Archive, ArchiveError, Record};
+use diwan_storage_log::RequiredObject;
+use diwan_storage_objects::{Bucket, Location};
+use diwan_storage_raft::Payload;
+use diwan_storage_runtime::{
+    AttachmentChecksum, CopyError, LogCopy, NodeHandle, attachment_directory,
+};
 
 use crate::format::{Entry, Head, Log, PART_BYTES, Part, PartWriter, Total};
 use crate::objects::{ListedObject, ObjectStoreError};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_external_protocol::{Failure, Reply, Request};
+use diwan_storage_external_protocol::{Failure, Reply, Request};
 use tokio::sync::watch;
 
 use crate::address::Address;

@@ -8,15 +8,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use diwan_external_protocol::{
+use diwan_storage_external_protocol::{
     Config, Failure, Leadership, Log, Outcome, Position, Rejection, Reply, Request, Snapshot,
     Status, Step, VALUE_BYTES_MAX,
 };
-use diwan_log::provider::{
+use diwan_storage_log::provider::{
     Applier, Entry, EnvelopeWriter, ExternalLog, Kind, Lent, Proposed, Read, Versions,
 };
-use diwan_log::{Committed, Event, LogTime, ProposalError, ReadError, StateMachine};
-use diwan_runtime::{NodeClock, clock};
+use diwan_storage_log::{Committed, Event, LogTime, ProposalError, ReadError, StateMachine};
+use diwan_storage_runtime::{NodeClock, clock};
 use tokio::sync::Notify;
 
 use crate::client::Client;

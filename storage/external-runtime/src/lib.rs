@@ -27,6 +27,6 @@ mod spread;
 pub use address::{Address, AddressError, EtcdAddress, PostgresAddress, SslCheck, TlsFiles, User};
 pub use client::Client;
 pub use copy::{Copied, CopyError, copy, copy_to_engine, copy_to_node};
-pub use diwan_external_protocol::Failure;
+pub use diwan_storage_external_protocol::Failure;
 pub use host::{Counts, Host, LogOptions, LogStatus, Options};
 pub use logs::Logs;

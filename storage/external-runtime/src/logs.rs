@@ -3,8 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use diwan_external_protocol::Failure;
-use diwan_runtime::{GroupOptions, NodeHandle};
+use diwan_storage_external_protocol::Failure;
+use diwan_storage_runtime::{GroupOptions, NodeHandle};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::address::Address;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_runtime::NodeHandle;
+use diwan_storage_runtime::NodeHandle;
 
 use crate::host::{LogStatus, preceding_nodes};
 use crate::logs::Logs;

@@ -6,8 +6,10 @@ use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use diwan_log::provider::{Applier, ApplyError, Entry, Envelope, EnvelopeError, Kind, LeaderClock};
-use diwan_log::{
+use diwan_storage_log::provider::{
+    Applier, ApplyError, Entry, Envelope, EnvelopeError, Kind, LeaderClock,
+};
+use diwan_storage_log::{
     Command, LogTime, Once, ProposalError, Sequences, SessionId, SnapshotWriter, StateMachine,
 };
 use proptest::prelude::*;

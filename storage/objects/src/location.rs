@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use diwan_http::client::Origin;
+use diwan_core_http::client::Origin;
 
 /// A bucket and a path in it: `s3://BUCKET/PATH`, optionally followed by
 /// `?endpoint=URL&region=NAME&addressing=virtual`.

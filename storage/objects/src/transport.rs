@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_http::client::{Client, Limits, Origin, ReusePolicy};
+use diwan_core_http::client::{Client, Limits, Origin, ReusePolicy};
 use http_body_util::BodyExt as _;
 use object_store::ClientOptions;
 use object_store::client::{

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_random::SplitMix64;
+use diwan_core_random::SplitMix64;
 
 /// Monotonic time in microseconds, with an origin chosen by the caller. The clock must include
 /// suspension (`CLOCK_BOOTTIME`), so that leases expire while the host is suspended.

@@ -1,12 +1,12 @@
 //! Scripted scenarios for seeded bugs that random simulation is unlikely to trigger. The external
 //! checks must fail with the bug and pass without it.
 //!
-//! Run with `cargo test -p diwan-raft --features seeded-bugs --test
+//! Run with `cargo test -p diwan-storage-raft --features seeded-bugs --test
 //! seeded_bugs`. `docs/seeded-bugs.md` describes the bugs.
 
 mod world;
 
-use diwan_raft::seeded_bugs::{Bug, Bugs};
+use diwan_storage_raft::seeded_bugs::{Bug, Bugs};
 use world::TestCluster;
 
 /// Runs a scenario and returns the first invariant violation, if any.

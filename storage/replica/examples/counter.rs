@@ -25,9 +25,9 @@ use axum::http::StatusCode;
 use axum::routing::{get, post};
 use bytes::Bytes;
 use clap::Parser;
-use diwan_log::{Command, Once, SessionId, SnapshotWriter, StateMachine};
-use diwan_raft::{Configuration, PeerId};
-use diwan_runtime::{GroupOptions, NodeHandle, NodeOptions};
+use diwan_storage_log::{Command, Once, SessionId, SnapshotWriter, StateMachine};
+use diwan_storage_raft::{Configuration, PeerId};
+use diwan_storage_runtime::{GroupOptions, NodeHandle, NodeOptions};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
@@ -149,7 +149,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let group = GroupOptions::new(GROUP, Configuration::of(arguments.peers), move || {
         Box::new(machine)
     });
-    let node = diwan_runtime::start(NodeOptions::new(arguments.id, arguments.data), vec![group])?;
+    let node =
+        diwan_storage_runtime::start(NodeOptions::new(arguments.id, arguments.data), vec![group])?;
 
     let listener = TcpListener::bind(("127.0.0.1", arguments.http)).await?;
     let [adding, opening, once, reading] = std::array::from_fn(|_| node.clone());

@@ -8,9 +8,9 @@
 //! ```
 
 use bytes::Bytes;
-use diwan_jraft::Message;
-use diwan_raft::Token;
-use diwan_wal::GroupId;
+use diwan_storage_raft::Token;
+use diwan_storage_wal::GroupId;
+use diwan_wire_jraft::Message;
 
 /// The class of a frame that holds a batch.
 pub const CLASS: &str = "diwan.raft.Batch";
@@ -68,7 +68,7 @@ pub enum BatchError {
         /// Offset of the item.
         offset: usize,
         /// Decoding error.
-        error: diwan_jraft::DecodeError,
+        error: diwan_wire_jraft::DecodeError,
     },
 }
 
@@ -157,7 +157,7 @@ fn decode_item(batch: &[u8], offset: &mut usize) -> Result<BatchItem, BatchError
 
 #[cfg(test)]
 mod tests {
-    use diwan_jraft::{ReadIndexRequest, TimeoutNowResponse};
+    use diwan_wire_jraft::{ReadIndexRequest, TimeoutNowResponse};
     use proptest::prelude::*;
 
     use super::*;
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn non_raft_messages_and_garbage_are_rejected() {
         let mut batch = Vec::new();
-        let ping = Message::PingRequest(diwan_jraft::PingRequest { send_timestamp: 1 });
+        let ping = Message::PingRequest(diwan_wire_jraft::PingRequest { send_timestamp: 1 });
         assert!(!append_item(&mut batch, Token(1), GroupId(1), &ping));
         assert!(batch.is_empty());
         let error = read_items(&[99; 40]).last();

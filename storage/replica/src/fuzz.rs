@@ -1,9 +1,9 @@
 //! Fuzz targets of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
 
 use bytes::Bytes;
-use diwan_jraft::Message;
-use diwan_raft::{Body, LogId, Token};
-use diwan_wal::GroupId;
+use diwan_storage_raft::{Body, LogId, Token};
+use diwan_storage_wal::GroupId;
+use diwan_wire_jraft::Message;
 
 use crate::batch;
 use crate::hello;
@@ -15,7 +15,7 @@ use crate::wire::{
 /// Checks that any decodable message survives a round trip as a JRaft message, as a core message
 /// and as WAL entries. The input is the class name, a zero byte and the content.
 pub fn fuzz_messages(data: &[u8]) {
-    diwan_jraft::fuzz::fuzz_messages(data);
+    diwan_wire_jraft::fuzz::fuzz_messages(data);
 
     let end = data.iter().position(|byte| *byte == 0);
     let (class, content) = data.split_at(end.unwrap_or(data.len()));
@@ -147,7 +147,7 @@ fn check_wal_entry_round_trip(mut content: Bytes) {
 mod tests {
     use std::sync::Arc;
 
-    use diwan_raft::{AppendRequest, Configuration, Entry, Payload, PeerId};
+    use diwan_storage_raft::{AppendRequest, Configuration, Entry, Payload, PeerId};
     use proptest::prelude::*;
 
     use super::*;
@@ -173,7 +173,7 @@ mod tests {
         prop_oneof![
             Just(Payload::NoOp),
             any::<[u8; 16]>()
-                .prop_map(|id| Payload::ClusterId(diwan_raft::ClusterId::from_bytes(id))),
+                .prop_map(|id| Payload::ClusterId(diwan_storage_raft::ClusterId::from_bytes(id))),
             data.prop_map(|data| Payload::Data(data.into())),
             members,
         ]

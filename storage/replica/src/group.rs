@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_raft::{Entry, Event, LogId, Outgoing, ProposeError, Raft, ReadBack, Role, Time, Write};
+use diwan_storage_raft::{
+    Entry, Event, LogId, Outgoing, ProposeError, Raft, ReadBack, Role, Time, Write,
+};
 
 use crate::budget::Held;
 use crate::outcome::{Outcome, ReadOutcome};
@@ -44,7 +46,7 @@ pub struct CommittedEntry {
     pub ticket: Option<u64>,
 }
 
-/// Work that the runtime must perform for a group: a [`diwan_raft::Ready`] with pending proposals
+/// Work that the runtime must perform for a group: a [`diwan_storage_raft::Ready`] with pending proposals
 /// and reads resolved.
 #[derive(Debug, Default)]
 pub struct GroupReady {
@@ -62,9 +64,9 @@ pub struct GroupReady {
     /// Entries to read from disk. Pass them to `Raft::entries_read`.
     pub read_back: Vec<ReadBack>,
     /// Followers that need a snapshot.
-    pub offers: Vec<diwan_raft::PeerId>,
+    pub offers: Vec<diwan_storage_raft::PeerId>,
     /// A snapshot to fetch and load.
-    pub fetch: Option<diwan_raft::Fetch>,
+    pub fetch: Option<diwan_storage_raft::Fetch>,
     /// Changes of role, leadership and membership.
     pub events: Vec<Event>,
 }
@@ -202,7 +204,11 @@ impl Group {
     }
 
     /// Reports that a fetched snapshot is durable and loaded.
-    pub fn snapshot_installed(&mut self, token: diwan_raft::Token, meta: diwan_raft::SnapshotMeta) {
+    pub fn snapshot_installed(
+        &mut self,
+        token: diwan_storage_raft::Token,
+        meta: diwan_storage_raft::SnapshotMeta,
+    ) {
         let index = meta.last.index;
         self.raft.snapshot_installed(token, meta);
         // The snapshot does not show whether it includes these proposals, so their outcome is

@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use diwan_raft::{ClusterId, HardState, Identity, LogId, PeerId};
-use diwan_wal::{Batch, GroupId, RecoveredGroup};
+use diwan_storage_raft::{ClusterId, HardState, Identity, LogId, PeerId};
+use diwan_storage_wal::{Batch, GroupId, RecoveredGroup};
 
 use crate::store::StoreError;
 

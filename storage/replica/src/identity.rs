@@ -1,7 +1,7 @@
 //! The sender's cluster identity in messages between members.
 
-use diwan_jraft::{ClusterIdentity, Message};
-use diwan_raft::{ClusterId, Identity};
+use diwan_storage_raft::{ClusterId, Identity};
+use diwan_wire_jraft::{ClusterIdentity, Message};
 
 /// Adds the sender's identity to a message of the Raft protocol.
 pub fn attach(message: &mut Message, identity: Option<Identity>) {
@@ -30,7 +30,7 @@ pub fn take(message: &mut Message) -> Option<Identity> {
 
 #[cfg(test)]
 mod tests {
-    use diwan_jraft::RequestVoteResponse;
+    use diwan_wire_jraft::RequestVoteResponse;
 
     use super::*;
 

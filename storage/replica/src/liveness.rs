@@ -1,10 +1,10 @@
 //! Liveness pings between nodes, shared by all their groups. Idle groups may stay quiescent while
-//! the pings succeed (see [`diwan_raft::Raft::nodes_answer`]).
+//! the pings succeed (see [`diwan_storage_raft::Raft::nodes_answer`]).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use diwan_raft::Time;
+use diwan_storage_raft::Time;
 
 /// Tracks which other nodes respond to pings.
 ///

@@ -1,6 +1,6 @@
 //! Outcomes of proposals and reads.
 
-use diwan_raft::ReadError;
+use diwan_storage_raft::ReadError;
 
 /// Outcome of a proposal that the leader appended to its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

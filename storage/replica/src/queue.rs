@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use diwan_raft::{Entry, Payload, Write};
-use diwan_wal::{Batch, Directory, Error, GroupId, Wal};
+use diwan_storage_raft::{Entry, Payload, Write};
+use diwan_storage_wal::{Batch, Directory, Error, GroupId, Wal};
 
 use crate::store;
 
@@ -23,10 +23,10 @@ pub struct WriteQueue {
 /// Result of one [`WriteQueue::flush`]. The data is durable after the next sync of the log.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct FlushOutcome {
-    /// Last completely written sequence of each group. Pass it to [`diwan_raft::Raft::persisted`].
+    /// Last completely written sequence of each group. Pass it to [`diwan_storage_raft::Raft::persisted`].
     pub groups: BTreeMap<GroupId, u64>,
     /// Last sequence whose term and vote were written, for each group whose entries still wait.
-    /// Pass it to [`diwan_raft::Raft::hard_state_persisted`].
+    /// Pass it to [`diwan_storage_raft::Raft::hard_state_persisted`].
     pub hard_states: BTreeMap<GroupId, u64>,
     /// Number of bytes written to the log.
     pub bytes: u64,
@@ -249,7 +249,7 @@ fn split_write(mut write: Write, bytes_max: u64) -> Vec<Write> {
 
 #[cfg(test)]
 mod tests {
-    use diwan_raft::{HardState, LogId};
+    use diwan_storage_raft::{HardState, LogId};
 
     use super::*;
 

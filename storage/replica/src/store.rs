@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use diwan_raft::{Configuration, Entry, LogId, LogState, SnapshotMeta, Start, Write};
-use diwan_wal::{Batch, File, GroupId, Reader, RecoveredGroup};
+use diwan_storage_raft::{Configuration, Entry, LogId, LogState, SnapshotMeta, Start, Write};
+use diwan_storage_wal::{Batch, File, GroupId, Reader, RecoveredGroup};
 
 use crate::hard_state;
 use crate::wire::{self, CONFIGURATION_KIND, WireError};
@@ -16,7 +16,7 @@ const SCAN_BYTES: u64 = 4 << 20;
 pub enum StoreError {
     /// The write-ahead log failed.
     #[error(transparent)]
-    Wal(#[from] diwan_wal::Error),
+    Wal(#[from] diwan_storage_wal::Error),
     /// A stored entry cannot be decoded.
     #[error("the write-ahead log contains an invalid entry: {0}")]
     Entry(#[from] WireError),
@@ -47,7 +47,8 @@ pub fn add_to_batch(batch: &mut Batch, group: GroupId, write: &Write) {
     }
 
     if let Some(first) = write.append.first() {
-        let entries: Vec<diwan_wal::Entry> = write.append.iter().map(to_wal_entry).collect();
+        let entries: Vec<diwan_storage_wal::Entry> =
+            write.append.iter().map(to_wal_entry).collect();
         batch.append(group, first.id.index, &entries);
     }
 
@@ -56,9 +57,9 @@ pub fn add_to_batch(batch: &mut Batch, group: GroupId, write: &Write) {
     }
 }
 
-fn to_wal_entry(entry: &Entry) -> diwan_wal::Entry {
+fn to_wal_entry(entry: &Entry) -> diwan_storage_wal::Entry {
     let (kind, data) = wire::entry_to_disk(entry);
-    diwan_wal::Entry {
+    diwan_storage_wal::Entry {
         index: entry.id.index,
         term: entry.id.term,
         kind,
@@ -66,7 +67,7 @@ fn to_wal_entry(entry: &Entry) -> diwan_wal::Entry {
     }
 }
 
-fn from_wal_entry(entry: diwan_wal::Entry) -> Result<Entry, WireError> {
+fn from_wal_entry(entry: diwan_storage_wal::Entry) -> Result<Entry, WireError> {
     wire::entry_from_disk(
         LogId {
             term: entry.term,
@@ -96,7 +97,9 @@ pub fn read_back<F: File>(
             .map(|entry| Ok(from_wal_entry(entry)?))
             .collect(),
         // The log has changed since the request. The core will request what it still needs.
-        Err(diwan_wal::Error::Compacted { .. } | diwan_wal::Error::Gap { .. }) => Ok(Vec::new()),
+        Err(diwan_storage_wal::Error::Compacted { .. } | diwan_storage_wal::Error::Gap { .. }) => {
+            Ok(Vec::new())
+        }
         Err(error) => Err(error.into()),
     }
 }
@@ -153,7 +156,7 @@ pub fn build_start_state<F: File>(
         {
             if let Entry {
                 id,
-                payload: diwan_raft::Payload::Configuration(configuration),
+                payload: diwan_storage_raft::Payload::Configuration(configuration),
             } = from_wal_entry(entry)?
             {
                 configurations.push((id.index, Configuration::clone(&configuration)));

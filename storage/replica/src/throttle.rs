@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use diwan_raft::Time;
+use diwan_storage_raft::Time;
 
 /// Byte rate limiter with a burst size of a tenth of a second.
 #[derive(Debug)]

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use diwan_jraft as jraft;
-use diwan_jraft::{EntryMeta, EntryType, ErrorResponse, Message};
-use diwan_raft::{
+use diwan_storage_raft::{
     AppendRequest, AppendResponse, Body, ClusterId, Configuration, Entry, ErrorCode, Identity,
     InstallRequest, LogId, Payload, PeerId, PeerParseError, SnapshotMeta, VoteRequest,
 };
+use diwan_wire_jraft as jraft;
+use diwan_wire_jraft::{EntryMeta, EntryType, ErrorResponse, Message};
 
 /// Maximum number of peers in a member list.
 const MEMBERS_MAX: usize = 1000;

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use diwan_raft::{Entry, HardState, LogId, Payload, Write};
-use diwan_replica::WriteQueue;
-use diwan_sim::{Random, SimDisk};
-use diwan_wal::{GroupId, Options, Wal};
+use diwan_sim_cluster::{Random, SimDisk};
+use diwan_storage_raft::{Entry, HardState, LogId, Payload, Write};
+use diwan_storage_replica::WriteQueue;
+use diwan_storage_wal::{GroupId, Options, Wal};
 
 const OPTIONS: Options = Options {
     segment_bytes: 512 << 10,
@@ -166,14 +166,14 @@ fn run_simulation(seed: u64) -> (u64, u64) {
 fn durable_writes_survive_full_disks_and_crashes() {
     let mut full_steps = 0;
     let mut early_hard_states = 0;
-    for seed in 0..diwan_sim::sample_size(60) {
+    for seed in 0..diwan_sim_cluster::sample_size(60) {
         let counts = run_simulation(seed);
         full_steps += counts.0;
         early_hard_states += counts.1;
     }
     assert!(
-        full_steps > diwan_sim::sample_size(1000)
-            && early_hard_states > diwan_sim::sample_size(1000),
+        full_steps > diwan_sim_cluster::sample_size(1000)
+            && early_hard_states > diwan_sim_cluster::sample_size(1000),
         "{full_steps} {early_hard_states}"
     );
 }

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
-use diwan_raft::PeerId;
+use diwan_storage_raft::PeerId;
 use tokio::task::JoinSet;
 
 use crate::admission::Caller;

@@ -10,9 +10,9 @@ use std::rc::Rc;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use diwan_jraft::Message;
-use diwan_raft::ErrorCode;
-use diwan_replica::hello::ClusterToken;
+use diwan_storage_raft::ErrorCode;
+use diwan_storage_replica::hello::ClusterToken;
+use diwan_wire_jraft::Message;
 
 use crate::address_filter::AddressFilter;
 use crate::node::{Node, increment};

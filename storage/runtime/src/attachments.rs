@@ -22,8 +22,8 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use diwan_directories::create_durably;
-use diwan_raft::PeerId;
+use diwan_core_directories::create_durably;
+use diwan_storage_raft::PeerId;
 
 use crate::error::FetchError;
 use crate::integrity::DownloadOutcome;

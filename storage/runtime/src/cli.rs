@@ -4,11 +4,11 @@
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use diwan_jraft as jraft;
-use diwan_jraft::{ErrorResponse, Message};
-use diwan_log::LogTime;
-use diwan_log::provider::{Envelope, Kind};
-use diwan_raft::{ChangeError, Configuration, ErrorCode, PeerId, PeerParseError, Role};
+use diwan_storage_log::LogTime;
+use diwan_storage_log::provider::{Envelope, Kind};
+use diwan_storage_raft::{ChangeError, Configuration, ErrorCode, PeerId, PeerParseError, Role};
+use diwan_wire_jraft as jraft;
+use diwan_wire_jraft::{ErrorResponse, Message};
 
 use crate::handle::NodeHandle;
 use crate::members::{parse_peer_ids, peer_names, with_learners, with_peers};

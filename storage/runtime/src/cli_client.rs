@@ -6,10 +6,10 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_jraft::{ErrorResponse, GetLeaderRequest, Message};
-use diwan_net::Workers;
-use diwan_raft::{ErrorCode, PeerId};
-use diwan_replica::hello::ClusterToken;
+use diwan_core_net::Workers;
+use diwan_storage_raft::{ErrorCode, PeerId};
+use diwan_storage_replica::hello::ClusterToken;
+use diwan_wire_jraft::{ErrorResponse, GetLeaderRequest, Message};
 use tokio::sync::mpsc;
 
 use crate::admission::UNAUTHENTICATED_CODE;

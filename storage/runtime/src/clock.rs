@@ -2,9 +2,11 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use diwan_log::provider::{Applier, ClockGuard, ClockLimits, ClockReading, ClockState, Clocks};
-use diwan_log::{ProposalError, WallClock};
-use diwan_raft::Time;
+use diwan_storage_log::provider::{
+    Applier, ClockGuard, ClockLimits, ClockReading, ClockState, Clocks,
+};
+use diwan_storage_log::{ProposalError, WallClock};
+use diwan_storage_raft::Time;
 use rustix::time::{ClockId, clock_gettime};
 
 /// Returns the monotonic time of `CLOCK_BOOTTIME`. It includes suspension, so leases expire while
@@ -17,7 +19,7 @@ pub fn now() -> Time {
 
 /// Returns the system's wall time in microseconds since the Unix epoch.
 pub fn wall() -> u64 {
-    diwan_clock::unix_us()
+    diwan_core_clock::unix_us()
 }
 
 /// Returns the current monotonic time and wall time.

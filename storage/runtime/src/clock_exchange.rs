@@ -8,11 +8,11 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_bolt::Status;
-use diwan_log::provider::{ClockReading, ClockState, Kind};
-use diwan_log::{Committed, ProposalError};
-use diwan_net::bolt::Responder;
-use diwan_raft::{PeerId, Role};
+use diwan_core_net::bolt::Responder;
+use diwan_storage_log::provider::{ClockReading, ClockState, Kind};
+use diwan_storage_log::{Committed, ProposalError};
+use diwan_storage_raft::{PeerId, Role};
+use diwan_wire_bolt::Status;
 
 use crate::clock::{self, NodeClock};
 use crate::node::Node;

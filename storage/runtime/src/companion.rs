@@ -11,9 +11,9 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc as std_mpsc};
 use std::time::Duration;
 
-use diwan_net::Workers;
-use diwan_raft::PeerId;
-use diwan_wal::GroupId;
+use diwan_core_net::Workers;
+use diwan_storage_raft::PeerId;
+use diwan_storage_wal::GroupId;
 use tokio::sync::mpsc;
 
 use crate::dial::DialOptions;

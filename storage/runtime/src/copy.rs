@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use diwan_log::RequiredObject;
-use diwan_raft::{Entry, LogId};
-use diwan_replica::store;
-use diwan_wal::{GroupId, OsFile, Reader};
+use diwan_storage_log::RequiredObject;
+use diwan_storage_raft::{Entry, LogId};
+use diwan_storage_replica::store;
+use diwan_storage_wal::{GroupId, OsFile, Reader};
 
 use crate::handle::NodeHandle;
 use crate::integrity::{Damage, verify_attachment};

@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use diwan_bolt::{Frame, FrameWriter, Head, Kind, Status};
-use diwan_net::bolt::{Opening, OpeningFactory};
-use diwan_net::{ClientTls, ServerTls, TlsError};
-use diwan_replica::hello::{self, ClusterToken, Dialer, Message, Nonce};
+use diwan_core_net::bolt::{Opening, OpeningFactory};
+use diwan_core_net::{ClientTls, ServerTls, TlsError};
+use diwan_storage_replica::hello::{self, ClusterToken, Dialer, Message, Nonce};
+use diwan_wire_bolt::{Frame, FrameWriter, Head, Kind, Status};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::sync::mpsc;
 

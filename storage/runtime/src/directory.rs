@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use diwan_directories::create_durably;
+use diwan_core_directories::create_durably;
 use rustix::fs::FlockOperation;
 
 /// Version of the directory layout.

@@ -9,9 +9,9 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use diwan_raft::Write;
-use diwan_replica::{FlushOutcome, WriteQueue};
-use diwan_wal::{GroupId, OsDirectory, Wal};
+use diwan_storage_raft::Write;
+use diwan_storage_replica::{FlushOutcome, WriteQueue};
+use diwan_storage_wal::{GroupId, OsDirectory, Wal};
 
 use crate::integrity::TailMarker;
 
@@ -26,12 +26,12 @@ pub(crate) enum DiskEvent {
         /// Statistics of the sync. `None` if nothing was written.
         synced: Option<SyncStats>,
         /// WAL statistics. Sent only periodically, because computing them visits every segment.
-        wal: Option<diwan_wal::Stats>,
+        wal: Option<diwan_storage_wal::Stats>,
     },
     /// The disk became full (`true`) or has space again (`false`). Entries wait while it is full.
     Full(bool),
     /// The disk failed: the node must stop.
-    Failed(diwan_wal::Error),
+    Failed(diwan_storage_wal::Error),
 }
 
 /// Statistics of one sync, for metrics.
@@ -119,7 +119,7 @@ impl DiskThread {
 fn wait_for_job(
     wal: &mut Wal<OsDirectory>,
     jobs: &mpsc::Receiver<WriteJob>,
-) -> Result<Option<WriteJob>, diwan_wal::Error> {
+) -> Result<Option<WriteJob>, diwan_storage_wal::Error> {
     if let Ok(job) = jobs.recv_timeout(RECORD_SYNC_AFTER) {
         return Ok(Some(job));
     }
@@ -135,7 +135,7 @@ fn run_disk_thread(
     batch_bytes: u64,
     job_receiver: &mpsc::Receiver<WriteJob>,
     notify: &impl Fn(DiskEvent),
-) -> Result<(), diwan_wal::Error> {
+) -> Result<(), diwan_storage_wal::Error> {
     let mut queue = WriteQueue::new(batch_bytes);
     let mut next_stats_at = Instant::now();
     let mut next_batch_at = Instant::now();

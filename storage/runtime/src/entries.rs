@@ -5,11 +5,11 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use diwan_log::LogTime;
-use diwan_log::provider::Envelope;
-use diwan_raft::Payload;
-use diwan_replica::store;
-use diwan_wal::{GroupId, OsFile, Reader};
+use diwan_storage_log::LogTime;
+use diwan_storage_log::provider::Envelope;
+use diwan_storage_raft::Payload;
+use diwan_storage_replica::store;
+use diwan_storage_wal::{GroupId, OsFile, Reader};
 
 use crate::companion::SharedState;
 use crate::integrity::{DamageList, wal_damage};

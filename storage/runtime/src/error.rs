@@ -3,8 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use diwan_jraft::MetaError;
-use diwan_replica::wire::WireError;
+use diwan_storage_replica::wire::WireError;
+use diwan_wire_jraft::MetaError;
 
 use crate::directory::DirectoryError;
 use crate::peers::PeerError;
@@ -17,14 +17,14 @@ pub enum StartError {
     Directory(#[from] DirectoryError),
     /// The write-ahead log cannot be opened or written.
     #[error("write-ahead log: {0}")]
-    Wal(#[from] diwan_wal::Error),
+    Wal(#[from] diwan_storage_wal::Error),
     /// A group's state cannot be recovered from disk.
     #[error("group {group}: {error}")]
     Store {
         /// Name of the group.
         group: String,
         /// Underlying error.
-        error: diwan_replica::store::StoreError,
+        error: diwan_storage_replica::store::StoreError,
     },
     /// Two groups have the same ID, because their names are equal or have the same hash.
     #[error(
@@ -105,6 +105,6 @@ pub(crate) enum FetchError {
 impl StartError {
     /// Returns whether the error was caused by a full disk.
     pub fn is_disk_full(&self) -> bool {
-        matches!(self, Self::Wal(diwan_wal::Error::Full))
+        matches!(self, Self::Wal(diwan_storage_wal::Error::Full))
     }
 }

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use diwan_log::provider::ExternalLog;
+use diwan_storage_log::provider::ExternalLog;
 
 use crate::node::Node;
 

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use diwan_jraft::{FileEntry, GetFileRequest, Message, SNAPSHOT_META_FILE, SnapshotFiles};
-use diwan_log::Event as LogEvent;
-use diwan_raft::{ErrorCode, Fetch, PeerId, SnapshotMeta};
-use diwan_replica::wire;
+use diwan_storage_log::Event as LogEvent;
+use diwan_storage_raft::{ErrorCode, Fetch, PeerId, SnapshotMeta};
+use diwan_storage_replica::wire;
+use diwan_wire_jraft::{FileEntry, GetFileRequest, Message, SNAPSHOT_META_FILE, SnapshotFiles};
 use tokio::sync::oneshot;
 
 use crate::attachments::AttachmentTransfer;

@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_log::StateMachine;
-use diwan_log::provider::{Applier, Clocks, EnvelopeWriter, Proposed, Read};
-use diwan_raft::{ChangeError, Configuration, Time};
-use diwan_replica::{Group, Held};
-use diwan_wal::GroupId;
+use diwan_storage_log::StateMachine;
+use diwan_storage_log::provider::{Applier, Clocks, EnvelopeWriter, Proposed, Read};
+use diwan_storage_raft::{ChangeError, Configuration, Time};
+use diwan_storage_replica::{Group, Held};
+use diwan_storage_wal::GroupId;
 
 use crate::admission::JraftAddress;
 use crate::metrics::GroupMetrics;
@@ -52,7 +52,7 @@ pub struct GroupOptions {
     pub plain: bool,
     /// Whether a snapshot consists of several files named by the application, as in JRaft, instead
     /// of the single file `data`. The state machine reads and writes them in the format of
-    /// [`diwan_log::write_file`].
+    /// [`diwan_storage_log::write_file`].
     pub snapshot_files: bool,
     /// JRaft nodes and clients that may access this group without the cluster token. Only the
     /// address is checked, so do not list addresses shared with untrusted processes.

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use diwan_net::Server;
-use diwan_wal::GroupId;
+use diwan_core_net::Server;
+use diwan_storage_wal::GroupId;
 use tokio::sync::{mpsc, watch};
 
 use crate::clock_exchange::LogClock;
@@ -115,7 +115,7 @@ impl NodeHandle {
 
     /// Returns the statistics and the number of open connections of the node port, or `None` after
     /// `stop`.
-    pub fn connections(&self) -> Option<(Arc<diwan_net::Stats>, usize)> {
+    pub fn connections(&self) -> Option<(Arc<diwan_core_net::Stats>, usize)> {
         let server = self.server.lock().unwrap_or_else(PoisonError::into_inner);
         server
             .as_ref()

@@ -9,15 +9,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use diwan_bolt::Status;
-use diwan_jraft::{
+use diwan_core_net::CloseReason;
+use diwan_core_net::bolt::{Handler, Incoming, Responder};
+use diwan_storage_raft::ErrorCode;
+use diwan_storage_replica::wire::{self, RequestKind};
+use diwan_storage_replica::{batch, hello};
+use diwan_wire_bolt::Status;
+use diwan_wire_jraft::{
     DecodeError, ErrorResponse, GetFileRequest, GetFileResponse, Message, SNAPSHOT_META_FILE,
 };
-use diwan_net::CloseReason;
-use diwan_net::bolt::{Handler, Incoming, Responder};
-use diwan_raft::ErrorCode;
-use diwan_replica::wire::{self, RequestKind};
-use diwan_replica::{batch, hello};
 use tokio::sync::oneshot;
 
 use crate::address_filter::{NAME_CLASS, NOT_A_MEMBER, NOT_AN_OPERATOR, Trust};

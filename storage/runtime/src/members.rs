@@ -1,6 +1,6 @@
 //! Parsing and editing of member lists in the format of JRaft's CLI service.
 
-use diwan_raft::{Configuration, PeerId, PeerParseError};
+use diwan_storage_raft::{Configuration, PeerId, PeerParseError};
 
 /// Parses a list of peer IDs, ignoring JRaft's `/learner` suffix.
 pub(crate) fn parse_peer_ids(names: &[String]) -> Result<Vec<PeerId>, PeerParseError> {

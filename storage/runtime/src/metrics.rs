@@ -5,11 +5,11 @@
 
 use std::cell::Cell;
 
-use diwan_log::LogTime;
-use diwan_log::provider::Versions;
-use diwan_metrics::{Histogram, HistogramState};
-use diwan_raft::{PeerId, Status};
-use diwan_replica::Held;
+use diwan_core_metrics::{Histogram, HistogramState};
+use diwan_storage_log::LogTime;
+use diwan_storage_log::provider::Versions;
+use diwan_storage_raft::{PeerId, Status};
+use diwan_storage_replica::Held;
 
 use crate::disk::SyncStats;
 
@@ -129,7 +129,7 @@ pub struct DiskMetrics {
     /// Number of bytes per fdatasync.
     pub batch_bytes: HistogramState,
     /// WAL statistics, at most one second older than the newest batch.
-    pub wal: diwan_wal::Stats,
+    pub wal: diwan_storage_wal::Stats,
 }
 
 const SYNC_MICROS_BUCKETS: &[u64] = &[
@@ -153,11 +153,11 @@ pub(crate) struct DiskHistograms {
     sync: Histogram,
     writes: Histogram,
     bytes: Histogram,
-    wal: Cell<diwan_wal::Stats>,
+    wal: Cell<diwan_storage_wal::Stats>,
 }
 
 impl DiskHistograms {
-    pub(crate) fn new(wal: diwan_wal::Stats) -> Self {
+    pub(crate) fn new(wal: diwan_storage_wal::Stats) -> Self {
         Self {
             sync: Histogram::unregistered(SYNC_MICROS_BUCKETS),
             writes: Histogram::unregistered(WRITES_BUCKETS),
@@ -166,7 +166,7 @@ impl DiskHistograms {
         }
     }
 
-    pub(crate) fn record(&self, synced: Option<&SyncStats>, wal: Option<diwan_wal::Stats>) {
+    pub(crate) fn record(&self, synced: Option<&SyncStats>, wal: Option<diwan_storage_wal::Stats>) {
         if let Some(synced) = synced {
             self.sync.observe(synced.sync_micros);
             self.writes.observe(synced.writes);

@@ -14,15 +14,15 @@ use std::rc::Rc;
 use std::sync::{Arc, mpsc as std_mpsc};
 use std::time::{Duration, Instant};
 
-use diwan_log::Event as LogEvent;
-use diwan_log::provider::{Applier, EnvelopeWriter, ExternalLog};
-use diwan_net::Workers;
-use diwan_net::bolt::Responder;
-use diwan_raft::{
+use diwan_core_net::Workers;
+use diwan_core_net::bolt::Responder;
+use diwan_storage_log::Event as LogEvent;
+use diwan_storage_log::provider::{Applier, EnvelopeWriter, ExternalLog};
+use diwan_storage_raft::{
     ChangeError, ClusterId, Config, Configuration, Event, PeerId, Raft, Role, Status, Time, Token,
 };
-use diwan_replica::{Budget, Group, GroupReady, Throttle, store};
-use diwan_wal::{GroupId, OsFile, Reader};
+use diwan_storage_replica::{Budget, Group, GroupReady, Throttle, store};
+use diwan_storage_wal::{GroupId, OsFile, Reader};
 use tokio::sync::{Notify, mpsc, watch};
 
 use crate::address_filter;

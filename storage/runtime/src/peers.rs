@@ -8,15 +8,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_bolt::{FrameWriter, Head, Kind, Status};
-use diwan_jraft::{AppendEntriesRequestHeader, Message};
-use diwan_net::Workers;
-use diwan_net::bolt::{
+use diwan_core_net::Workers;
+use diwan_core_net::bolt::{
     Call, CallError, Client, ClientEvent, ClientEvents, ClientOptions, Handler, Incoming,
     OwnedFrame, Peer,
 };
-use diwan_raft::PeerId;
-use diwan_replica::batch;
+use diwan_storage_raft::PeerId;
+use diwan_storage_replica::batch;
+use diwan_wire_bolt::{FrameWriter, Head, Kind, Status};
+use diwan_wire_jraft::{AppendEntriesRequestHeader, Message};
 use tokio::sync::mpsc;
 
 use crate::dial::DialOptions;
@@ -241,7 +241,7 @@ impl PeerConnections {
 
 /// Writes the frame header of an append request, from which a JRaft server reads the group and the
 /// member IDs.
-fn write_append_header(request: &diwan_jraft::AppendEntriesRequest, out: &mut Vec<u8>) {
+fn write_append_header(request: &diwan_wire_jraft::AppendEntriesRequest, out: &mut Vec<u8>) {
     use prost::Message as _;
     let header = AppendEntriesRequestHeader {
         group_id: request.group_id.clone(),
@@ -344,7 +344,7 @@ pub(crate) async fn await_response(call: Call) -> Result<Message, PeerError> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test")]
-    use diwan_jraft::PingRequest;
+    use diwan_wire_jraft::PingRequest;
     use tokio::task::LocalSet;
 
     use super::*;

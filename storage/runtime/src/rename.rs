@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use diwan_raft::{Configuration, Entry, LogId, Payload, PeerId};
+use diwan_storage_raft::{Configuration, Entry, LogId, Payload, PeerId};
 
 use crate::directory::{DirectoryError, node_of};
 use crate::error::StartError;

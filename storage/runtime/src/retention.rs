@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use diwan_raft::SnapshotMeta;
+use diwan_storage_raft::SnapshotMeta;
 
 /// Callback for the result of taking a snapshot.
 pub(crate) type SnapshotCallback = Box<dyn FnOnce(Result<(), String>)>;
@@ -120,7 +120,7 @@ impl SnapshotState {
 
 #[cfg(test)]
 mod tests {
-    use diwan_raft::{Configuration, LogId};
+    use diwan_storage_raft::{Configuration, LogId};
 
     use super::*;
 

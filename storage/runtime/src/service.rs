@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use diwan_bolt::Status;
-use diwan_log::provider::Kind;
-use diwan_log::{Committed, ProposalError};
-use diwan_net::bolt::{CallError, Responder};
-use diwan_raft::PeerId;
+use diwan_core_net::bolt::{CallError, Responder};
+use diwan_storage_log::provider::Kind;
+use diwan_storage_log::{Committed, ProposalError};
+use diwan_storage_raft::PeerId;
+use diwan_wire_bolt::Status;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::address_filter::MEMBERS_CLASS;

@@ -9,12 +9,12 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use diwan_directories::create_durably;
-use diwan_jraft::{FileEntry, LocalFileMeta, SnapshotFiles};
-use diwan_log::provider::Applier;
-use diwan_log::{SnapshotWriter, file_head, next_file};
-use diwan_raft::SnapshotMeta;
-use diwan_replica::wire;
+use diwan_core_directories::create_durably;
+use diwan_storage_log::provider::Applier;
+use diwan_storage_log::{SnapshotWriter, file_head, next_file};
+use diwan_storage_raft::SnapshotMeta;
+use diwan_storage_replica::wire;
+use diwan_wire_jraft::{FileEntry, LocalFileMeta, SnapshotFiles};
 
 use crate::error::StartError;
 
@@ -530,7 +530,7 @@ impl Write for FileSplitter {
 
         if let Some((name, bytes_left)) = header {
             let list = SnapshotFiles {
-                meta: Some(diwan_jraft::SnapshotMeta::default()),
+                meta: Some(diwan_wire_jraft::SnapshotMeta::default()),
                 files: self
                     .finished
                     .iter()

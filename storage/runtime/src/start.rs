@@ -8,12 +8,12 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError, mpsc as std_mpsc};
 use std::time::{Duration, Instant};
 
-use diwan_net::bolt::{Bolt, Handler, HandlerFactory, SessionOptions};
-use diwan_net::{Server, ServerOptions};
-use diwan_raft::{Configuration, PeerId, SnapshotMeta, Start};
-use diwan_replica::hello::ClusterToken;
-use diwan_replica::store;
-use diwan_wal::{GroupId, OsDirectory, Recovery, Wal};
+use diwan_core_net::bolt::{Bolt, Handler, HandlerFactory, SessionOptions};
+use diwan_core_net::{Server, ServerOptions};
+use diwan_storage_raft::{Configuration, PeerId, SnapshotMeta, Start};
+use diwan_storage_replica::hello::ClusterToken;
+use diwan_storage_replica::store;
+use diwan_storage_wal::{GroupId, OsDirectory, Recovery, Wal};
 use tokio::sync::{mpsc, watch};
 
 use crate::admission::JraftAddress;
@@ -45,7 +45,7 @@ pub struct NodeOptions {
     /// Connection limits. The server always uses one worker thread.
     pub server: ServerOptions,
     /// Settings of the write-ahead log.
-    pub wal: diwan_wal::Options,
+    pub wal: diwan_storage_wal::Options,
     /// Token that members must authenticate with. Without one, any peer may act as a member. See
     /// also [`GroupOptions::jraft`].
     pub token: Option<ClusterToken>,
@@ -61,7 +61,7 @@ pub struct NodeOptions {
     /// snapshot. With `None`, such a snapshot fails the start. See also [`NodeHandle::start_scrub`].
     pub snapshot_repair_timeout: Option<Duration>,
     /// Memory limits for all groups of a thread together.
-    pub limits: diwan_replica::Limits,
+    pub limits: diwan_storage_replica::Limits,
     /// Runs the groups that [keep their entries](GroupOptions::keeps_entries) on a second thread,
     /// with their own outgoing connections and their own `limits`. A [`Node`] has only the groups of
     /// its thread, so use [`NodeHandle::of`] to reach a group.
@@ -82,16 +82,16 @@ impl NodeOptions {
             data,
             listen: None,
             server: ServerOptions::default(),
-            wal: diwan_wal::Options {
+            wal: diwan_storage_wal::Options {
                 salt: random(),
-                ..diwan_wal::Options::default()
+                ..diwan_storage_wal::Options::default()
             },
             token: None,
             members_only: false,
             tls: None,
             snapshot_bytes_per_second: None,
             snapshot_repair_timeout: None,
-            limits: diwan_replica::Limits::default(),
+            limits: diwan_storage_replica::Limits::default(),
             entries_thread: false,
             app: None,
             seed: random(),
@@ -281,7 +281,7 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     if let Some(tls) = &options.tls {
         server_options.tls = Some(tls.listen.clone());
         if tls.accepts_plaintext {
-            server_options.without_tls = diwan_net::WithoutTls::Serve;
+            server_options.without_tls = diwan_core_net::WithoutTls::Serve;
         }
     }
 
@@ -390,7 +390,7 @@ fn resolve_own_address(node: &PeerId) -> io::Result<SocketAddr> {
 
 fn open_wal(
     path: PathBuf,
-    options: diwan_wal::Options,
+    options: diwan_storage_wal::Options,
 ) -> Result<(Wal<OsDirectory>, Recovery), StartError> {
     let marker = TailMarker::read(&path);
     let directory = OsDirectory::open(path).map_err(|error| StartError::Io {

@@ -5,10 +5,12 @@ use std::fs;
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
-use diwan_raft::{Configuration, Entry, HardState, LogId, PeerId, SnapshotMeta, Start, Write};
-use diwan_replica::companion_group_id;
-use diwan_replica::store::{self, StoreError};
-use diwan_wal::{Batch, GroupId, OsDirectory, Reader, RecoveredGroup, Wal};
+use diwan_storage_raft::{
+    Configuration, Entry, HardState, LogId, PeerId, SnapshotMeta, Start, Write,
+};
+use diwan_storage_replica::companion_group_id;
+use diwan_storage_replica::store::{self, StoreError};
+use diwan_storage_wal::{Batch, GroupId, OsDirectory, Reader, RecoveredGroup, Wal};
 
 use crate::directory::{DataDirectory, DirectoryError};
 use crate::error::StartError;
@@ -37,9 +39,9 @@ impl RecoveredWal {
             error,
         })?;
 
-        let options = diwan_wal::Options {
+        let options = diwan_storage_wal::Options {
             salt: random(),
-            ..diwan_wal::Options::default()
+            ..diwan_storage_wal::Options::default()
         };
         let (wal, recovery) = Wal::open(files, options)?;
         Ok(Self {
@@ -54,7 +56,7 @@ pub struct StoppedLog {
     name: String,
     id: GroupId,
     start: Start,
-    reader: Reader<<OsDirectory as diwan_wal::Directory>::File>,
+    reader: Reader<<OsDirectory as diwan_storage_wal::Directory>::File>,
     directory: PathBuf,
 }
 
@@ -428,7 +430,7 @@ impl NewSnapshot {
 mod tests {
     use std::io::Write as _;
 
-    use diwan_raft::Payload;
+    use diwan_storage_raft::Payload;
 
     use super::*;
 

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use diwan_bolt::{FrameWriter, Head};
-use diwan_jraft::Message;
-use diwan_net::bolt::{CallError, Peer};
-use diwan_raft::{PeerId, Time, Token};
-use diwan_replica::batch;
-use diwan_wal::GroupId;
+use diwan_core_net::bolt::{CallError, Peer};
+use diwan_storage_raft::{PeerId, Time, Token};
+use diwan_storage_replica::batch;
+use diwan_storage_wal::GroupId;
+use diwan_wire_bolt::{FrameWriter, Head};
+use diwan_wire_jraft::Message;
 
 use crate::peers::{CODEC, node_of};
 

@@ -8,8 +8,8 @@ use std::rc::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_log::provider::{Kind, Versions};
-use diwan_raft::PeerId;
+use diwan_storage_log::provider::{Kind, Versions};
+use diwan_storage_raft::PeerId;
 use tokio::task::JoinSet;
 
 use crate::node::Node;

@@ -7,9 +7,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use diwan_jraft::{ErrorResponse, Message, PingRequest};
-use diwan_raft::{PeerId, Time};
-use diwan_replica::Liveness;
+use diwan_storage_raft::{PeerId, Time};
+use diwan_storage_replica::Liveness;
+use diwan_wire_jraft::{ErrorResponse, Message, PingRequest};
 
 use crate::clock;
 use crate::group::HostedGroup;

@@ -7,9 +7,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use diwan_log::{Command, SnapshotWriter, StateMachine};
-use diwan_raft::PeerId;
-use diwan_runtime::{EntryReader, GroupMetrics, GroupOptions, NodeHandle, NodeOptions};
+use diwan_storage_log::{Command, SnapshotWriter, StateMachine};
+use diwan_storage_raft::PeerId;
+use diwan_storage_runtime::{EntryReader, GroupMetrics, GroupOptions, NodeHandle, NodeOptions};
 use diwan_testkit::{eventually_async, eventually_value_async, wait_timeout};
 
 use crate::support::{counter_group, free_peer_ids};
@@ -81,7 +81,7 @@ fn start_member_with_threads(
     let data = root.join(id.port().to_string());
     let mut options = NodeOptions::new(id.clone(), data);
     options.entries_thread = entries_thread;
-    diwan_runtime::start(options, vec![kept, counter_group("other", ids)]).unwrap()
+    diwan_storage_runtime::start(options, vec![kept, counter_group("other", ids)]).unwrap()
 }
 
 /// Commits an entry that sets the window to `keep` entries. Returns their indexes.
@@ -185,7 +185,7 @@ async fn referenced_entries_survive_snapshots_restarts_and_joins() {
         keeps_entries: true,
         ..counter_group(GROUP, &ids)
     };
-    let error = diwan_runtime::start(options, vec![kept])
+    let error = diwan_storage_runtime::start(options, vec![kept])
         .map(drop)
         .unwrap_err();
     assert!(
@@ -267,7 +267,7 @@ async fn a_partly_deleted_snapshot_prevents_a_start_only_if_the_log_begins_with_
         keeps_entries: true,
         ..counter_group(GROUP, &ids)
     };
-    let started = diwan_runtime::start(NodeOptions::new(ids[0].clone(), data), vec![kept]);
+    let started = diwan_storage_runtime::start(NodeOptions::new(ids[0].clone(), data), vec![kept]);
     let error = started.map(drop).unwrap_err().to_string();
     assert!(error.contains("some of its files are missing"), "{error}");
 }

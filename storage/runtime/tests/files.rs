@@ -4,8 +4,8 @@
 use std::io::{self, Read};
 
 use bytes::Bytes;
-use diwan_log::{Command, SnapshotWriter, StateMachine, next_file, write_file};
-use diwan_runtime::GroupOptions;
+use diwan_storage_log::{Command, SnapshotWriter, StateMachine, next_file, write_file};
+use diwan_storage_runtime::GroupOptions;
 
 use crate::support::*;
 

@@ -2,8 +2,8 @@
 //! machine receives the missed events afterwards.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use diwan_log::Event;
-use diwan_raft::PeerId;
+use diwan_storage_log::Event;
+use diwan_storage_raft::PeerId;
 use diwan_testkit::eventually_async;
 
 use crate::support::*;
@@ -52,7 +52,8 @@ async fn node_serves_other_groups_while_a_snapshot_loads() {
     })
     .await;
 
-    let leader = |metrics: &diwan_runtime::NodeMetrics| metrics.groups[1].status.leader.clone();
+    let leader =
+        |metrics: &diwan_storage_runtime::NodeMetrics| metrics.groups[1].status.leader.clone();
     let old_leader = leader(&late.metrics().await);
     let new_leader: PeerId = ids[..2]
         .iter()

@@ -8,16 +8,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_bolt::{FrameWriter, Head};
-use diwan_jraft::{AppendEntriesRequest, EntryMeta, EntryType, Message, entry_checksum};
-use diwan_log::{Command, ProposalError, SnapshotWriter, StateMachine};
-use diwan_net::bolt::{
+use diwan_core_net::bolt::{
     CallError, Client, ClientOptions, Handler, HandlerFactory, Incoming, PeerState,
 };
-use diwan_raft::{Configuration, PeerId, Status, Token};
-use diwan_replica::batch;
-use diwan_runtime::{GroupOptions, NodeHandle, NodeMetrics, NodeOptions, StartError, start};
+use diwan_storage_log::{Command, ProposalError, SnapshotWriter, StateMachine};
+use diwan_storage_raft::{Configuration, PeerId, Status, Token};
+use diwan_storage_replica::batch;
+use diwan_storage_runtime::{
+    GroupOptions, NodeHandle, NodeMetrics, NodeOptions, StartError, start,
+};
 use diwan_testkit::{eventually_async, free_port, wait_timeout};
+use diwan_wire_bolt::{FrameWriter, Head};
+use diwan_wire_jraft::{AppendEntriesRequest, EntryMeta, EntryType, Message, entry_checksum};
 
 const GROUP: &str = "words";
 
@@ -196,7 +198,7 @@ async fn corrupt_entry_is_rejected_and_its_intact_retry_is_accepted() {
 
     entry.checksum = Some(valid_checksum ^ 1);
     let mut content = Vec::new();
-    let group = diwan_wal::GroupId(77);
+    let group = diwan_storage_wal::GroupId(77);
     let pushed = batch::append_item(&mut content, Token(5), group, &append(&entry, b"hello"));
     assert!(pushed);
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_net::bolt::ClientOptions;
-use diwan_runtime::{ProposeError, ServiceError};
+use diwan_core_net::bolt::ClientOptions;
+use diwan_storage_runtime::{ProposeError, ServiceError};
 use diwan_testkit::{eventually_value_async, wait_timeout};
 
 use crate::support;
@@ -40,7 +40,7 @@ async fn service_responds_to_members_and_rejects_unauthenticated_callers() {
     )
     .await;
 
-    let handler = |content: Bytes, reply: diwan_runtime::ServiceReply| {
+    let handler = |content: Bytes, reply: diwan_storage_runtime::ServiceReply| {
         if &content[..] == b"fail" {
             return drop(reply);
         }

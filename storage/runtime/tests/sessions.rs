@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_log::{
+use diwan_storage_log::{
     Command, Committed, LogTime, Once, ProposalError, Sequences, SessionId, SnapshotWriter,
     StateMachine,
 };
-use diwan_raft::{Configuration, PeerId};
-use diwan_runtime::{GroupOptions, NodeHandle, NodeOptions};
+use diwan_storage_raft::{Configuration, PeerId};
+use diwan_storage_runtime::{GroupOptions, NodeHandle, NodeOptions};
 use diwan_testkit::eventually_async;
 use tokio::sync::oneshot;
 
@@ -59,7 +59,10 @@ fn start_member(id: &PeerId, members: &[PeerId], data: &Path) -> (NodeHandle, Su
     });
     group.election_timeout = Duration::from_millis(200);
     let options = NodeOptions::new(id.clone(), data.join(id.port().to_string()));
-    (diwan_runtime::start(options, vec![group]).unwrap(), sum)
+    (
+        diwan_storage_runtime::start(options, vec![group]).unwrap(),
+        sum,
+    )
 }
 
 async fn add_once(node: &NodeHandle, once: Once, number: u8) -> Result<Committed, ProposalError> {

@@ -4,11 +4,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_jraft::{GetLeaderRequest, Message};
-use diwan_net::ClientTls;
-use diwan_net::bolt::ClientOptions;
-use diwan_runtime::{CliClient, NodeTls};
+use diwan_core_net::ClientTls;
+use diwan_core_net::bolt::ClientOptions;
+use diwan_storage_runtime::{CliClient, NodeTls};
 use diwan_testkit::{eventually_async, wait_timeout};
+use diwan_wire_jraft::{GetLeaderRequest, Message};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
 use crate::support::*;
@@ -72,7 +72,7 @@ async fn mutual_tls_admits_only_certificates_of_the_cluster_ca() {
     operator.leader("g", &ids).await.unwrap();
 
     let (stats, _) = nodes[0].handle.connections().unwrap();
-    let tls_failures = |stats: &diwan_net::Stats| stats.tls_failed.load(Relaxed);
+    let tls_failures = |stats: &diwan_core_net::Stats| stats.tls_failed.load(Relaxed);
     let failures_at_start = tls_failures(&stats);
 
     let (_, _, other_ca) = write_certificates(&directory.path().join("theirs"), "127.0.0.1");

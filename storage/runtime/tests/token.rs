@@ -4,16 +4,16 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_bolt::Status;
-use diwan_jraft::{
+use diwan_core_net::bolt::{CallError, Client, ClientOptions};
+use diwan_storage_raft::PeerId;
+use diwan_storage_replica::{batch, hello};
+use diwan_storage_runtime::{CliClient, ClusterToken};
+use diwan_testkit::{eventually_async, wait_timeout};
+use diwan_wire_bolt::Status;
+use diwan_wire_jraft::{
     AppendEntriesRequest, EntryMeta, GetFileRequest, GetLeaderRequest, Message, PingRequest,
     RequestVoteRequest, TimeoutNowRequest,
 };
-use diwan_net::bolt::{CallError, Client, ClientOptions};
-use diwan_raft::PeerId;
-use diwan_replica::{batch, hello};
-use diwan_runtime::{CliClient, ClusterToken};
-use diwan_testkit::{eventually_async, wait_timeout};
 
 use crate::support::*;
 

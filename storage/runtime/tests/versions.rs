@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
-use diwan_log::provider::{ExternalLog, Kind, Proposed, Read as Barrier, Versions};
-use diwan_log::{Command, SnapshotWriter, StateMachine};
-use diwan_raft::PeerId;
-use diwan_runtime::{GroupOptions, NodeMetrics, NodeOptions, StartError};
+use diwan_storage_log::provider::{ExternalLog, Kind, Proposed, Read as Barrier, Versions};
+use diwan_storage_log::{Command, SnapshotWriter, StateMachine};
+use diwan_storage_raft::PeerId;
+use diwan_storage_runtime::{GroupOptions, NodeMetrics, NodeOptions, StartError};
 use diwan_testkit::eventually_async;
 use tokio::sync::mpsc;
 
@@ -181,6 +181,6 @@ async fn new_version_takes_effect_after_the_last_node_is_upgraded() {
     nodes[1].handle.stop().await;
 
     let options = NodeOptions::new(ids[1].clone(), path(&ids[1]));
-    let restart = diwan_runtime::start(options, vec![machine(1, 1)]);
+    let restart = diwan_storage_runtime::start(options, vec![machine(1, 1)]);
     assert!(matches!(restart, Err(StartError::Version { .. })));
 }

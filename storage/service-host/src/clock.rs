@@ -1,6 +1,6 @@
 //! Estimate of the log time between entries.
 
-use diwan_log::LogTime;
+use diwan_storage_log::LogTime;
 use tokio::time::Instant;
 
 /// Estimates the current log time, so that the leader knows when to propose a tick. Log time

@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
-use diwan_archive::{Archive, Entry, Position};
-use diwan_log::{Command, Event, LogTime, SnapshotWriter, StateMachine, WallClock, WallTime};
+use diwan_storage_archive::{Archive, Entry, Position};
+use diwan_storage_log::{
+    Command, Event, LogTime, SnapshotWriter, StateMachine, WallClock, WallTime,
+};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, mpsc};
 
@@ -120,7 +122,7 @@ impl<S: Service> State<S> {
             .0
             .wall_clock
             .get()
-            .map_or_else(diwan_clock::unix_ms, |now| now());
+            .map_or_else(diwan_core_clock::unix_ms, |now| now());
         node_ms.saturating_add_signed(self.0.future_ms.load(Relaxed))
     }
 
@@ -258,7 +260,7 @@ impl<S: Service> StateMachine for ServiceMachine<S> {
         self.state.lock().oldest_needed()
     }
 
-    fn required_objects(&self) -> Vec<diwan_log::RequiredObject> {
+    fn required_objects(&self) -> Vec<diwan_storage_log::RequiredObject> {
         self.state.lock().required_objects()
     }
 

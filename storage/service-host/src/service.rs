@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_log::{LogTime, RequiredObject, SnapshotWriter, WallTime};
+use diwan_storage_log::{LogTime, RequiredObject, SnapshotWriter, WallTime};
 
 use crate::State;
 
@@ -50,7 +50,7 @@ pub trait Service: Sized + Send + 'static {
     /// Decodes the output of [`Service::encode_answers`].
     fn decode_answers(content: &[u8]) -> Vec<Self::Response>;
 
-    /// Returns the highest supported command version. See [`diwan_log::StateMachine::version`].
+    /// Returns the highest supported command version. See [`diwan_storage_log::StateMachine::version`].
     fn version() -> u32 {
         1
     }
@@ -67,17 +67,17 @@ pub trait Service: Sized + Send + 'static {
     fn due(&self) -> Option<LogTime>;
 
     /// Returns the oldest entry that the state refers to. See
-    /// [`diwan_log::StateMachine::oldest_needed`].
+    /// [`diwan_storage_log::StateMachine::oldest_needed`].
     fn oldest_needed(&self) -> Option<u64> {
         None
     }
 
-    /// Returns the files that the state needs. See [`diwan_log::StateMachine::required_files`].
+    /// Returns the files that the state needs. See [`diwan_storage_log::StateMachine::required_files`].
     fn required_files(&self, _first_entry: u64) -> Vec<String> {
         Vec::new()
     }
 
-    /// See [`diwan_log::StateMachine::required_objects`].
+    /// See [`diwan_storage_log::StateMachine::required_objects`].
     fn required_objects(&self) -> Vec<RequiredObject> {
         Vec::new()
     }
@@ -155,7 +155,7 @@ pub struct Ended {
     /// ID of the item in the archive.
     pub id: String,
     /// Serializer of the item, called on the archive's thread.
-    pub value: diwan_archive::Value,
+    pub value: diwan_storage_archive::Value,
 }
 
 impl<S: Service> Output<S> {

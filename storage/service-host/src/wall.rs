@@ -1,6 +1,6 @@
 //! Conversion between the log's time and wall time, for services with schedules or retention.
 
-use diwan_log::LogTime;
+use diwan_storage_log::LogTime;
 use serde::{Deserialize, Serialize};
 
 use crate::service::Context;

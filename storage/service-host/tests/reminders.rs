@@ -9,14 +9,14 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_log::{LogTime, SnapshotWriter};
-use diwan_raft::{Configuration, PeerId};
-use diwan_runtime::{GroupOptions, NodeHandle, NodeOptions};
-use diwan_service_host::{
+use diwan_sim_cluster::Random;
+use diwan_sim_cluster::service::{Script, run_simulation};
+use diwan_storage_log::{LogTime, SnapshotWriter};
+use diwan_storage_raft::{Configuration, PeerId};
+use diwan_storage_runtime::{GroupOptions, NodeHandle, NodeOptions};
+use diwan_storage_service_host::{
     AttemptError, Context, Host, Output, Service, State, SubmitError, barrier_fn, json, proposer_fn,
 };
-use diwan_sim::Random;
-use diwan_sim::service::{Script, run_simulation};
 use diwan_testkit::{eventually_async, free_port, wait_timeout};
 use serde::{Deserialize, Serialize};
 
@@ -145,7 +145,7 @@ impl Script for ReminderWorkload {
 
 #[test]
 fn every_reminder_rings_under_simulated_faults() {
-    for seed in 0..diwan_sim::sample_size(200) {
+    for seed in 0..diwan_sim_cluster::sample_size(200) {
         let report = run_simulation(seed, ReminderWorkload::default());
         assert!(report.violation.is_none(), "{report}");
         assert!(report.counts.get("leaders crashed") > 0);
@@ -161,10 +161,10 @@ fn every_reminder_rings_under_simulated_faults() {
 /// Returns host options whose read barrier always succeeds immediately.
 fn host_options(
     state: State<Reminders>,
-    signals: diwan_service_host::Signals<Reminders>,
-    propose: Arc<dyn diwan_service_host::Proposer>,
-) -> diwan_service_host::Options<Reminders> {
-    diwan_service_host::Options {
+    signals: diwan_storage_service_host::Signals<Reminders>,
+    propose: Arc<dyn diwan_storage_service_host::Proposer>,
+) -> diwan_storage_service_host::Options<Reminders> {
+    diwan_storage_service_host::Options {
         state,
         signals,
         propose,
@@ -175,7 +175,7 @@ fn host_options(
 fn start_host(
     node: &NodeHandle,
     state: State<Reminders>,
-    signals: diwan_service_host::Signals<Reminders>,
+    signals: diwan_storage_service_host::Signals<Reminders>,
     rings: mpsc::Sender<String>,
 ) -> Host<Reminders> {
     let node = node.clone();
@@ -199,7 +199,7 @@ fn start_host(
         });
     };
 
-    diwan_service_host::start(options, ring, |()| {})
+    diwan_storage_service_host::start(options, ring, |()| {})
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -215,7 +215,7 @@ async fn reminders_ring_after_the_leader_stops() {
         let group = GroupOptions::new("reminders", Configuration::of(ids.clone()), move || {
             machine.machine()
         });
-        let node = diwan_runtime::start(
+        let node = diwan_storage_runtime::start(
             NodeOptions::new(id.clone(), root.path().join(id.to_string())),
             vec![group],
         )
@@ -270,11 +270,11 @@ async fn reminder_restored_from_a_snapshot_rings_without_new_commands() {
     machine
         .restore(&mut &br#"{"tea":[1800000000000000,null]}"#[..])
         .unwrap();
-    machine.event(&diwan_log::Event::StartLeading { epoch: 2 });
+    machine.event(&diwan_storage_log::Event::StartLeading { epoch: 2 });
 
     let machine = Arc::new(std::sync::Mutex::new(machine));
     let propose = proposer_fn(move |entry: Bytes, _| {
-        let response = machine.lock().unwrap().apply(diwan_log::Command {
+        let response = machine.lock().unwrap().apply(diwan_storage_log::Command {
             index: 9,
             epoch: 2,
             time: LogTime(1_800_000_000_000_001),
@@ -286,7 +286,7 @@ async fn reminder_restored_from_a_snapshot_rings_without_new_commands() {
 
     let options = host_options(state, signals, propose);
     let (ring, mut rings) = tokio::sync::mpsc::unbounded_channel();
-    diwan_service_host::start(options, move |_, name| ring.send(name).unwrap(), |()| {});
+    diwan_storage_service_host::start(options, move |_, name| ring.send(name).unwrap(), |()| {});
 
     let rung = tokio::time::timeout(wait_timeout(), rings.recv()).await;
     assert_eq!(rung.unwrap().unwrap(), "tea");
@@ -304,7 +304,7 @@ async fn merged_batches_respect_the_size_limit() {
     });
 
     let options = host_options(state, signals, propose);
-    let host = diwan_service_host::start(options, |_, _| {}, |()| {});
+    let host = diwan_storage_service_host::start(options, |_, _| {}, |()| {});
 
     let submit_commands = |count| host.submit_all(vec![Command::Heard("tea".to_owned()); count]);
     let responses = tokio::join!(
@@ -340,10 +340,10 @@ async fn early_submission_returns_before_the_entry_is_durable() {
     });
 
     let options = host_options(state, signals, propose);
-    let host = diwan_service_host::start(options, |_, _| {}, |()| {});
+    let host = diwan_storage_service_host::start(options, |_, _| {}, |()| {});
     let command = || Command::Heard("tea".to_owned());
 
-    let Ok(diwan_service_host::EarlyResult::Accepted(outcome)) =
+    let Ok(diwan_storage_service_host::EarlyResult::Accepted(outcome)) =
         host.submit_early(vec![command()], Duration::ZERO).await
     else {
         panic!("it waited");
@@ -370,8 +370,11 @@ async fn submissions_retry_only_safe_failures_until_their_deadline() {
             assert_eq!(Reminders::decode(&entry).len(), 1);
             std::future::ready(Err(failure.clone()))
         });
-        let host =
-            diwan_service_host::start(host_options(state, signals, propose), |_, _| {}, |()| {});
+        let host = diwan_storage_service_host::start(
+            host_options(state, signals, propose),
+            |_, _| {},
+            |()| {},
+        );
 
         for (kind, expected_ms) in expected_ms.into_iter().enumerate() {
             let started = tokio::time::Instant::now();
@@ -403,9 +406,13 @@ async fn an_accepted_command_is_retried_if_it_was_not_applied() {
         Err(AttemptError::Unavailable("no leader".into()))
     });
 
-    let host = diwan_service_host::start(host_options(state, signals, propose), |_, _| {}, |()| {});
+    let host = diwan_storage_service_host::start(
+        host_options(state, signals, propose),
+        |_, _| {},
+        |()| {},
+    );
     let early = host.submit_early(vec![Command::Heard("tea".into())], Duration::from_secs(1));
-    let Ok(diwan_service_host::EarlyResult::Accepted(outcome)) = early.await else {
+    let Ok(diwan_storage_service_host::EarlyResult::Accepted(outcome)) = early.await else {
         panic!("it was not accepted");
     };
 

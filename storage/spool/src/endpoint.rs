@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use diwan_http::client::Origin;
+use diwan_core_http::client::Origin;
 use http::request::Builder;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 

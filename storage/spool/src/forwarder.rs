@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_http::client::{Client, Limits, ReusePolicy};
-use diwan_metrics::Readings;
+use diwan_core_http::client::{Client, Limits, ReusePolicy};
+use diwan_core_metrics::Readings;
 use http::{HeaderMap, Method, StatusCode, header};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
@@ -267,7 +267,7 @@ impl Forwarder {
 
             // The jitter keeps the nodes of a cluster from retrying at the same moment.
             tokio::time::sleep(
-                delay.max(backoff.mul_f64(0.5 + (diwan_random::random() % 500) as f64 / 1e3)),
+                delay.max(backoff.mul_f64(0.5 + (diwan_core_random::random() % 500) as f64 / 1e3)),
             )
             .await;
             backoff = BACKOFF_MAX.min(backoff * 2);

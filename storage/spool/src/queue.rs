@@ -32,7 +32,7 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub(crate) fn open(directory: PathBuf, bytes_max: u64) -> io::Result<Self> {
-        diwan_directories::create_durably(&directory)?;
+        diwan_core_directories::create_durably(&directory)?;
 
         let mut files = Vec::new();
         for entry in fs::read_dir(&directory)? {

@@ -37,7 +37,7 @@ impl RecordWriter {
             .truncate(false)
             .open(path)?;
         file.set_len(bytes)?;
-        diwan_directories::sync_parent(path)?;
+        diwan_core_directories::sync_parent(path)?;
         Ok(Self { file, bytes })
     }
 

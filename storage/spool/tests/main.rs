@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
-use diwan_spool::{Endpoint, Forwarder, Protocol, RecordReader, RecordWriter};
+use diwan_storage_spool::{Endpoint, Forwarder, Protocol, RecordReader, RecordWriter};
 use diwan_testkit::eventually_value_async;
 
 static LINES: Protocol = Protocol {

@@ -17,8 +17,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use diwan_promql::Matcher;
-use diwan_samples::{Exemplar, Sample};
+use diwan_core_promql::Matcher;
+use diwan_wire_samples::{Exemplar, Sample};
 
 use crate::chunk::Chunk;
 use crate::coding::Decoder;

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 
-use diwan_samples::Exemplar;
+use diwan_wire_samples::Exemplar;
 
 use crate::block::MAGIC;
 use crate::chunk::Chunk;
@@ -153,7 +153,7 @@ impl BlockWriter {
         self.file.flush()?;
         self.file.get_ref().sync_all()?;
         fs::rename(&self.temporary, path)?;
-        diwan_directories::sync_parent(path)
+        diwan_core_directories::sync_parent(path)
     }
 }
 

@@ -8,7 +8,7 @@
 
 use std::ops::RangeInclusive;
 
-use diwan_samples::Sample;
+use diwan_wire_samples::Sample;
 
 use crate::bits::{BitReader, BitWriter, bit_length, excess_bits};
 use crate::coding::{Decoder, PutEncoded as _, zigzag_decode, zigzag_encode};
@@ -253,9 +253,9 @@ impl<'a> Chunk<'a> {
 
         let mut model = Predictor::default();
         let mut bits = BitReader {
-                bytes: self.bytes,
-                position: 0,
-            };
+            bytes: self.bytes,
+            position: 0,
+        };
 
         for index in 0..self.count {
             let mut time_ms = model.next_time_ms();

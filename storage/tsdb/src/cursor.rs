@@ -2,8 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use diwan_promql::Matcher;
-use diwan_samples::Sample;
+use diwan_core_promql::Matcher;
+use diwan_wire_samples::Sample;
 
 /// The series and the times that a query reads.
 #[derive(Clone, Debug)]

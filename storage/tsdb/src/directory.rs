@@ -37,8 +37,8 @@ pub(crate) struct StoreFiles {
 }
 
 pub(crate) fn recover_files(directory: &Path) -> io::Result<StoreFiles> {
-    diwan_directories::create_durably(directory)?;
-    diwan_spool::record_losses(directory);
+    diwan_core_directories::create_durably(directory)?;
+    diwan_storage_spool::record_losses(directory);
 
     let mut listing = StoreFiles::default();
     let mut blocks = Vec::new();
@@ -56,8 +56,8 @@ pub(crate) fn recover_files(directory: &Path) -> io::Result<StoreFiles> {
             "tmp" => fs::remove_file(&path)?,
             "wal" => listing.logs.push(last),
             "block" => match Block::open(&path, first..=last) {
-                Err(error) if diwan_spool::is_corruption(&error) => {
-                    diwan_spool::quarantine_file(&path)?;
+                Err(error) if diwan_storage_spool::is_corruption(&error) => {
+                    diwan_storage_spool::quarantine_file(&path)?;
                     listing.corrupt += 1;
                 }
                 block => blocks.push(block?),
@@ -71,7 +71,7 @@ pub(crate) fn recover_files(directory: &Path) -> io::Result<StoreFiles> {
     for block in blocks {
         match listing.blocks.last() {
             Some(merged) if merged.heads.contains(block.heads.end()) => {
-                diwan_spool::remove_tracked(&block.path)?
+                diwan_storage_spool::remove_tracked(&block.path)?
             }
             _ => listing.blocks.push(Arc::new(block)),
         }
@@ -84,7 +84,7 @@ pub(crate) fn recover_files(directory: &Path) -> io::Result<StoreFiles> {
             .any(|block| block.heads.contains(head))
     };
     for head in listing.logs.extract_if(.., is_in_block) {
-        diwan_spool::remove_tracked(&wal_path(directory, head))?;
+        diwan_storage_spool::remove_tracked(&wal_path(directory, head))?;
     }
 
     listing.logs.sort_unstable();

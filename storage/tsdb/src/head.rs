@@ -5,7 +5,7 @@ use std::hash::BuildHasher as _;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use diwan_samples::{Exemplar, Sample};
+use diwan_wire_samples::{Exemplar, Sample};
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 

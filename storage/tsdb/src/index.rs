@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use diwan_promql::{Matcher, Operator};
-use diwan_samples::key;
+use diwan_core_promql::{Matcher, Operator};
+use diwan_wire_samples::key;
 
 #[derive(Debug, Default)]
 pub(crate) struct Postings(pub(crate) BTreeMap<Box<str>, BTreeMap<Box<str>, Vec<u32>>>);

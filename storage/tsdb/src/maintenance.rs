@@ -90,7 +90,7 @@ impl StoreState {
             parts.full_heads.remove(0);
             parts.blocks.extend(block);
             drop(parts);
-            diwan_spool::remove_tracked(&wal_path(&self.options.directory, number))?;
+            diwan_storage_spool::remove_tracked(&wal_path(&self.options.directory, number))?;
         }
     }
 
@@ -114,7 +114,7 @@ impl StoreState {
             .fetch_add(expired.len() as u64, Relaxed);
         expired
             .iter()
-            .try_for_each(|block| diwan_spool::remove_tracked(&block.path))
+            .try_for_each(|block| diwan_storage_spool::remove_tracked(&block.path))
     }
 
     fn merge_small_blocks(&self) -> io::Result<()> {
@@ -172,6 +172,6 @@ impl StoreState {
 
         blocks
             .iter()
-            .try_for_each(|block| diwan_spool::remove_tracked(&block.path))
+            .try_for_each(|block| diwan_storage_spool::remove_tracked(&block.path))
     }
 }

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::{self, JoinHandle};
 
-use diwan_samples::{Batch, DropReason, Drops, Exemplar, METRIC_NAME, key};
-use diwan_spool::RecordWriter;
+use diwan_storage_spool::RecordWriter;
+use diwan_wire_samples::{Batch, DropReason, Drops, Exemplar, METRIC_NAME, key};
 use tokio::sync::oneshot;
 
 use crate::block::{Block, OpenBlock};
@@ -146,9 +146,9 @@ impl Store {
     pub fn open(options: Options, tap: Option<SampleTap>) -> io::Result<Self> {
         let listing = directory::recover_files(&options.directory)?;
         let mut parts = SampleStorage {
-                blocks: listing.blocks,
-                ..SampleStorage::default()
-            };
+            blocks: listing.blocks,
+            ..SampleStorage::default()
+        };
         let mut corrupt = listing.corrupt;
 
         let mut last_log = None;
@@ -156,8 +156,8 @@ impl Store {
             let head = SharedHead::default();
             let path = wal_path(&options.directory, number);
             let (log, lost_records) = match wal::replay_log(&path, &mut head.write()) {
-                Err(error) if diwan_spool::is_corruption(&error) => {
-                    diwan_spool::quarantine_file(&path)?;
+                Err(error) if diwan_storage_spool::is_corruption(&error) => {
+                    diwan_storage_spool::quarantine_file(&path)?;
                     corrupt += 1;
                     continue;
                 }
@@ -210,9 +210,7 @@ impl Store {
         };
 
         let maintenance_state = shared.clone();
-        let named_thread = |name: &str| {
-            thread::Builder::new().name(name.to_owned())
-        };
+        let named_thread = |name: &str| thread::Builder::new().name(name.to_owned());
         let threads = vec![
             named_thread("metrics-log").spawn(move || writer.run(&appends))?,
             named_thread("metrics-blocks")

@@ -6,8 +6,8 @@
 use std::io;
 use std::path::Path;
 
-use diwan_samples::{Exemplar, Sample};
-use diwan_spool::{RecordReader, RecordWriter};
+use diwan_storage_spool::{RecordReader, RecordWriter};
+use diwan_wire_samples::{Exemplar, Sample};
 
 use crate::coding::{Decoder, PutEncoded as _};
 use crate::head::{Head, HeadSeries};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, SyncSender};
 
-use diwan_samples::{Batch, DropReason, Drops, METRIC_NAME, Sample, Series, key};
-use diwan_spool::RecordWriter;
+use diwan_storage_spool::RecordWriter;
+use diwan_wire_samples::{Batch, DropReason, Drops, METRIC_NAME, Sample, Series, key};
 use foldhash::fast::RandomState;
 use tokio::sync::oneshot;
 

@@ -1,5 +1,5 @@
-use diwan_samples::{STALE_MARKER, Sample};
-use diwan_tsdb::{read_series, write_series};
+use diwan_storage_tsdb::{read_series, write_series};
+use diwan_wire_samples::{STALE_MARKER, Sample};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

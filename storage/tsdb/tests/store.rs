@@ -3,11 +3,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
-use diwan_promql::{Matcher, Operator, Query};
-use diwan_samples::exposition::{self, Scrape};
-use diwan_samples::{Batch, DropReason, Drops, Sample, key};
+use diwan_core_promql::{Matcher, Operator, Query};
+use diwan_storage_tsdb::{Cursor as _, Options, Selection, Store, StoreError};
 use diwan_testkit::eventually_async;
-use diwan_tsdb::{Cursor as _, Options, Selection, Store, StoreError};
+use diwan_wire_samples::exposition::{self, Scrape};
+use diwan_wire_samples::{Batch, DropReason, Drops, Sample, key};
 
 const HOUR: i64 = 3_600_000;
 const START: i64 = 1_800_000_000_000;

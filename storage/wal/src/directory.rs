@@ -1,5 +1,5 @@
 //! Storage traits of the log. The real implementation is in `os`, and the simulated one in
-//! `diwan-sim`.
+//! `diwan-sim-cluster`.
 
 use std::io;
 

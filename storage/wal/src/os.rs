@@ -25,7 +25,7 @@ impl OsDirectory {
     /// that another process holds the lock.
     pub fn open(path: impl AsRef<Path>) -> io::Result<OsDirectory> {
         let path = path.as_ref().to_owned();
-        diwan_directories::create_durably(&path)?;
+        diwan_core_directories::create_durably(&path)?;
 
         let lock = fs::File::options()
             .create(true)

@@ -3,8 +3,10 @@
 #![allow(clippy::unwrap_used, reason = "a test may")]
 
 use bytes::Bytes;
-use diwan_sim::SimDisk;
-use diwan_wal::{Batch, Directory, Entry, Error, GroupId, LogPoint, Options, OsDirectory, Wal};
+use diwan_sim_cluster::SimDisk;
+use diwan_storage_wal::{
+    Batch, Directory, Entry, Error, GroupId, LogPoint, Options, OsDirectory, Wal,
+};
 
 const OPTIONS: Options = Options {
     segment_bytes: 64 << 10,

@@ -2,8 +2,8 @@
 //! others must survive.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
-use diwan_sim::{Random, SimDisk};
-use diwan_wal::{Batch, Error, Wal};
+use diwan_sim_cluster::{Random, SimDisk};
+use diwan_storage_wal::{Batch, Error, Wal};
 use proptest::prelude::*;
 
 use crate::support::{Model, OPTIONS, ScriptStep, assert_reads, random_script, recovered_model};

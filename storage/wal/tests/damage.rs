@@ -2,8 +2,8 @@
 //! stop the log, and that invalid directories are rejected.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
-use diwan_sim::{Random, SimDisk};
-use diwan_wal::{Batch, Entry, Error, GroupId, Options, Position, Recovery, Wal};
+use diwan_sim_cluster::{Random, SimDisk};
+use diwan_storage_wal::{Batch, Entry, Error, GroupId, Options, Position, Recovery, Wal};
 
 use crate::support::{self, Model, OPTIONS, ScriptStep, copy_disk, random_script, recovered_model};
 
@@ -70,7 +70,7 @@ fn entry_batch(index: u64, bytes: usize) -> Batch {
 /// corruption of the last batch looks like a torn tail.
 #[test]
 fn corruption_of_any_byte_is_detected_or_harmless() {
-    for seed in 0..diwan_sim::sample_size(8) {
+    for seed in 0..diwan_sim_cluster::sample_size(8) {
         check_random_corruption(seed);
     }
 }

@@ -2,8 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 use bytes::Bytes;
-use diwan_sim::{Random, SimDisk};
-use diwan_wal::{Batch, Entry, Error, GroupId, Options, Wal};
+use diwan_sim_cluster::{Random, SimDisk};
+use diwan_storage_wal::{Batch, Entry, Error, GroupId, Options, Wal};
 
 use crate::support::{
     self, Model, Operation, assert_reads, copy_disk, finish_maintenance, recovered_model,
@@ -328,7 +328,7 @@ fn log_with_exhausted_reserve_recovers_when_space_returns() {
     };
     let mut exhausted = 0;
 
-    for seed in 0..diwan_sim::sample_size(100) {
+    for seed in 0..diwan_sim_cluster::sample_size(100) {
         let mut random = Random::new(seed);
         let mut disk = SimDisk::new(seed);
         let (mut wal, _) = Wal::open(disk.clone(), options).unwrap();
@@ -415,7 +415,10 @@ fn log_with_exhausted_reserve_recovers_when_space_returns() {
         assert_reads(&wal, &model);
     }
 
-    assert!(exhausted > diwan_sim::sample_size(1_000), "{exhausted}");
+    assert!(
+        exhausted > diwan_sim_cluster::sample_size(1_000),
+        "{exhausted}"
+    );
 }
 
 /// A log can be reopened with a different segment size.

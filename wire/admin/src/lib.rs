@@ -5,7 +5,7 @@
 //! [`ListQuery`] filters and pages every list.
 //!
 //! The tests in `openapi` generate `docs/openapi.json` and `console/src/lib/api.ts` from these
-//! types. After a change, run `UPDATE=1 cargo test -p diwan-admin`.
+//! types. After a change, run `UPDATE=1 cargo test -p diwan-wire-admin`.
 
 pub mod alerts;
 pub mod catalog;

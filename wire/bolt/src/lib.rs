@@ -3,7 +3,7 @@
 //! Start at [`decode`], which returns a [`Frame`] that borrows from the start of a receive buffer,
 //! or reports how many bytes are needed. [`FrameWriter`] appends a frame to a buffer. [`HeaderMap`]
 //! reads the key-value header that SOFARPC puts into a frame. Connections, heartbeats and timeouts
-//! are in `diwan-net`.
+//! are in `diwan-core-net`.
 
 mod decode;
 mod frame;

@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 //! Tests with frames captured from real peers, and with truncated and corrupted copies of them.
 
-use diwan_bolt::*;
+use diwan_wire_bolt::*;
 use proptest::prelude::*;
 
 /// A captured `plus(1, 2)` request of npm sofa-rpc-node 2.10.0. The server's response follows

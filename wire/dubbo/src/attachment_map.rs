@@ -1,7 +1,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use diwan_hessian::{Decoder, Dialect, Encoder, Limits};
+use diwan_wire_hessian::{Decoder, Dialect, Encoder, Limits};
 
 use crate::request::count_parameters;
 use crate::{Frame, HEAD_BYTES, HESSIAN2, Kind, Status};

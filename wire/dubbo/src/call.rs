@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use diwan_hessian::{Decoder, Dialect, Encoder, Error, Limits, array_of};
+use diwan_wire_hessian::{Decoder, Dialect, Encoder, Error, Limits, array_of};
 
 use crate::request::{count_parameters, read_hessian_head_fields};
 use crate::write::write_frame;

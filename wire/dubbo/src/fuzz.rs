@@ -1,7 +1,7 @@
 //! Fuzz target of this crate. The test suite runs it on seed inputs, and cargo-fuzz runs it from
 //! `fuzz/`.
 
-use diwan_hessian::Limits;
+use diwan_wire_hessian::Limits;
 
 use crate::{
     Decoded, Invocation, Kind, RequestBody, ResultKind, Status, decode, read_result, write_error,

@@ -1,6 +1,6 @@
 use std::borrow::Cow;
 
-use diwan_hessian::{Decoder, Dialect, Limits};
+use diwan_wire_hessian::{Decoder, Dialect, Limits};
 use thiserror::Error;
 
 use crate::fastjson2::{self, Fastjson2Error};
@@ -27,7 +27,7 @@ pub enum BodyError {
     Serialization(u8),
     /// The body is not valid Hessian 2.
     #[error("request body: {0}")]
-    Hessian(#[from] diwan_hessian::Error),
+    Hessian(#[from] diwan_wire_hessian::Error),
     /// The body is not valid fastjson2.
     #[error("request body: {0}")]
     Fastjson2(#[from] Fastjson2Error),

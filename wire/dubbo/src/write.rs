@@ -1,4 +1,4 @@
-use diwan_hessian::{Dialect, Encoder};
+use diwan_wire_hessian::{Dialect, Encoder};
 
 use crate::{FASTJSON2, HEAD_BYTES, HESSIAN2, Head, Kind, Status};
 

@@ -1,10 +1,10 @@
 //! Whole request and response bodies.
 
-use diwan_dubbo::{
+use diwan_wire_dubbo::{
     HEAD_BYTES, Invocation, RequestHead, ResultKind, jvm_descriptor, read_result, write_invocation,
     write_result,
 };
-use diwan_hessian::{Decoder, Limits};
+use diwan_wire_hessian::{Decoder, Limits};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

@@ -1,4 +1,4 @@
-use diwan_dubbo::{
+use diwan_wire_dubbo::{
     DecodeError, Decoded, Kind, Status, decode, fuzz, set_id, write_error, write_heartbeat,
     write_readonly,
 };

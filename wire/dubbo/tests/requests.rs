@@ -1,4 +1,4 @@
-use diwan_dubbo::{BodyError, Decoded, FASTJSON2, HESSIAN2, RequestBody, decode, fuzz};
+use diwan_wire_dubbo::{BodyError, Decoded, FASTJSON2, HESSIAN2, RequestBody, decode, fuzz};
 
 fn decode_request_body(frame: &[u8]) -> RequestBody<'_> {
     match decode(frame, 1 << 20) {

@@ -10,8 +10,8 @@
 use std::env;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 
-use diwan_hessian::testing::{generate, generate_readable};
-use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Error, Limits, Value};
+use diwan_wire_hessian::testing::{generate, generate_readable};
+use diwan_wire_hessian::{Decoder, Dialect, Encode, Encoder, Error, Limits, Value};
 
 fn main() -> io::Result<()> {
     let arguments: Vec<String> = env::args().skip(1).collect();

@@ -13,7 +13,7 @@ use std::hint::black_box;
 use std::time::Instant;
 
 use bolt::{SofaRequest, bolt_content};
-use diwan_hessian::{
+use diwan_wire_hessian::{
     BigDecimal, Date, Decode, Decoder, Dialect, Encode, Encoder, Hessian, JavaMap, Limits,
 };
 use order::Order;

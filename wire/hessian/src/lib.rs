@@ -6,7 +6,7 @@
 //! value. The crate is independent of any RPC protocol, and never instantiates a class by name.
 //!
 //! ```
-//! use diwan_hessian::{Decode, Decoder, Dialect, Encode, Encoder, Hessian};
+//! use diwan_wire_hessian::{Decode, Decoder, Dialect, Encode, Encoder, Hessian};
 //!
 //! #[derive(Debug, PartialEq, Hessian)]
 //! #[hessian(class = "com.x.Point")]
@@ -52,7 +52,7 @@ pub use decode::{
     Decode, Decoder, DenyList, ListHead, MapHead, ObjectHead, TextConverter, ValueAdapter,
 };
 pub use dialect::Dialect;
-pub use diwan_hessian_derive::Hessian;
+pub use diwan_wire_hessian_derive::Hessian;
 pub use encode::{ENUM_MARKER, Encode, Encoder};
 pub use error::{Error, Result};
 pub use java_type::{JavaType, array_class, array_of, element_of};

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use diwan_calendar::Date;
+use diwan_wire_calendar::Date;
 
 use crate::{Value, ValueRef};
 

@@ -1,7 +1,7 @@
 //! Tests of malicious input. Each case must fail with a typed error and an offset, in bounded
 //! memory and time.
 
-use diwan_hessian::{
+use diwan_wire_hessian::{
     Decode, Decoder, DenyList, Dialect, Encode, Encoder, Error, Hessian, JavaMap, Limits, Shared,
     Throwable, Value,
 };
@@ -51,7 +51,7 @@ struct SharedNode {
 struct Nested(#[expect(dead_code, reason = "only its depth matters")] Vec<Nested>);
 
 impl<'de> Decode<'de> for Nested {
-    fn decode(d: &mut Decoder<'de>) -> diwan_hessian::Result<Self> {
+    fn decode(d: &mut Decoder<'de>) -> diwan_wire_hessian::Result<Self> {
         Vec::decode(d).map(Nested)
     }
 }
@@ -103,7 +103,7 @@ fn deep_nesting_fails_with_a_depth_error() {
 /// dropping it must not overflow the stack.
 #[test]
 fn deep_values_do_not_overflow_the_stack() {
-    let mut b = diwan_hessian::Builder::new();
+    let mut b = diwan_wire_hessian::Builder::new();
     let mut node = b.null();
     for _ in 0..100_000 {
         node = b.list(None, &[node]);
@@ -197,7 +197,7 @@ fn exponential_references_exhaust_the_element_budget() {
         List(#[expect(dead_code, reason = "only its size matters")] Vec<Bomb>),
     }
     impl<'de> Decode<'de> for Bomb {
-        fn decode(d: &mut Decoder<'de>) -> diwan_hessian::Result<Self> {
+        fn decode(d: &mut Decoder<'de>) -> diwan_wire_hessian::Result<Self> {
             if matches!(d.int(), Ok(1 | 2)) {
                 return Ok(Bomb::Leaf);
             }
@@ -205,7 +205,7 @@ fn exponential_references_exhaust_the_element_budget() {
         }
     }
     /// Decodes nested lists with numbers at the deepest level.
-    fn read_nested_lists(d: &mut Decoder<'_>, level: u32) -> diwan_hessian::Result<Bomb> {
+    fn read_nested_lists(d: &mut Decoder<'_>, level: u32) -> diwan_wire_hessian::Result<Bomb> {
         let Some(mut head) = d.list_begin()? else {
             return Ok(Bomb::Leaf);
         };

@@ -7,7 +7,7 @@
 
 use std::{env, fs};
 
-use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Limits};
+use diwan_wire_hessian::{Decoder, Dialect, Encode, Encoder, Limits};
 
 /// Files that a current encoder of the final dialect would write differently, each with the reason.
 const EXCEPTIONS: &[(&str, ExpectedEncoding)] = &[

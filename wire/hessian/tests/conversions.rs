@@ -1,6 +1,6 @@
 //! Decimals, times and ordered collections in their other forms.
 
-use diwan_hessian::{
+use diwan_wire_hessian::{
     BigDecimal, BigInteger, Date, LocalDateTime, OrderedMap, SqlTimestamp, Value, ZonedDateTime,
 };
 use proptest::prelude::*;
@@ -109,7 +109,7 @@ fn decimals_of_other_crates_are_never_rounded() {
 #[cfg(feature = "chrono")]
 #[test]
 fn times_round_trip_through_chrono() {
-    use diwan_hessian::{Duration, LocalDate, OffsetDateTime};
+    use diwan_wire_hessian::{Duration, LocalDate, OffsetDateTime};
 
     let time: OffsetDateTime = "2024-02-29T13:05:06.007+08:00".parse().unwrap();
     let converted = chrono::DateTime::<chrono::FixedOffset>::try_from(time.clone()).unwrap();
@@ -123,7 +123,7 @@ fn times_round_trip_through_chrono() {
     assert!(chrono::NaiveDate::try_from(LocalDate::default()).is_err());
 }
 
-#[derive(Debug, PartialEq, diwan_hessian::Hessian)]
+#[derive(Debug, PartialEq, diwan_wire_hessian::Hessian)]
 #[hessian(class = "T$Shadow")]
 struct Shadow {
     id: Option<i64>,
@@ -131,7 +131,7 @@ struct Shadow {
 
 #[test]
 fn subclass_field_wins_over_the_hidden_field_that_dubbo_sends_first() {
-    use diwan_hessian::{Decoder, Dialect, Limits};
+    use diwan_wire_hessian::{Decoder, Dialect, Limits};
 
     let sent = b"C\x08T$Shadow\x92\x02id\x02id`N\xe5";
     let mut decoder = Decoder::with(sent, Some(Dialect::Final), Limits::default());

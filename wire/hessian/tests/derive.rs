@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use diwan_hessian::{
+use diwan_wire_hessian::{
     BigInteger, Bytes, Date, Decode, Decoder, Dialect, Encode, Encoder, Error, Hessian, JavaArray,
     JavaMap, JavaType, Limits, Shared, StackFrame, Throwable, Value, ZoneId, ZoneOffset,
 };
@@ -247,7 +247,7 @@ fn unit_enums_round_trip_as_java_enum_constants() {
         );
 
         // A constant used twice in Java is one object.
-        let mut b = diwan_hessian::Builder::new();
+        let mut b = diwan_wire_hessian::Builder::new();
         let name = b.str("RED");
         let red = b.object("hessian.Main$Color", &[("name", name)]);
         let list = b.list(None, &[red, red]);
@@ -304,7 +304,7 @@ fn class_name_selects_the_enum_variant() {
             Ok(shapes)
         );
 
-        let mut b = diwan_hessian::Builder::new();
+        let mut b = diwan_wire_hessian::Builder::new();
         let side = b.int(2);
         let object = b.object("com.x.Square", &[("side", side)]);
         let list = b.list(None, &[object, object]);
@@ -627,7 +627,7 @@ fn back_references_into_skipped_fields_are_resolved() {
     }
 
     for dialect in BOTH_DIALECTS {
-        let mut b = diwan_hessian::Builder::new();
+        let mut b = diwan_wire_hessian::Builder::new();
         let key = b.str("k");
         let value = b.int(1);
         let map = b.map(Some("java.util.TreeMap"), &[(key, value)]);
@@ -655,7 +655,7 @@ fn back_references_into_skipped_fields_are_resolved() {
 #[test]
 fn values_read_one_by_one_keep_their_identity() {
     for dialect in BOTH_DIALECTS {
-        let mut b = diwan_hessian::Builder::new();
+        let mut b = diwan_wire_hessian::Builder::new();
         let tag = b.object("com.x.Tag", &[]);
         let list = b.list(None, &[tag]);
         let pair = b.list(None, &[tag, list]);
@@ -703,7 +703,7 @@ fn values_are_send_and_encode_is_object_safe() {
 #[test]
 fn map_decodes_as_an_object_with_keys_as_field_names() {
     for dialect in BOTH_DIALECTS {
-        let mut b = diwan_hessian::Builder::new();
+        let mut b = diwan_wire_hessian::Builder::new();
         let radius = (b.str("radius"), b.double(1.5));
         let unknown = (b.int(7), b.str("no field"));
         let circle = b.map(Some("com.x.Circle"), &[unknown, radius]);

@@ -1,7 +1,7 @@
 //! Tests of dialect detection. The first tag that differs between the dialects decides for the
 //! whole body and for later bodies on the connection. The default is the draft.
 
-use diwan_hessian::{Decode, Decoder, Dialect, Encode, Encoder, Limits, Value};
+use diwan_wire_hessian::{Decode, Decoder, Dialect, Encode, Encoder, Limits, Value};
 
 const DRAFT: Option<Dialect> = Some(Dialect::Draft);
 const FINAL: Option<Dialect> = Some(Dialect::Final);

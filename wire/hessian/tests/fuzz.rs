@@ -1,8 +1,8 @@
 //! Runs the fuzz targets on a corpus and on seeded corruptions of it. A failure prints its seed.
 //! `HESSIAN_LONG` runs ten times as many seeds.
 
-use diwan_hessian::testing::{Random, fuzz_draft, fuzz_final, generate, mutate};
-use diwan_hessian::{Dialect, Encode, Encoder, Value};
+use diwan_wire_hessian::testing::{Random, fuzz_draft, fuzz_final, generate, mutate};
+use diwan_wire_hessian::{Dialect, Encode, Encoder, Value};
 
 use crate::bolt::bolt_content;
 use crate::corpus::{FILES, parse_cases};

@@ -3,7 +3,7 @@
 
 use std::fmt::Debug;
 
-use diwan_hessian::{
+use diwan_wire_hessian::{
     BigDecimal, BigInteger, Bytes, Date, Decode, Decoder, Dialect, Duration, Encode, Encoder,
     Hessian, Instant, JavaArray, JavaClass, JavaMap, Limits, LocalDate, LocalDateTime, LocalTime,
     Locale, MonthDay, OffsetDateTime, OffsetTime, Period, Throwable, Value, Year, YearMonth,

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use diwan_hessian::testing::{fuzz_draft, fuzz_final, generate};
-use diwan_hessian::{
+use diwan_wire_hessian::testing::{fuzz_draft, fuzz_final, generate};
+use diwan_wire_hessian::{
     BigDecimal, BigInteger, Bytes, Date, Decode, Decoder, Dialect, Encode, Encoder, Hessian,
     Instant, JavaArray, JavaMap, Limits, LocalDate, LocalDateTime, LocalTime, Shared, StackFrame,
     Throwable, Value,

@@ -1,7 +1,7 @@
 //! Tests with seeded random values. Every failure prints the seed that reproduces it.
 
-use diwan_hessian::testing::generate;
-use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Limits, Value};
+use diwan_wire_hessian::testing::generate;
+use diwan_wire_hessian::{Decoder, Dialect, Encode, Encoder, Limits, Value};
 
 /// Returns the seeds to run: `count`, or ten times that if `HESSIAN_LONG` is set.
 fn seed_range(count: u64) -> std::ops::Range<u64> {

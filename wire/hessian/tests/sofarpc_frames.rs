@@ -1,6 +1,6 @@
 //! Requests that the Java client of SOFARPC 5.14.3 (hessian 3.5.5) sent, captured as whole Bolt frames in `golden/`.
 
-use diwan_hessian::{Decode, Decoder, Dialect, Encode, Encoder, Value};
+use diwan_wire_hessian::{Decode, Decoder, Dialect, Encode, Encoder, Value};
 
 use crate::bolt::{SofaRequest, bolt_content};
 use crate::order::Order;

@@ -1,7 +1,7 @@
 //! Values of Dubbo's generic calls, in which an application's object is a map with the key `class`
 //! (`apache/dubbo:dubbo-common/src/main/java/org/apache/dubbo/common/utils/PojoUtils.java`).
 
-use diwan_hessian::{Encoder, Kind, ValueRef};
+use diwan_wire_hessian::{Encoder, Kind, ValueRef};
 
 use crate::json::time::from_handle;
 
@@ -181,7 +181,7 @@ impl GenericConverter {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
-    use diwan_hessian::{Builder, Decoder, Dialect, Value};
+    use diwan_wire_hessian::{Builder, Decoder, Dialect, Value};
 
     use super::*;
 

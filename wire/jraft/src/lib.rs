@@ -2,7 +2,7 @@
 //! whose content is protobuf (proto2).
 //!
 //! Start at [`Message`]: [`Message::decode`] parses a frame's content and [`Message::encode`]
-//! writes it. Framing is in `diwan-bolt`, and the Raft algorithm is in `diwan-raft`.
+//! writes it. Framing is in `diwan-wire-bolt`, and the Raft algorithm is in `diwan-storage-raft`.
 //!
 //! Fields and numbers:
 //! sofastack/sofa-jraft:jraft-core/src/main/resources/{rpc,cli,raft,enum,local_file_meta}.proto.

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
-use diwan_bolt::{Decoded, decode};
-use diwan_jraft::{AppendEntriesRequestHeader, Message, fuzz};
+use diwan_wire_bolt::{Decoded, decode};
+use diwan_wire_jraft::{AppendEntriesRequestHeader, Message, fuzz};
 use proptest::prelude::*;
 use prost::Message as _;
 

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use crate::Instance;
 
 fn parse_bounded_json(text: &str) -> Option<Value> {
-    diwan_limits::check_json(text.as_bytes()).ok()?;
+    diwan_wire_limits::check_json(text.as_bytes()).ok()?;
     serde_json::from_str(text).ok()
 }
 

@@ -46,7 +46,7 @@ pub struct Any {
 pub enum PayloadError {
     /// The headers or the JSON have too many elements for their size.
     #[error(transparent)]
-    TooManyElements(#[from] diwan_limits::TooManyElements),
+    TooManyElements(#[from] diwan_wire_limits::TooManyElements),
     /// The message is not valid protobuf.
     #[error(transparent)]
     Malformed(#[from] prost::DecodeError),
@@ -59,9 +59,9 @@ impl Payload {
     pub fn read(message: Bytes) -> Result<Self, PayloadError> {
         /// `body.value` holds the JSON.
         const JSON: [u64; 2] = [3, 2];
-        diwan_limits::check_protobuf(&message, &JSON)?;
+        diwan_wire_limits::check_protobuf(&message, &JSON)?;
         let payload: Self = prost::Message::decode(message)?;
-        diwan_limits::check_typed_json(payload.json())?;
+        diwan_wire_limits::check_typed_json(payload.json())?;
         Ok(payload)
     }
 

@@ -1,7 +1,7 @@
 //! Tests with real client messages and with malformed ones.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use diwan_nacos::{
+use diwan_wire_nacos::{
     Code, Failure, Instance, ListeningError, Metadata, Payload, Request, RequestError,
     read_listening, response_payload, write_changed,
 };

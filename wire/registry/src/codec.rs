@@ -1,6 +1,6 @@
 //! The two serialization formats of messages.
 
-use diwan_hessian::Dialect;
+use diwan_wire_hessian::Dialect;
 
 /// Serialization format of a frame's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Fuzz target of this crate. The test suite runs it on seed inputs, and cargo-fuzz runs it from
 //! `fuzz/`.
 
-use diwan_hessian::Dialect;
+use diwan_wire_hessian::Dialect;
 
 use crate::{Answer, Codec, Push, Request};
 

@@ -2,7 +2,7 @@
 //! and whose serializer byte selects Hessian (1) or protobuf (11).
 //!
 //! Start at [`Request`], which clients send. [`Push`] is sent by the server, and [`Answer`] is the
-//! response to either. Framing is in `diwan-bolt`, and the registry's logic is in the registry
+//! response to either. Framing is in `diwan-wire-bolt`, and the registry's logic is in the registry
 //! service.
 //!
 //! Classes and fields:

@@ -1,6 +1,6 @@
 //! The enums of all registry messages, and their Bolt class names.
 
-use diwan_hessian::{Decode, Decoder, Dialect, Encode, Encoder, Limits};
+use diwan_wire_hessian::{Decode, Decoder, Dialect, Encode, Encoder, Limits};
 
 use crate::codec::{Codec, DecodeError, HESSIAN, PROTOBUF};
 use crate::pb;

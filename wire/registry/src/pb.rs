@@ -283,13 +283,13 @@ macro_rules! absent_if_default {
 
 absent_if_default! { String i32 i64 Vec<String> BTreeMap<String, String> BTreeMap<String, i32> }
 
-impl ProtobufField<Vec<u8>> for Option<diwan_hessian::Bytes> {
+impl ProtobufField<Vec<u8>> for Option<diwan_wire_hessian::Bytes> {
     fn to_pb(&self) -> Vec<u8> {
         self.as_ref().map_or_else(Vec::new, |bytes| bytes.0.clone())
     }
 
     fn from_pb(pb: Vec<u8>) -> Self {
-        (!pb.is_empty()).then_some(diwan_hessian::Bytes(pb))
+        (!pb.is_empty()).then_some(diwan_wire_hessian::Bytes(pb))
     }
 }
 

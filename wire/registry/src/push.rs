@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_hessian::Hessian;
+use diwan_wire_hessian::Hessian;
 use prost::Message as _;
 
 use crate::codec::Codec;
@@ -129,7 +129,7 @@ pub struct MultiSegmentData {
     /// Version of the list; see [`crate::Version`].
     pub version: i64,
     /// A compressed `ReceivedDataBodyPb`.
-    pub zip_data: Option<diwan_hessian::Bytes>,
+    pub zip_data: Option<diwan_wire_hessian::Bytes>,
     /// Instances by cell.
     pub unzip_data: Option<BTreeMap<String, Vec<DataBox>>>,
     /// Number of instances per cell.

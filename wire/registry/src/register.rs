@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_hessian::Hessian;
+use diwan_wire_hessian::Hessian;
 
 use crate::push::DataBox;
 

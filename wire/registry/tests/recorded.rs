@@ -2,9 +2,9 @@
 //! bytes if the field order matches.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use diwan_bolt::{Decoded, decode};
-use diwan_hessian::Dialect;
-use diwan_registry_wire::{
+use diwan_wire_bolt::{Decoded, decode};
+use diwan_wire_hessian::Dialect;
+use diwan_wire_registry::{
     Answer, Codec, DataBox, EventType, Push, ReceivedData, Request, Scope, Zones, fuzz,
 };
 use proptest::prelude::*;
@@ -147,14 +147,14 @@ proptest! {
     #[test]
     fn both_forms_say_the_same(texts in prop::array::uniform6("[a-z]{1,8}"), port in 1..9_000i32, version in 1..i64::MAX) {
         let [id, group, zone, data, key, value] = texts;
-        let mut publisher = diwan_registry_wire::PublisherRegister::default();
+        let mut publisher = diwan_wire_registry::PublisherRegister::default();
         publisher.base.data_id = Some(id);
         publisher.base.group = Some(group);
         publisher.base.zone = Some(zone);
         publisher.base.port = Some(port);
         publisher.base.version = Some(version);
         publisher.base.attributes = Some([(key, value)].into());
-        publisher.data_list = Some(vec![diwan_registry_wire::DataBox { data: Some(data) }]);
+        publisher.data_list = Some(vec![diwan_wire_registry::DataBox { data: Some(data) }]);
         let request = Request::PublisherRegister(publisher);
         for codec in [Codec::Protobuf, Codec::Hessian(Dialect::Draft), Codec::Hessian(Dialect::Final)] {
             let mut written = Vec::new();

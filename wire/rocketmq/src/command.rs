@@ -357,7 +357,7 @@ struct JsonHeader<'a> {
 }
 
 fn read_json_header(header: &[u8]) -> Result<Command, FrameError> {
-    diwan_limits::check_json(header).map_err(|error| FrameError::Header {
+    diwan_wire_limits::check_json(header).map_err(|error| FrameError::Header {
         at: 8,
         what: error.to_string(),
     })?;

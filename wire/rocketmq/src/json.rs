@@ -22,7 +22,7 @@ pub struct JsonError {
 ///
 /// Returns an error if the input is malformed or has too many elements.
 pub fn parse(text: &[u8]) -> Result<Value, JsonError> {
-    diwan_limits::check_json(text).map_err(|_| JsonError {
+    diwan_wire_limits::check_json(text).map_err(|_| JsonError {
         at: 0,
         what: "too many elements: decoding them would exceed the limit of 48 MiB of memory",
     })?;

@@ -52,7 +52,7 @@ pub struct Message<'a> {
 pub enum MessageError {
     /// A batch has too many messages or properties for its size.
     #[error(transparent)]
-    TooManyElements(#[from] diwan_limits::TooManyElements),
+    TooManyElements(#[from] diwan_wire_limits::TooManyElements),
     /// The input is truncated or a length is invalid.
     #[error("byte {at}: message truncated, {bytes} bytes expected")]
     Short {
@@ -269,7 +269,7 @@ pub fn split_batch(bytes: &[u8]) -> Result<Vec<BatchedMessage<'_>>, BatchError> 
         let properties = cursor.read_str(properties)?;
 
         cost += MESSAGE_COST + PROPERTY_COST * properties.matches('\u{1}').count();
-        diwan_limits::check_estimate(bytes, cost)?;
+        diwan_wire_limits::check_estimate(bytes, cost)?;
         messages.push((flag, body, properties));
     }
 

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use diwan_rocketmq::{
+use diwan_wire_rocketmq::{
     Broker, Command, Decoded, Form, FrameError, Message, OffsetId, Properties, Route, check_group,
     check_topic, decode, key, split_batch,
 };
@@ -178,9 +178,9 @@ fn topic_and_group_names_are_validated() {
 
 #[test]
 fn fuzz_targets_accept_their_seeds() {
-    for seed in diwan_rocketmq::fuzz::seeds() {
-        diwan_rocketmq::fuzz::fuzz_commands(&seed);
-        diwan_rocketmq::fuzz::fuzz_messages(&seed);
+    for seed in diwan_wire_rocketmq::fuzz::seeds() {
+        diwan_wire_rocketmq::fuzz::fuzz_commands(&seed);
+        diwan_wire_rocketmq::fuzz::fuzz_messages(&seed);
     }
 }
 
@@ -209,7 +209,7 @@ proptest! {
 
     #[test]
     fn any_bytes_are_read_or_refused(data: Vec<u8>) {
-        diwan_rocketmq::fuzz::fuzz_commands(&data);
-        diwan_rocketmq::fuzz::fuzz_messages(&data);
+        diwan_wire_rocketmq::fuzz::fuzz_commands(&data);
+        diwan_wire_rocketmq::fuzz::fuzz_messages(&data);
     }
 }

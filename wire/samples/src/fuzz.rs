@@ -1,6 +1,6 @@
 //! The entry point of the fuzz target and of the property tests.
 
-use diwan_otlp::{Encoding, metrics};
+use diwan_wire_otlp::{Encoding, metrics};
 
 use crate::exposition::{self, Scrape};
 use crate::{Batch, Sample, from_otlp, key, remote_write};

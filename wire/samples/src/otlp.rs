@@ -4,8 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use diwan_otlp::metrics::{self, DELTA, ExportMetricsServiceRequest, Metric, NO_RECORDED_VALUE};
-use diwan_otlp::{KeyValue, Resource, to_hex};
+use diwan_wire_otlp::metrics::{
+    self, DELTA, ExportMetricsServiceRequest, Metric, NO_RECORDED_VALUE,
+};
+use diwan_wire_otlp::{KeyValue, Resource, to_hex};
 
 use crate::otlp_names::{label_name, metric_name, unit_suffixes};
 use crate::{Batch, DropReason, Error, METRIC_NAME, STALE_MARKER, Sample, key};

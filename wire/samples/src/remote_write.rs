@@ -2,7 +2,7 @@
 //!
 //! Source: prometheus/prometheus:prompb/{remote,types,io/prometheus/write/v2/types}.proto
 
-use diwan_otlp::{Field, Fields};
+use diwan_wire_otlp::{Field, Fields};
 use prost::encoding::{WireType, decode_varint, encode_key, encode_varint, encoded_len_varint};
 
 use crate::{Batch, DropReason, Error, Sample, key};

@@ -1,8 +1,8 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use diwan_otlp::{Encoding, metrics};
-use diwan_samples::exposition::{self, Scrape};
-use diwan_samples::{Batch, DropReason, Error, from_otlp, fuzz, key, remote_write};
+use diwan_wire_otlp::{Encoding, metrics};
+use diwan_wire_samples::exposition::{self, Scrape};
+use diwan_wire_samples::{Batch, DropReason, Error, from_otlp, fuzz, key, remote_write};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

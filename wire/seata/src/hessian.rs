@@ -10,7 +10,7 @@ mod fields;
 mod read;
 mod write;
 
-use diwan_hessian::Error;
+use diwan_wire_hessian::Error;
 use thiserror::Error;
 
 use crate::binary::MERGED_MAX;

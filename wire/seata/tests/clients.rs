@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
-use diwan_seata::body::{self, BodyEncoding, Codec, JavaPackage};
-use diwan_seata::frame::{Decoded, FRAME_BYTES_MAX, Frame, decode};
-use diwan_seata::{BranchRegister, BranchStatus, BranchType, Compressor, Message, Outcome};
+use diwan_wire_seata::body::{self, BodyEncoding, Codec, JavaPackage};
+use diwan_wire_seata::frame::{Decoded, FRAME_BYTES_MAX, Frame, decode};
+use diwan_wire_seata::{BranchRegister, BranchStatus, BranchType, Compressor, Message, Outcome};
 
 fn decode_hex(hex: &str) -> Vec<u8> {
     let byte = |offset| u8::from_str_radix(&hex[offset..offset + 2], 16).unwrap();

@@ -1,9 +1,9 @@
 //! Round-trip tests of every message in every serializer and compressor.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use diwan_seata::body::{self, BodyEncoding, BodyError, Codec, JavaPackage};
-use diwan_seata::frame::EncodingCodes;
-use diwan_seata::{
+use diwan_wire_seata::body::{self, BodyEncoding, BodyError, Codec, JavaPackage};
+use diwan_wire_seata::frame::EncodingCodes;
+use diwan_wire_seata::{
     BranchEndRequest, BranchEndResponse, BranchRegister, BranchReport, BranchStatus, BranchType,
     CompressionError, Compressor, ExceptionCode, GlobalStatus, IdentifyRequest, IdentifyResponse,
     Message, Outcome, Xid,
@@ -268,7 +268,7 @@ fn errors_name_unsupported_serializers_and_compressors() {
 
 #[test]
 fn body_that_decompresses_beyond_the_limit_is_rejected() {
-    let name = " ".repeat(diwan_seata::BODY_BYTES_MAX);
+    let name = " ".repeat(diwan_wire_seata::BODY_BYTES_MAX);
     let codec = Codec::Protobuf(JavaPackage::Apache);
     let message = Message::GlobalBegin {
         timeout_ms: 1,

@@ -3,12 +3,12 @@
 
 use std::path::Path;
 
-use diwan_seata::binary::{self, BodyError};
-use diwan_seata::frame::{
+use diwan_wire_seata::binary::{self, BodyError};
+use diwan_wire_seata::frame::{
     Decoded, EncodingCodes, FRAME_BYTES_MAX, FrameError, Kind, decode, write,
 };
-use diwan_seata::fuzz::fuzz_frames;
-use diwan_seata::{BranchStatus, GlobalStatus, Message};
+use diwan_wire_seata::fuzz::fuzz_frames;
+use diwan_wire_seata::{BranchStatus, GlobalStatus, Message};
 use proptest::prelude::*;
 
 /// Returns all frames of all recordings.

@@ -6,9 +6,9 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use diwan_bolt::{Decoded, decode};
-use diwan_hessian::{Decoder, Limits};
-use diwan_sofarpc::Request;
+use diwan_wire_bolt::{Decoded, decode};
+use diwan_wire_hessian::{Decoder, Limits};
+use diwan_wire_sofarpc::Request;
 
 const ROUNDS: usize = 15;
 

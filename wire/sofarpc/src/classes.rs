@@ -1,7 +1,7 @@
 //! The request and response classes, with their fields in the order used by SOFARPC 5.13.2 for
 //! Java.
 
-use diwan_hessian::{Typed, typed};
+use diwan_wire_hessian::{Typed, typed};
 
 use crate::names;
 

@@ -1,4 +1,4 @@
-use diwan_bolt::HeaderError;
+use diwan_wire_bolt::HeaderError;
 use thiserror::Error;
 
 /// Error from decoding a SOFARPC frame.
@@ -6,7 +6,7 @@ use thiserror::Error;
 pub enum Error {
     /// The content is invalid Hessian or has unexpected types.
     #[error("content: {0}")]
-    Hessian(#[from] diwan_hessian::Error),
+    Hessian(#[from] diwan_wire_hessian::Error),
     /// The header block is malformed.
     #[error("{0}")]
     Header(#[from] HeaderError),

@@ -1,8 +1,8 @@
 //! Fuzz targets of this crate. The test suite runs them on seed inputs, and cargo-fuzz runs them
 //! from `fuzz/`.
 
-use diwan_bolt::{Decoded, decode};
-use diwan_hessian::{Decoder, Limits};
+use diwan_wire_bolt::{Decoded, decode};
+use diwan_wire_hessian::{Decoder, Limits};
 
 use crate::{Request, read_response};
 

@@ -1,7 +1,7 @@
 use std::borrow::Cow;
 
-use diwan_bolt::{Frame, HeaderMap};
-use diwan_hessian::{Decoder, Value};
+use diwan_wire_bolt::{Frame, HeaderMap};
+use diwan_wire_hessian::{Decoder, Value};
 use smallvec::SmallVec;
 
 use crate::classes::request_class;

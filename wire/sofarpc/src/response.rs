@@ -1,5 +1,5 @@
-use diwan_bolt::{Frame, HeaderMap, Kind, Status};
-use diwan_hessian::{Decode, Decoder, Limits, Throwable};
+use diwan_wire_bolt::{Frame, HeaderMap, Kind, Status};
+use diwan_wire_hessian::{Decode, Decoder, Limits, Throwable};
 
 use crate::classes::response_class;
 use crate::names::{self, codec};
@@ -35,8 +35,8 @@ pub enum CallResult<T, X> {
 pub fn read_response<'a, T, X>(
     frame: &Frame<'a>,
     limits: Limits,
-    value: impl FnOnce(&mut Decoder<'a>) -> diwan_hessian::Result<T>,
-    exception: impl FnOnce(&mut Decoder<'a>) -> diwan_hessian::Result<X>,
+    value: impl FnOnce(&mut Decoder<'a>) -> diwan_wire_hessian::Result<T>,
+    exception: impl FnOnce(&mut Decoder<'a>) -> diwan_wire_hessian::Result<X>,
     decode_content: impl FnOnce(&'a [u8]) -> Result<T>,
 ) -> Result<CallResult<T, X>> {
     let status = match frame.head.kind {

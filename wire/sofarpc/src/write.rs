@@ -1,5 +1,5 @@
-use diwan_bolt::{FrameTooLarge, FrameWriter, Head, write_entry};
-use diwan_hessian::{Dialect, Encode, Encoder, Throwable};
+use diwan_wire_bolt::{FrameTooLarge, FrameWriter, Head, write_entry};
+use diwan_wire_hessian::{Dialect, Encode, Encoder, Throwable};
 
 use crate::classes::{request_class, response_class};
 use crate::names;

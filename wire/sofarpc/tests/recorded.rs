@@ -4,9 +4,9 @@
 
 use std::path::Path;
 
-use diwan_bolt::{Command, Decoded, Frame, Kind, decode};
-use diwan_hessian::{Decode, Decoder, Dialect, Encoder, Limits, Throwable, Value};
-use diwan_sofarpc::{
+use diwan_wire_bolt::{Command, Decoded, Frame, Kind, decode};
+use diwan_wire_hessian::{Decode, Decoder, Dialect, Encoder, Limits, Throwable, Value};
+use diwan_wire_sofarpc::{
     CallResult, Request, RequestHead, fuzz::fuzz_messages, read_response, write_request,
 };
 use proptest::prelude::*;
@@ -161,7 +161,7 @@ fn request_round_trips_in_hessian_and_protobuf() {
     for codec in [1, 11] {
         let mut out = Vec::new();
         let content = (codec == 11).then_some(&b"message"[..]);
-        let bolt = diwan_bolt::Head::request(9, codec, 3000);
+        let bolt = diwan_wire_bolt::Head::request(9, codec, 3000);
         write_request(
             &mut out,
             bolt,
@@ -227,12 +227,12 @@ fn trace_context_in_the_body_is_used_if_the_header_has_none() {
     Encoder::new(Dialect::Draft, &mut content).value(&Value::object(class, fields));
 
     let mut header = Vec::new();
-    diwan_bolt::write_entry(&mut header, "rpc_trace_context.sofaTraceId", "c1");
+    diwan_wire_bolt::write_entry(&mut header, "rpc_trace_context.sofaTraceId", "c1");
     let body = [("rpc_trace_context.sofaTraceId".to_owned(), "c0".to_owned())];
 
     for (header, expected) in [(&[][..], &body[..]), (&header, &[])] {
         let frame = Frame {
-            head: diwan_bolt::Head::request(9, 1, 3000),
+            head: diwan_wire_bolt::Head::request(9, 1, 3000),
             class: class.as_bytes(),
             header,
             content: &content,

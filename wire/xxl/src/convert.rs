@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use diwan_admin::job::{ExecutorGroup, ImportedJob, JobImport, JobSchedule, JobScript, JobSpec};
+use diwan_wire_admin::job::{
+    ExecutorGroup, ImportedJob, JobImport, JobSchedule, JobScript, JobSpec,
+};
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use serde::de::DeserializeOwned;

@@ -5,7 +5,7 @@
 //!
 //! Source: xuxueli/xxl-rpc:xxl-rpc-core/src/main/java/com/xxl/rpc/remoting/net/params/XxlRpcRequest.java
 
-use diwan_hessian::{Decoder, Dialect, Encoder, Limits, Value, ValueRef};
+use diwan_wire_hessian::{Decoder, Dialect, Encoder, Limits, Value, ValueRef};
 use serde_json::{Map, Value as Json, json};
 
 const REQUEST_CLASS: &str = "com.xxl.rpc.remoting.net.params.XxlRpcRequest";

@@ -3,7 +3,7 @@
 //!
 //! A packet is a length followed by a Jute record. The first packets are a [`ConnectRequest`] and a
 //! [`ConnectResponse`]. After that, the client sends [`Request`]s and receives [`ServerPacket`]
-//! packets, whose bodies are [`Response`]s. The client logic is in `diwan-rpc`.
+//! packets, whose bodies are [`Response`]s. The client logic is in `diwan-app-rpc`.
 //!
 //! Operations on ACLs, transactions, SASL and `setWatches` are not supported. A client
 //! restores its watches by listing the children again after it reconnects.

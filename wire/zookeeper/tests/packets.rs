@@ -1,7 +1,7 @@
 //! Tests with responses recorded from ZooKeeper 3.9.5, and with arbitrary packets.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use diwan_zookeeper::{
+use diwan_wire_zookeeper::{
     Acl, Buffer, ConnectRequest, ConnectResponse, CreateRequest, DecodeError, ErrorCode, Op,
     PathRequest, Record, Request, Response, ServerPacket, fuzz, next_packet, write_packet,
 };

@@ -1,7 +1,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
-use diwan_bolt::HeaderMap;
-use diwan_sofarpc::names::RESPONSE_BAGGAGE;
+use diwan_wire_bolt::HeaderMap;
+use diwan_wire_sofarpc::names::RESPONSE_BAGGAGE;
 
 use crate::attachments::plain_response_key;
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::SystemTime;
 
-use diwan_random::random;
+use diwan_core_random::random;
 
 use super::endpoint::Endpoint;
 use super::ring::{HashRing, POINTS_PER_PROVIDER};

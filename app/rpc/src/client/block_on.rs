@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
-use diwan_net::Workers;
+use diwan_core_net::Workers;
 use tokio::sync::oneshot;
 
 struct UnparkWaker(Thread);

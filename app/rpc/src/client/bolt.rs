@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use diwan_bolt::{Head, Kind};
-use diwan_hessian::Encoder;
-use diwan_net::bolt::{CallError, Peer, PeerState};
-use diwan_sofarpc::{RequestHead, write_request};
+use diwan_core_net::bolt::{CallError, Peer, PeerState};
+use diwan_wire_bolt::{Head, Kind};
+use diwan_wire_hessian::Encoder;
+use diwan_wire_sofarpc::{RequestHead, write_request};
 
 use super::cluster::{ConsumerState, OutgoingCall};
 use crate::phase_timings::PhaseTimings;

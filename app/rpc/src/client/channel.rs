@@ -6,8 +6,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_hessian::{Encoder, Throwable};
-use diwan_net::bolt::{CallError, PeerState};
+use diwan_core_net::bolt::{CallError, PeerState};
+use diwan_wire_hessian::{Encoder, Throwable};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 

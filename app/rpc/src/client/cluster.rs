@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use diwan_call::Record;
-use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Throwable, Value};
-use diwan_metrics::Side;
-use diwan_sofarpc::names::{REQUEST_BAGGAGE, codec as code};
+use diwan_core_call::Record;
+use diwan_core_metrics::Side;
+use diwan_wire_hessian::{Decoder, Dialect, Encode, Encoder, Throwable, Value};
+use diwan_wire_sofarpc::names::{REQUEST_BAGGAGE, codec as code};
 
 use super::block_on::run_on_worker;
 use super::bolt::{BoltAttempt, record_connection};
@@ -301,7 +301,7 @@ impl ConsumerState {
         let mut entries = self.run_filters(call)?;
         timings.end_phase(|details| &mut details.filters);
 
-        let began_ns = diwan_call::instant_to_ns(started_at);
+        let began_ns = diwan_core_call::instant_to_ns(started_at);
         let traced = ClientSpan::begin(&mut entries, began_ns);
         let resources = SharedResources(call.resources.clone());
         let mut guarded = GuardedCall::new(resources, false, None, began_ns)
@@ -528,7 +528,7 @@ impl ConsumerState {
             return Err(Failure::new(ErrorKind::NoList, reason));
         }
 
-        let began_ns = diwan_call::now_ns();
+        let began_ns = diwan_core_call::now_ns();
         let mut timings = PhaseTimings::begin(|| "oneway".into());
         let mut entries = self.run_filters(call)?;
         timings.end_phase(|details| &mut details.filters);
@@ -722,7 +722,7 @@ async fn pass_guard_rules(
                 return Err(Failure::new(ErrorKind::Rejected, message));
             }
         }
-        now_ns = diwan_call::now_ns();
+        now_ns = diwan_core_call::now_ns();
     }
 }
 

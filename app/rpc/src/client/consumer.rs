@@ -3,9 +3,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use diwan_hessian::{Limits, Throwable, Value};
-use diwan_net::bolt::ClientOptions;
-use diwan_sofarpc::unique_name;
+use diwan_core_net::bolt::ClientOptions;
+use diwan_wire_hessian::{Limits, Throwable, Value};
+use diwan_wire_sofarpc::unique_name;
 
 use super::cluster::ConsumerState;
 use super::discovery::parse_direct_urls;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::{Instant, SystemTime};
 
-use diwan_net::bolt::{Client, ClientOptions, PeerState};
+use diwan_core_net::bolt::{Client, ClientOptions, PeerState};
 
 use super::{Channel, Provider};
 use crate::{Binding, SetupError};

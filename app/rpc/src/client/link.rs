@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
-use diwan_net::bolt::{CallError, ClientOptions, PeerState};
-use diwan_net::{Dialer, Socket, Workers};
+use diwan_core_net::bolt::{CallError, ClientOptions, PeerState};
+use diwan_core_net::{Dialer, Socket, Workers};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
 
@@ -183,7 +183,7 @@ async fn maintain_connection<J: Job>(
         };
 
         // The jitter keeps the consumers of a failed provider from reconnecting in step.
-        let jitter = 0.5 + (diwan_random::random() % 500) as f64 / 1000.0;
+        let jitter = 0.5 + (diwan_core_random::random() % 500) as f64 / 1000.0;
         timeout(backoff.mul_f64(jitter), fail_jobs).await.err()?;
         backoff = (backoff * 2).min(options.reconnect.1);
     }

@@ -3,11 +3,11 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 
-use diwan_bolt::Status;
-use diwan_hessian::{Decode, Decoder, Limits, Throwable, Value};
-use diwan_net::bolt::{CallError, OwnedFrame};
-use diwan_sofarpc::names::codec as code;
-use diwan_sofarpc::{CallResult, read_response};
+use diwan_core_net::bolt::{CallError, OwnedFrame};
+use diwan_wire_bolt::Status;
+use diwan_wire_hessian::{Decode, Decoder, Limits, Throwable, Value};
+use diwan_wire_sofarpc::names::codec as code;
+use diwan_wire_sofarpc::{CallResult, read_response};
 
 use super::ResponseBody;
 use crate::codec::Codecs;
@@ -112,7 +112,7 @@ impl<T, E> MethodReply<T, E> {
     }
 }
 
-type DecodeHessian<T> = for<'de> fn(&mut Decoder<'de>) -> diwan_hessian::Result<T>;
+type DecodeHessian<T> = for<'de> fn(&mut Decoder<'de>) -> diwan_wire_hessian::Result<T>;
 type DecodeContent<T> = fn(&[u8]) -> Result<T, String>;
 
 /// The functions that decode a method's result.
@@ -143,7 +143,7 @@ impl Decoders<serde_json::Value, NoException> {
             value: no_hessian,
             exception: no_hessian,
             json: Some(|body| {
-                diwan_java::parse_plain_json(body).map_err(|error| error.to_string())
+                diwan_wire_java::parse_plain_json(body).map_err(|error| error.to_string())
             }),
             protobuf: None,
             limits: Limits::default(),
@@ -175,7 +175,7 @@ impl<T, E> Decoders<T, E> {
 
     /// Decodes the response of a binding other than Bolt.
     pub(super) fn decode_body(&self, body: ResponseBody) -> Result<MethodReply<T, E>, Failure> {
-        let unreadable = |error: diwan_hessian::Error| Failure::unreadable(&error);
+        let unreadable = |error: diwan_wire_hessian::Error| Failure::unreadable(&error);
 
         match body {
             ResponseBody::Value(form, bytes) => {
@@ -208,7 +208,7 @@ impl<T, E> Decoders<T, E> {
 
 fn decode_undeclared_exception<T, E>(
     decoder: &mut Decoder<'_>,
-) -> diwan_hessian::Result<MethodReply<T, E>> {
+) -> diwan_wire_hessian::Result<MethodReply<T, E>> {
     Throwable::decode(decoder).map(|throwable| MethodReply::Thrown(Box::new(throwable)))
 }
 
@@ -233,14 +233,14 @@ pub(super) fn decode_bolt_response<T, E>(
         |content| {
             decoders
                 .decode_content(frame.head.codec, content)
-                .map_err(diwan_sofarpc::Error::Content)
+                .map_err(diwan_wire_sofarpc::Error::Content)
         },
     );
 
     let call_result = match declared {
         // If the exception is not of the declared type, decode it again as a generic `Throwable`.
         Err(_) if is_exception => {
-            let no_content = |_: &[u8]| Err(diwan_sofarpc::Error::Missing("exception"));
+            let no_content = |_: &[u8]| Err(diwan_wire_sofarpc::Error::Missing("exception"));
             read_response(
                 &frame,
                 limits,
@@ -289,6 +289,6 @@ fn status_failure(code: u16, message: Option<String>) -> Failure {
 }
 
 /// A Hessian decoder that always fails, for cases in which no Hessian value is expected.
-fn no_hessian<T>(decoder: &mut Decoder<'_>) -> diwan_hessian::Result<T> {
+fn no_hessian<T>(decoder: &mut Decoder<'_>) -> diwan_wire_hessian::Result<T> {
     NoException::decode(decoder).map(|never| match never {})
 }

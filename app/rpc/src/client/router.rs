@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use diwan_hessian::{Decoder, Dialect, Encoder, Kind};
+use diwan_wire_hessian::{Decoder, Dialect, Encoder, Kind};
 
 use super::channel::EncodeHessian;
 use super::{CallInfo, Provider};

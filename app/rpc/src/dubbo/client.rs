@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use diwan_dubbo::{
+use diwan_core_net::bolt::{CallError, ClientOptions, PeerState};
+use diwan_core_net::{CloseReason, Connection, Received, Session, Socket};
+use diwan_wire_dubbo::{
     Frame, Kind, RequestHead, ResultKind, Status, jvm_descriptor, read_result, set_id,
     write_heartbeat, write_invocation,
 };
-use diwan_hessian::{Encoder, Limits};
-use diwan_net::bolt::{CallError, ClientOptions, PeerState};
-use diwan_net::{CloseReason, Connection, Received, Session, Socket};
+use diwan_wire_hessian::{Encoder, Limits};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

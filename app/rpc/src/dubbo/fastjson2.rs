@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use diwan_dubbo::{FASTJSON2, Frame, HEAD_BYTES, HESSIAN2, set_serialization};
-use diwan_hessian::{Dialect, Limits};
-use diwan_java::fastjson2::{Error, from_hessian, to_hessian};
+use diwan_wire_dubbo::{FASTJSON2, Frame, HEAD_BYTES, HESSIAN2, set_serialization};
+use diwan_wire_hessian::{Dialect, Limits};
+use diwan_wire_java::fastjson2::{Error, from_hessian, to_hessian};
 
 use crate::value_encoding::ValueEncoding;
 
@@ -50,7 +50,7 @@ pub(super) fn convert_frame(hessian: &[u8]) -> Result<Vec<u8>, Error> {
 
 #[cfg(test)]
 mod tests {
-    use diwan_dubbo::read_result;
+    use diwan_wire_dubbo::read_result;
 
     use super::*;
 

@@ -4,8 +4,8 @@ mod client;
 mod fastjson2;
 mod server;
 
-use diwan_dubbo::{Decoded, Frame, Kind, OversizedFrame, Status, decode, write_event};
-use diwan_net::{CloseReason, Connection, Received, Stats};
+use diwan_core_net::{CloseReason, Connection, Received, Stats};
+use diwan_wire_dubbo::{Decoded, Frame, Kind, OversizedFrame, Status, decode, write_event};
 
 pub(crate) use client::connect_dubbo;
 pub(crate) use server::Dubbo;

@@ -6,16 +6,16 @@ use std::rc::Rc;
 use std::task::Context as TaskContext;
 use std::time::Duration;
 
-use diwan_bolt::write_entry;
-use diwan_dubbo::{
+use diwan_core_net::{
+    CloseReason, Connection, Protocol, ProtocolWorker, Received, Recognition, Session, Stats,
+};
+use diwan_wire_bolt::write_entry;
+use diwan_wire_dubbo::{
     FASTJSON2, Frame, Head, Kind, MAGIC, ResultKind, Status, write_error, write_readonly,
     write_result,
 };
-use diwan_hessian::{Encode, Encoder};
-use diwan_net::{
-    CloseReason, Connection, Protocol, ProtocolWorker, Received, Recognition, Session, Stats,
-};
-use diwan_sofarpc::names::{APP, codec};
+use diwan_wire_hessian::{Encode, Encoder};
+use diwan_wire_sofarpc::names::{APP, codec};
 use tokio::time::Instant;
 
 use super::fastjson2::{convert_frame, hessian_body};
@@ -97,19 +97,20 @@ impl ServerSession {
         let mut group = Cow::Borrowed("");
         let mut timeout_ms = None::<u64>;
         header.clear();
-        let read = diwan_dubbo::Invocation::read(&body, self.dispatcher.limits, |key, value| {
-            write_entry(header, &key, &value);
-            match &*key {
-                "group" => group = value,
-                APPLICATION => write_entry(header, APP, &value),
-                // `_TO` is the remaining time if the caller propagates its deadline.
-                "timeout" | "_TO" => {
-                    let parsed_ms = value.parse().ok().filter(|ms| *ms > 0);
-                    timeout_ms = timeout_ms.into_iter().chain(parsed_ms).min();
+        let read =
+            diwan_wire_dubbo::Invocation::read(&body, self.dispatcher.limits, |key, value| {
+                write_entry(header, &key, &value);
+                match &*key {
+                    "group" => group = value,
+                    APPLICATION => write_entry(header, APP, &value),
+                    // `_TO` is the remaining time if the caller propagates its deadline.
+                    "timeout" | "_TO" => {
+                        let parsed_ms = value.parse().ok().filter(|ms| *ms > 0);
+                        timeout_ms = timeout_ms.into_iter().chain(parsed_ms).min();
+                    }
+                    _ => {}
                 }
-                _ => {}
-            }
-        });
+            });
 
         let request = match read {
             Ok(request) => request,

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use diwan_clock::unix_ms;
-use diwan_net::Workers;
-use diwan_net::bolt::ClientOptions;
-use diwan_random::random;
+use diwan_core_clock::unix_ms;
+use diwan_core_net::Workers;
+use diwan_core_net::bolt::ClientOptions;
+use diwan_core_random::random;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::announcement::Announcement;

@@ -7,11 +7,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_clock::unix_ms;
-use diwan_net::Workers;
-use diwan_net::bolt::{Client, ClientEvent, ClientOptions, Handler, HandlerFactory};
-use diwan_random::random;
-use diwan_registry_wire::{ReceivedData, RegisterResponse};
+use diwan_core_clock::unix_ms;
+use diwan_core_net::Workers;
+use diwan_core_net::bolt::{Client, ClientEvent, ClientOptions, Handler, HandlerFactory};
+use diwan_core_random::random;
+use diwan_wire_registry::{ReceivedData, RegisterResponse};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};

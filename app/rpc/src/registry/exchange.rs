@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use diwan_bolt::{FrameWriter, Head, Status};
-use diwan_hessian::Dialect;
-use diwan_net::bolt::{CallError, Client, Handler, Incoming, OwnedFrame};
-use diwan_registry_wire::{
+use diwan_core_net::bolt::{CallError, Client, Handler, Incoming, OwnedFrame};
+use diwan_wire_bolt::{FrameWriter, Head, Status};
+use diwan_wire_hessian::Dialect;
+use diwan_wire_registry::{
     Answer, Codec, DecodeError, Push, RegisterResponse, Request, SyncResult,
 };
 use tokio::sync::mpsc;

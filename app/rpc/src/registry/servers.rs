@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use diwan_http::client::{Client, Limits, Origin};
-use diwan_http::{Request, StatusCode};
+use diwan_core_http::client::{Client, Limits, Origin};
+use diwan_core_http::{Request, StatusCode};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 

@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use diwan_hessian::Throwable;
-use diwan_java::{parse_plain_json, to_plain_json};
-use diwan_net::bolt::{CallError, ClientOptions, PeerState};
-use diwan_net::{Dialer, Workers};
-use diwan_sofarpc::names::codec;
+use diwan_core_net::bolt::{CallError, ClientOptions, PeerState};
+use diwan_core_net::{Dialer, Workers};
+use diwan_wire_hessian::Throwable;
+use diwan_wire_java::{parse_plain_json, to_plain_json};
+use diwan_wire_sofarpc::names::codec;
 use http::header::{ACCEPT, CONTENT_TYPE, HOST};
 use http::{StatusCode, response};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};

@@ -1,6 +1,6 @@
 //! Calls of an HTTP route with JSON values, for callers that have no interface of the service.
 
-use diwan_hessian::{Throwable, Value};
+use diwan_wire_hessian::{Throwable, Value};
 use http::{HeaderName, HeaderValue, StatusCode};
 use serde_json::Value as Json;
 

@@ -1,8 +1,8 @@
 //! JSON for methods that only have the codec `hessian`. Their values are converted through Hessian,
 //! so the JSON has the Java field names.
 
-use diwan_hessian::{Decoder, Dialect, Encode as _, Encoder, Limits};
-use diwan_java::{convert_text, from_plain_json, from_value, parse_plain_json};
+use diwan_wire_hessian::{Decoder, Dialect, Encode as _, Encoder, Limits};
+use diwan_wire_java::{convert_text, from_plain_json, from_value, parse_plain_json};
 use serde_json::Value as Json;
 
 /// Converts the `count` values that `encode` writes to JSON with type markers.
@@ -43,7 +43,7 @@ pub(super) fn to_hessian<'a>(
 pub(crate) fn decode_plain<T>(
     content: &[u8],
     limits: Limits,
-    decode: for<'de> fn(&mut Decoder<'de>) -> diwan_hessian::Result<T>,
+    decode: for<'de> fn(&mut Decoder<'de>) -> diwan_wire_hessian::Result<T>,
 ) -> Result<T, String> {
     let json = parse_plain_json(content).map_err(|error| error.to_string())?;
     let bytes = to_hessian([(&json, None)].into_iter())?;

@@ -1,7 +1,7 @@
 //! Routes such as `GET /orders/{id}?verbose={verbose}`. A name in braces is a parameter of the
 //! method, or its index. The parameter that the route does not name is the request body.
 
-use diwan_java::to_plain_json;
+use diwan_wire_java::to_plain_json;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::Value as Json;
 

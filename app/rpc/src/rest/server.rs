@@ -9,13 +9,13 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_hessian::Encode;
-use diwan_java::{parse_exact_json, parse_plain_json, to_plain_json};
-use diwan_net::{
+use diwan_core_net::{
     CloseReason, Connection, HandOver, Instruction, Protocol, ProtocolWorker, Recognition, Serving,
     Session, Socket, Stats,
 };
-use diwan_sofarpc::names::codec;
+use diwan_wire_hessian::Encode;
+use diwan_wire_java::{parse_exact_json, parse_plain_json, to_plain_json};
+use diwan_wire_sofarpc::names::codec;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode};
@@ -375,7 +375,7 @@ fn parse_json_body(body: &[u8]) -> Result<Json, RequestRejection> {
     if body.is_empty() {
         return Ok(Json::Null);
     }
-    diwan_limits::check_json(body).map_err(bad_request)?;
+    diwan_wire_limits::check_json(body).map_err(bad_request)?;
     parse_exact_json(body).map_err(|error| bad_request(format!("invalid JSON: {error}")))
 }
 

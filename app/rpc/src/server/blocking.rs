@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use diwan_metrics::{Gauge, Named};
+use diwan_core_metrics::{Gauge, Named};
 use tokio::sync::Semaphore;
 
 /// Gauges of busy and idle threads, with SOFALookout's names

@@ -5,12 +5,12 @@ use std::fmt::Display;
 use std::rc::Rc;
 use std::time::Duration;
 
-use diwan_bolt::{FrameTooLarge, FrameWriter, Kind, Status, write_entry};
-use diwan_hessian::{Decoder, Encode};
-use diwan_net::Connection;
-use diwan_net::bolt::{Handler, Incoming, Responder};
-use diwan_sofarpc::names::{RESPONSE_CLASS, SERVER_EXCEPTION_CLASS, codec as code};
-use diwan_sofarpc::{
+use diwan_core_net::Connection;
+use diwan_core_net::bolt::{Handler, Incoming, Responder};
+use diwan_wire_bolt::{FrameTooLarge, FrameWriter, Kind, Status, write_entry};
+use diwan_wire_hessian::{Decoder, Encode};
+use diwan_wire_sofarpc::names::{RESPONSE_CLASS, SERVER_EXCEPTION_CLASS, codec as code};
+use diwan_wire_sofarpc::{
     Error, Request, write_entries, write_error, write_exception, write_failure, write_message,
     write_value,
 };

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use diwan_hessian::Limits;
-use diwan_metrics::Side;
-use diwan_net::bolt::{Bolt, Handler, SessionOptions};
-use diwan_net::{Protocol, Server as NetServer, ServerOptions, ServerTls, Stats};
-use diwan_sofarpc::unique_name;
+use diwan_core_metrics::Side;
+use diwan_core_net::bolt::{Bolt, Handler, SessionOptions};
+use diwan_core_net::{Protocol, Server as NetServer, ServerOptions, ServerTls, Stats};
+use diwan_wire_hessian::Limits;
+use diwan_wire_sofarpc::unique_name;
 use tokio::sync::watch;
 
 use super::announcer::Announcer;
@@ -146,7 +146,7 @@ impl ServerBuilder {
     /// Fails if the address is malformed or in use, or if two services have the same unique name.
     pub fn start(self) -> Result<Server, SetupError> {
         let addr = resolve_address(&self.addr)?;
-        diwan_trace::requests_are_found_by(crate::trace::current_request_span);
+        diwan_app_trace::requests_are_found_by(crate::trace::current_request_span);
 
         let mut published = Vec::new();
         for service in self.services {
@@ -266,7 +266,7 @@ fn method_entries(name: &str, published: &Published) -> Vec<MethodEntry> {
         );
         MethodEntry {
             #[cfg(feature = "dubbo")]
-            jvm_descriptor: diwan_dubbo::jvm_descriptor(signatures()),
+            jvm_descriptor: diwan_wire_dubbo::jvm_descriptor(signatures()),
             callers: Callers::new(descriptor.name, resources),
             info: worker.info(),
             descriptor,

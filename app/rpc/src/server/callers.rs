@@ -57,7 +57,7 @@ impl Callers {
 
 #[cfg(test)]
 mod tests {
-    use diwan_metrics::Side;
+    use diwan_core_metrics::Side;
 
     use super::*;
 

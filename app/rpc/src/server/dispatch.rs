@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use diwan_hessian::Limits;
+use diwan_wire_hessian::Limits;
 
 use super::blocking::BlockingPool;
 use super::callers::Callers;

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_guard::Refused;
-use diwan_hessian::Encode;
-use diwan_net::Connection;
-use diwan_net::bolt::Responder;
+use diwan_app_guard::Refused;
+use diwan_core_net::Connection;
+use diwan_core_net::bolt::Responder;
+use diwan_wire_hessian::Encode;
 use tokio::time::Instant;
 
 use super::{Outcome, Payload, Rejection, RequestInfo, Respond, SendResult, ServerFilter};
@@ -103,7 +103,7 @@ impl Finish {
         // Most resources have no rules.
         let context = self.context.as_ref().filter(|_| resources.have_rules());
         let caller = context.and_then(|context| context.caller());
-        let began_ns = diwan_call::instant_to_ns(now.into_std());
+        let began_ns = diwan_core_call::instant_to_ns(now.into_std());
         let guarded = GuardedCall::new(SharedResources(resources), true, caller, began_ns);
         let mut guarded = guarded.with_arguments(arguments);
 
@@ -127,7 +127,7 @@ impl Finish {
             match self
                 .guarded
                 .as_mut()
-                .map(|guarded| guarded.check_rules(diwan_call::now_ns()))
+                .map(|guarded| guarded.check_rules(diwan_core_call::now_ns()))
             {
                 Some(Err(refused)) => {
                     self.reject(Rejection::Limit, &guard::blocked_message(&refused));

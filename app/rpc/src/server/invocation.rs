@@ -5,11 +5,11 @@ use std::fmt::Display;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use diwan_hessian::{
+use diwan_core_net::Connection;
+use diwan_wire_hessian::{
     Decoder, Dialect, Encode, Encoder, Kind, Limits, Throwable, Value, ValueRef, array_of,
 };
-use diwan_java::{from_plain_json, generalize, realize};
-use diwan_net::Connection;
+use diwan_wire_java::{from_plain_json, generalize, realize};
 
 use super::{
     Dispatcher, Finish, MethodEntry, Payload, Rejection, RequestTarget, Respond, SendResult,

@@ -7,8 +7,8 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context as TaskContext, Poll, Waker};
 
-use diwan_hessian::Decoder;
-use diwan_sofarpc::names::codec as code;
+use diwan_wire_hessian::Decoder;
+use diwan_wire_sofarpc::names::codec as code;
 
 use super::blocking::{BlockingOutcome, BlockingPool};
 use super::{Finish, Payload, Rejection};

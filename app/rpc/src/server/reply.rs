@@ -3,8 +3,8 @@
 use std::fmt::Display;
 use std::rc::Rc;
 
-use diwan_hessian::Encode;
-use diwan_net::{Connection, Stats};
+use diwan_core_net::{Connection, Stats};
+use diwan_wire_hessian::Encode;
 
 use crate::ErrorKind;
 
@@ -89,7 +89,7 @@ pub(crate) trait Respond {
 
     /// Sets the gRPC status with which the next exception is sent.
     #[cfg(feature = "triple")]
-    fn set_status(&mut self, _: diwan_triple::Status) {}
+    fn set_status(&mut self, _: diwan_wire_triple::Status) {}
 
     /// Takes over both directions of a streaming call. Only Triple has them.
     #[cfg(feature = "triple")]

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_hessian::Throwable;
-use diwan_net::bolt::{CallError, ClientOptions, PeerState};
-use diwan_net::{Socket, Workers};
-use diwan_sofarpc::names::{METHOD_NAME, TARGET_SERVICE, codec};
-use diwan_triple::{Code, Status, compress_message, format_timeout, names};
+use diwan_core_net::bolt::{CallError, ClientOptions, PeerState};
+use diwan_core_net::{Socket, Workers};
+use diwan_wire_hessian::Throwable;
+use diwan_wire_sofarpc::names::{METHOD_NAME, TARGET_SERVICE, codec};
+use diwan_wire_triple::{Code, Status, compress_message, format_timeout, names};
 use h2::client::ResponseFuture;
 use h2::{Reason, SendStream};
 use http::{HeaderMap, StatusCode};
@@ -384,7 +384,7 @@ impl ResponseReader {
                 Ok(None) => break,
                 Err(ReadError::Stream(_)) if fields.contains_key(names::STATUS) => break,
                 Err(ReadError::Stream(error)) => return Err(self.classify_h2_error(&error)),
-                Err(error @ ReadError::Framing(diwan_triple::FramingError::Truncated(_))) => {
+                Err(error @ ReadError::Framing(diwan_wire_triple::FramingError::Truncated(_))) => {
                     truncated = Some(Failure::unreadable(&error));
                     break;
                 }

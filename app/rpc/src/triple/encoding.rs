@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Limits};
-use diwan_java::fastjson2;
-use diwan_triple::{RequestWrapper, ResponseWrapper, frame_message, names};
+use diwan_wire_hessian::{Decoder, Dialect, Encode, Encoder, Limits};
+use diwan_wire_java::fastjson2;
+use diwan_wire_triple::{RequestWrapper, ResponseWrapper, frame_message, names};
 
 use crate::value_encoding::ValueEncoding;
 

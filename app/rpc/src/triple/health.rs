@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_triple::{Code, Status, frame_message};
+use diwan_wire_triple::{Code, Status, frame_message};
 use http::HeaderMap;
 use prost::Message;
 

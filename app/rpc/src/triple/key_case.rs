@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_triple::names;
+use diwan_wire_triple::names;
 use http::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 

@@ -4,10 +4,10 @@ use std::fmt::Display;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use diwan_hessian::Encode;
-use diwan_net::{Connection, Stats};
-use diwan_sofarpc::names::codec;
-use diwan_triple::{Code, Status, compress_message, names};
+use diwan_core_net::{Connection, Stats};
+use diwan_wire_hessian::Encode;
+use diwan_wire_sofarpc::names::codec;
+use diwan_wire_triple::{Code, Status, compress_message, names};
 use h2::SendStream;
 use h2::server::SendResponse;
 use http::header::CONTENT_TYPE;
@@ -190,7 +190,7 @@ pub(super) struct TripleReply {
     pub(super) connection: Rc<Connection>,
     pub(super) writer: Option<ResponseWriter>,
     /// The request messages of a streaming call.
-    pub(super) messages: Option<(IncomingMessages, diwan_hessian::Limits)>,
+    pub(super) messages: Option<(IncomingMessages, diwan_wire_hessian::Limits)>,
     pub(super) variant: TripleVariant,
     /// The status that the method has returned as its error.
     pub(super) status: Option<Status>,

@@ -6,12 +6,12 @@ use std::rc::Rc;
 use std::task::{Context as TaskContext, Poll, Waker};
 
 use bytes::Bytes;
-use diwan_net::{
+use diwan_core_net::{
     CloseReason, Connection, HandOver, Instruction, Protocol, ProtocolWorker, Recognition, Serving,
     Session, Socket, Stats,
 };
-use diwan_sofarpc::names::{TARGET_SERVICE, codec};
-use diwan_triple::{Code, FramingError, names, parse_timeout};
+use diwan_wire_sofarpc::names::{TARGET_SERVICE, codec};
+use diwan_wire_triple::{Code, FramingError, names, parse_timeout};
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::header::{CONTENT_TYPE, USER_AGENT};

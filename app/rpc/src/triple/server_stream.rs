@@ -11,8 +11,8 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 
 use bytes::Bytes;
-use diwan_hessian::Limits;
-use diwan_triple::{Code, Status};
+use diwan_wire_hessian::Limits;
+use diwan_wire_triple::{Code, Status};
 use futures_util::stream::unfold;
 
 use super::encoding::{TripleVariant, frame_protobuf};

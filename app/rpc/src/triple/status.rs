@@ -3,8 +3,8 @@
 use std::any::Any;
 use std::fmt::Display;
 
-use diwan_hessian::{Throwable, Value};
-use diwan_triple::{Code, Status};
+use diwan_wire_hessian::{Throwable, Value};
+use diwan_wire_triple::{Code, Status};
 
 use crate::RpcError;
 

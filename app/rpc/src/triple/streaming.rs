@@ -3,7 +3,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use diwan_hessian::Throwable;
+use diwan_wire_hessian::Throwable;
 use futures_util::{Stream, StreamExt as _, stream};
 use tokio::sync::mpsc;
 

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_http2::Receiver;
-use diwan_triple::{Deframer, FramingError, Status, names};
+use diwan_core_http2::Receiver;
+use diwan_wire_triple::{Deframer, FramingError, Status, names};
 use h2::{RecvStream, SendStream};
 use http::{HeaderMap, HeaderValue};
 

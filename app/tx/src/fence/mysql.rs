@@ -6,9 +6,9 @@
 //! retried.
 //!
 //! ```no_run
-//! use diwan_tx_client::Branch;
-//! use diwan_tx_client::fence::mysql::Rows;
-//! use diwan_tx_client::fence::{Entered, FenceKey, Operation, enter};
+//! use diwan_app_tx::Branch;
+//! use diwan_app_tx::fence::mysql::Rows;
+//! use diwan_app_tx::fence::{Entered, FenceKey, Operation, enter};
 //!
 //! async fn commit(database: &sqlx::MySqlPool, branch: &Branch) -> Result<(), Box<dyn std::error::Error>> {
 //!     let mut local = database.begin().await?;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use diwan_random::SplitMix64;
-use diwan_seata::frame::Kind;
-use diwan_seata::{
+use diwan_core_random::SplitMix64;
+use diwan_wire_seata::frame::Kind;
+use diwan_wire_seata::{
     BranchEndRequest, BranchEndResponse, BranchStatus, ExceptionCode, IdentifyRequest, Message,
     Outcome,
 };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_seata::BranchEndRequest;
+use diwan_wire_seata::BranchEndRequest;
 
 use super::Connection;
 

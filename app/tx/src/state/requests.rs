@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use diwan_seata::Message;
+use diwan_wire_seata::Message;
 
 /// ID of a pending request.
 pub(crate) type Ticket = u64;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use diwan_seata::frame::Kind;
-use diwan_seata::{
+use diwan_wire_seata::frame::Kind;
+use diwan_wire_seata::{
     BranchEndRequest, BranchEndResponse, BranchStatus, BranchType, ExceptionCode, GlobalStatus,
     IdentifyRequest, IdentifyResponse, Message, Outcome, Xid,
 };

@@ -22,8 +22,8 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Parser;
 use diwan_load::histogram::Histogram;
 use diwan_load::process;
-use diwan_rocketmq::codes::{request as code, response};
-use diwan_rocketmq::{Command, Decoded, Form, Message, decode};
+use diwan_wire_rocketmq::codes::{request as code, response};
+use diwan_wire_rocketmq::{Command, Decoded, Form, Message, decode};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha1::Sha1;
 

@@ -16,7 +16,7 @@ use diwan_load::histogram::Histogram;
 use diwan_load::http::Connection;
 use diwan_load::process;
 use diwan_load::spans::{SERVICES, export_request, trace_id};
-use diwan_otlp::to_hex;
+use diwan_wire_otlp::to_hex;
 use prost::Message as _;
 
 #[derive(Clone, Parser)]

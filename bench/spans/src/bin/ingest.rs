@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_load::spans::SERVICES;
-use diwan_observe::store::{Batch, Retention, Store};
+use diwan_service_trace::store::{Batch, Retention, Store};
 use prost::Message as _;
 use rustix::time::{ClockId, clock_gettime};
 

@@ -6,8 +6,8 @@ use std::io::{ErrorKind, Write as _};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use diwan_bolt::{Head, Status};
-use diwan_registry_wire::{Answer, DataBox, Push, ReceivedData, RegisterResponse, Zones};
+use diwan_wire_bolt::{Head, Status};
+use diwan_wire_registry::{Answer, DataBox, Push, ReceivedData, RegisterResponse, Zones};
 use mio::net::TcpListener;
 use mio::{Interest, Token};
 

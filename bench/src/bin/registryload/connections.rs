@@ -4,9 +4,9 @@ use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use diwan_bolt::{Decoded, Frame, FrameWriter, Head, Kind, Status, decode};
-use diwan_hessian::Dialect;
-use diwan_registry_wire::{Answer, Codec, Request, SyncResult};
+use diwan_wire_bolt::{Decoded, Frame, FrameWriter, Head, Kind, Status, decode};
+use diwan_wire_hessian::Dialect;
+use diwan_wire_registry::{Answer, Codec, Request, SyncResult};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
@@ -208,7 +208,7 @@ pub(crate) fn for_each_frame(
 ) -> io::Result<usize> {
     let mut consumed = 0;
     while consumed < input.len() {
-        match decode(&input[consumed..], diwan_bolt::FRAME_BYTES_MAX_DEFAULT) {
+        match decode(&input[consumed..], diwan_wire_bolt::FRAME_BYTES_MAX_DEFAULT) {
             Ok(Decoded::Frame { frame, bytes }) => {
                 on_frame(&frame);
                 consumed += bytes;

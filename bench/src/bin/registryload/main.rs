@@ -12,9 +12,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand};
-use diwan_bolt::Frame;
 use diwan_load::process;
-use diwan_registry_wire::Request;
+use diwan_wire_bolt::Frame;
+use diwan_wire_registry::Request;
 
 use connections::{ConnectionSet, ReceivedFrame, acknowledge_push};
 use requests::{count_instances, find_stamp, publisher_request, stamped_data, subscriber_request};

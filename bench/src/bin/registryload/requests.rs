@@ -1,6 +1,6 @@
 //! Registration requests, and the stamps that identify their data in a push.
 
-use diwan_registry_wire::{BaseRegister, DataBox, PublisherRegister, Request, SubscriberRegister};
+use diwan_wire_registry::{BaseRegister, DataBox, PublisherRegister, Request, SubscriberRegister};
 
 pub(crate) const STAMP_PREFIX: &str = "stamp=";
 pub(crate) const STAMP_DIGITS: usize = 20;

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use diwan_admin::node::{AuditLog, AuditQuery};
-use diwan_terminal::columns;
+use diwan_core_terminal::columns;
+use diwan_wire_admin::node::{AuditLog, AuditQuery};
 
 use super::{Result, RunCommand};
 use crate::options::{Filter, Node, with_help};

@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
-use diwan_admin::node::BackupQuery;
-use diwan_admin_client::{Address, Request};
-use diwan_backup::{BackupError, Head, ObjectCheck, RestoreOptions, Restored, Total};
+use diwan_app_admin_client::{Address, Request};
+use diwan_core_terminal::time::format_time;
+use diwan_core_terminal::{columns, progress};
 use diwan_node::machine_with_files;
-use diwan_objects::{Bucket, Location};
-use diwan_raft::PeerId;
-use diwan_terminal::time::format_time;
-use diwan_terminal::{columns, progress};
+use diwan_storage_backup::{BackupError, Head, ObjectCheck, RestoreOptions, Restored, Total};
+use diwan_storage_objects::{Bucket, Location};
+use diwan_storage_raft::PeerId;
+use diwan_wire_admin::node::BackupQuery;
 use serde_json::json;
 
 use super::{Result, RunCommand};
@@ -74,13 +74,13 @@ impl RunCommand for Backup {
     fn run(self) -> Result<ExitCode> {
         let file = self.file.display();
         if self.verify {
-            let summary = diwan_backup::verify_backup(
+            let summary = diwan_storage_backup::verify_backup(
                 open_backup("Verifying", &self.file)?,
                 machine_with_files,
             )?;
             let (head, total) = &summary;
             let objects = describe_objects(object_count(total));
-            let line = match diwan_backup::check_objects(head, total, self.tier.as_ref())? {
+            let line = match diwan_storage_backup::check_objects(head, total, self.tier.as_ref())? {
                 ObjectCheck::NoObjects => format!("OK: all checksums of {file} match."),
                 ObjectCheck::Present(location) => {
                     format!("OK: all checksums of {file} match, and {location} has its {objects}.")
@@ -145,7 +145,7 @@ impl Backup {
 
         downloaded?;
         upload.finish()?;
-        Ok(diwan_backup::verify_backup(
+        Ok(diwan_storage_backup::verify_backup(
             open_backup("Verifying", &self.file)?,
             machine_with_files,
         )?)
@@ -155,7 +155,7 @@ impl Backup {
     fn download(&self, mut out: impl Write) -> Result<(Head, Total)> {
         let (reader, mut copy) = io::pipe()?;
         let verifier = std::thread::spawn(move || {
-            diwan_backup::verify_backup(io::BufReader::new(reader), machine_with_files)
+            diwan_storage_backup::verify_backup(io::BufReader::new(reader), machine_with_files)
         });
 
         let query = BackupQuery {
@@ -163,7 +163,7 @@ impl Backup {
             self_contained: self.self_contained.to_string(),
         };
 
-        let request = Request::new(diwan_http::Method::GET, "/backup", &[]).query(&query);
+        let request = Request::new(diwan_core_http::Method::GET, "/backup", &[]).query(&query);
         let bar = progress::start_byte_bar("Backing up", None);
         let received = crate::block_on(request.stream(&self.admin, move |chunk| {
             bar.inc(chunk.len() as u64);
@@ -211,7 +211,7 @@ impl RunCommand for Restore {
             head,
             total,
             objects,
-        } = diwan_backup::restore_backup(
+        } = diwan_storage_backup::restore_backup(
             open_backup("Restoring", &self.file)?,
             &self.data,
             options,

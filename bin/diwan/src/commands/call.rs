@@ -10,8 +10,8 @@ use diwan::hessian::{Throwable, Value};
 use diwan::rpc::client::{CallOptions, block_on};
 use diwan::rpc::{Binding, Consumer, ConsumerOptions, RpcError};
 
-use diwan_generic::{CallError, MethodCall, SignatureCache, parse_method, parse_service};
-use diwan_java::{from_value, infer_type, parse_exact_json, to_value};
+use diwan_app_generic::{CallError, MethodCall, SignatureCache, parse_method, parse_service};
+use diwan_wire_java::{from_value, infer_type, parse_exact_json, to_value};
 
 #[derive(Args)]
 pub(super) struct Call {
@@ -31,7 +31,7 @@ pub(super) struct Call {
         value_name = "DURATION",
         default_value = "3s"
     )]
-    #[arg(value_parser = diwan_terminal::time::parse_millis)]
+    #[arg(value_parser = diwan_core_terminal::time::parse_millis)]
     timeout: u64,
     /// Number of calls; after several, the last response and the latencies are printed
     #[arg(long, value_name = "N", default_value_t = 1)]
@@ -123,7 +123,7 @@ fn call_method(arguments: &Call) -> Result<Value<'static>, CommandError> {
     let types = arguments
         .types
         .as_deref()
-        .map(diwan_generic::read_types)
+        .map(diwan_app_generic::read_types)
         .transpose();
     let types = types
         .map_err(|error| usage(error.to_string()))?

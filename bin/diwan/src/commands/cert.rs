@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use diwan_core_terminal::time::parse_duration;
 use diwan_node::dev_certificates::Authority;
-use diwan_terminal::time::parse_duration;
 
 use super::{Result, RunCommand};
 

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use diwan_admin::cluster::{ClockConfirmation, ClockRepair, ClockStatus};
-use diwan_terminal::format_table;
+use diwan_core_terminal::format_table;
+use diwan_wire_admin::cluster::{ClockConfirmation, ClockRepair, ClockStatus};
 use jiff::Timestamp;
 
 use super::{Result, RunCommand};

@@ -3,10 +3,10 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use diwan_admin::cluster::{ClusterStatus, MembershipQuery, MembershipResult};
-use diwan_raft::PeerId;
-use diwan_terminal::time::parse_millis;
-use diwan_terminal::{columns, progress};
+use diwan_core_terminal::time::parse_millis;
+use diwan_core_terminal::{columns, progress};
+use diwan_storage_raft::PeerId;
+use diwan_wire_admin::cluster::{ClusterStatus, MembershipQuery, MembershipResult};
 
 use super::{Result, RunCommand};
 use crate::options::{Node, with_default};

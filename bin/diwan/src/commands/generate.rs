@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use diwan_java::Generator;
+use diwan_wire_java::Generator;
 
 #[derive(Args)]
 pub(super) struct Generate {

@@ -8,14 +8,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_admin::quota::{
+use diwan_app_guard::{Recording, RuleError, RuleFile, RuleKind, Timeline};
+use diwan_core_terminal::time::{format_millis, parse_duration};
+use diwan_core_terminal::{CLEAR_SCREEN, TableCell, columns, format_count, progress, read_text};
+use diwan_service_guard::import::RuleImport;
+use diwan_wire_admin::quota::{
     GuardedResource, NamespaceRules, RecordedCalls, RecordedResource, RuleSet, SentinelApplication,
     StartRecording, local_rules,
 };
-use diwan_guard::{Recording, RuleError, RuleFile, RuleKind, Timeline};
-use diwan_quota::import::RuleImport;
-use diwan_terminal::time::{format_millis, parse_duration};
-use diwan_terminal::{CLEAR_SCREEN, TableCell, columns, format_count, progress, read_text};
 use serde_json::{Value, json};
 
 use super::quota::{self, Namespace};

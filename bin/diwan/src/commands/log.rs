@@ -4,11 +4,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_admin::logs::ExternalLogList;
-use diwan_external::Copied;
+use diwan_core_terminal::{columns, progress};
 use diwan_node::log_copy::copy;
-use diwan_raft::PeerId;
-use diwan_terminal::{columns, progress};
+use diwan_storage_external_runtime::Copied;
+use diwan_storage_raft::PeerId;
+use diwan_wire_admin::logs::ExternalLogList;
 
 use super::{Result, RunCommand};
 use crate::options::Node;

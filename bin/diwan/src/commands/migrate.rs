@@ -1,11 +1,11 @@
-//! `diwan migrate`, whose arguments and logic are in the crate `diwan-migrate`.
+//! `diwan migrate`, whose arguments and logic are in the crate `diwan-tool-migrate`.
 
 use std::process::ExitCode;
 
-use diwan_db::{ReadError, TableReader};
-use diwan_migrate::DatabaseLogin;
-pub(super) use diwan_migrate::Migrate;
-use diwan_xxl::{Database, Row, Table};
+use diwan_proxy_db::{ReadError, TableReader};
+use diwan_tool_migrate::DatabaseLogin;
+pub(super) use diwan_tool_migrate::Migrate;
+use diwan_wire_xxl::{Database, Row, Table};
 
 use super::{Result, RunCommand};
 

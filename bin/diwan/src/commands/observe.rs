@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use diwan_admin::observe::ObserveStatus;
-use diwan_terminal::{columns, format_count};
+use diwan_core_terminal::{columns, format_count};
+use diwan_wire_admin::observe::ObserveStatus;
 
 use super::{Result, RunCommand};
 use crate::options::Node;

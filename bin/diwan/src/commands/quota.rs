@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use diwan_admin::quota::{
+use diwan_core_terminal::{TableCell as _, columns, read_text};
+use diwan_wire_admin::quota::{
     NamespaceRules, QuotaStatus, RollbackRules, SentinelApplication, WrittenRules,
 };
-use diwan_sentinel::rules::cluster_request;
-use diwan_terminal::{TableCell as _, columns, read_text};
+use diwan_wire_sentinel::rules::cluster_request;
 use serde_json::Value;
 
 use super::{Result, RunCommand};

@@ -4,15 +4,15 @@ use std::net::IpAddr;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
-use diwan_admin::ListQuery;
-use diwan_admin::catalog::{EditEndpoint, EndpointQuery};
-use diwan_admin::registry::{
+use diwan_core_terminal::time::format_time;
+use diwan_core_terminal::{TableCell, columns, read_password};
+use diwan_wire_admin::ListQuery;
+use diwan_wire_admin::catalog::{EditEndpoint, EndpointQuery};
+use diwan_wire_admin::registry::{
     AddKey, ByNode, ClientQuery, DiffQuery, DifferenceList, GuardRelease, InstanceList, KeyQuery,
     NodeLists, NodeResult, OfflineList, PushSwitch, PushView, RegistryKeyList, RegistryNodes,
     ServiceList, ServiceQuery, ServiceView, SubscriberView, SwitchPosition, SwitchQuery,
 };
-use diwan_terminal::time::format_time;
-use diwan_terminal::{TableCell, columns, read_password};
 
 use super::{Result, RunCommand};
 use crate::api::{Api, Request};

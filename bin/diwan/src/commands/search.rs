@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use diwan_admin::overview::{SearchQuery, SearchResults};
-use diwan_terminal::columns;
+use diwan_core_terminal::columns;
+use diwan_wire_admin::overview::{SearchQuery, SearchResults};
 
 use super::{Result, RunCommand};
 use crate::options::Node;

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use diwan_admin::security::{PortReport, SecurityReport, Tls};
-use diwan_terminal::format_table;
+use diwan_core_terminal::format_table;
+use diwan_wire_admin::security::{PortReport, SecurityReport, Tls};
 
 use super::{Result, RunCommand};
 use crate::options::Node;

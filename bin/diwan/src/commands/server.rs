@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, ArgMatches, Args};
+use diwan_core_terminal::format_table;
 use diwan_node::{Overrides, ROLES, ServeError, settings_help};
-use diwan_raft::PeerId;
-use diwan_terminal::format_table;
+use diwan_storage_raft::PeerId;
 
 #[derive(Args, Debug, Default)]
 pub(super) struct Server {

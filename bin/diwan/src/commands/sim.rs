@@ -4,8 +4,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_sim::{Counts, Options, Report, engine, run_simulation};
-use diwan_terminal::time::parse_duration;
+use diwan_core_terminal::time::parse_duration;
+use diwan_sim_cluster::{Counts, Options, Report, engine, run_simulation};
 
 #[derive(Args)]
 pub(super) struct Sim {
@@ -59,13 +59,13 @@ impl super::RunCommand for Sim {
                 })
             }
             Command::Tx(seeds) => run_seeds(&seeds, |seed| {
-                diwan_tx_sim::run_simulation(&diwan_tx_sim::Options {
+                diwan_sim_tx::run_simulation(&diwan_sim_tx::Options {
                     seed,
                     seeded_bug: None,
                 })
             }),
-            Command::Job(seeds) => run_seeds(&seeds, |seed| diwan_job_sim::run(seed, false)),
-            Command::Workflow(seeds) => run_seeds(&seeds, diwan_job_sim::run_workflows),
+            Command::Job(seeds) => run_seeds(&seeds, |seed| diwan_sim_job::run(seed, false)),
+            Command::Workflow(seeds) => run_seeds(&seeds, diwan_sim_job::run_workflows),
             Command::Log(seeds) => run_seeds(&seeds, |seed| {
                 engine::run_simulation(&engine::Options {
                     seed,

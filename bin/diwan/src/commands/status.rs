@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use diwan_admin::node::NodeStatus;
-use diwan_terminal::columns;
+use diwan_core_terminal::columns;
+use diwan_wire_admin::node::NodeStatus;
 
 use super::{Result, RunCommand};
 use crate::options::{Node, with_default};

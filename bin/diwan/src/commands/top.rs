@@ -4,9 +4,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use diwan_admin::observe::ServiceCalls;
-use diwan_terminal::time::format_millis;
-use diwan_terminal::{CLEAR_SCREEN, columns};
+use diwan_core_terminal::time::format_millis;
+use diwan_core_terminal::{CLEAR_SCREEN, columns};
+use diwan_wire_admin::observe::ServiceCalls;
 
 use super::{Result, RunCommand};
 use crate::options::Node;

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use diwan::trace::{Followed, Follower};
-use diwan_admin::observe::{self, TraceQuery, TraceSummary};
-use diwan_terminal::time::{parse_millis, parse_time};
-use diwan_terminal::{TableCell as _, format_table, replace_control_chars};
+use diwan_core_terminal::time::{parse_millis, parse_time};
+use diwan_core_terminal::{TableCell as _, format_table, replace_control_chars};
+use diwan_wire_admin::observe::{self, TraceQuery, TraceSummary};
 use serde_json::{Value, json};
 
 use super::{Result, RunCommand};

@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use diwan_admin::tx::{
+use diwan_core_terminal::time::format_age;
+use diwan_core_terminal::{TableCell as _, columns};
+use diwan_wire_admin::tx::{
     Branches, DecisionQuery, DecisionResult, LockList, Transaction, TransactionList,
     TransactionQuery,
 };
-use diwan_terminal::time::format_age;
-use diwan_terminal::{TableCell as _, columns};
 
 use super::{Result, RunCommand};
 use crate::options::{Filter, Node, with_default, with_help};

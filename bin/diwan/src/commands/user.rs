@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
-use diwan_admin::users::{PutUser, UserList, UserRole};
-use diwan_terminal::{columns, read_password};
+use diwan_core_terminal::{columns, read_password};
+use diwan_wire_admin::users::{PutUser, UserList, UserRole};
 
 use super::{Result, RunCommand, mq};
 use crate::options::{Filter, Node, with_default};

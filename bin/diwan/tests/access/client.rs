@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use diwan_net::ClientTls;
+use diwan_core_net::ClientTls;
 use diwan_testkit::wait_timeout;
 use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame, Incoming};

@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use diwan_net::ClientTls;
+use diwan_core_net::ClientTls;
 use diwan_testkit::{Node, decode_output, free_host};
 use ring::hmac;
 use serde_json::{Value, json};

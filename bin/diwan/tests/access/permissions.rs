@@ -7,9 +7,9 @@ use std::net::TcpStream;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use diwan_nacos::Payload;
-use diwan_rocketmq::codes::response::{NO_PERMISSION, REQUEST_CODE_NOT_SUPPORTED};
-use diwan_rocketmq::proto::{self, Code, StatusResponse};
+use diwan_wire_nacos::Payload;
+use diwan_wire_rocketmq::codes::response::{NO_PERMISSION, REQUEST_CODE_NOT_SUPPORTED};
+use diwan_wire_rocketmq::proto::{self, Code, StatusResponse};
 use prost::Message as _;
 use serde_json::{Value, json};
 
@@ -222,7 +222,7 @@ async fn send_http(client: &Client, method: &str, path: &str, mut headers: Heade
             .iter()
             .find(|(name, _)| *name == "xxl-job-access-token");
         let token = token.map_or("", |(_, token)| token);
-        let body = diwan_xxl::rpc::write_request("kill", &json!({}), token, 0);
+        let body = diwan_wire_xxl::rpc::write_request("kill", &json!({}), token, 0);
         return client
             .send(&format!("{method} {path}"), &headers, body)
             .await;
@@ -374,7 +374,7 @@ async fn another_spelling_or_a_forwarded_address_does_not_replace_a_login() {
 async fn the_routes_of_xxl_job_need_a_login() {
     let fixture = Fixture::start().await;
     let client = fixture.node.connect("job.listen").await;
-    let source = super::table::read_repository_file("service/scheduler/src/api/xxl_web/mod.rs");
+    let source = super::table::read_repository_file("service/job/src/api/xxl_web/mod.rs");
     let routes = BTreeSet::from_iter(source.split('"').filter(|text| text.starts_with("/job")));
     assert!(routes.len() >= 23, "{routes:?}");
 

@@ -154,8 +154,8 @@ fn every_dispatched_request_in_the_source_is_in_the_table() {
     methods.insert("Telemetry".to_owned());
     assert_eq!(methods, listed_requests("mq.grpc"));
 
-    let mut commands = match_arms("service/quota/src/api/commands.rs", 12);
-    commands.extend(match_arms("service/quota/src/api/general.rs", 12));
+    let mut commands = match_arms("service/guard/src/api/commands.rs", 12);
+    commands.extend(match_arms("service/guard/src/api/general.rs", 12));
     commands.insert("guard/report".to_owned());
     let commands = commands.iter().map(|command| format!("ANY /{command}"));
     assert_eq!(

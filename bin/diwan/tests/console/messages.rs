@@ -2,8 +2,8 @@
 
 use std::net::TcpStream;
 
-use diwan_rocketmq::OffsetId;
-use diwan_rocketmq::codes::request::CONSUMER_SEND_MSG_BACK;
+use diwan_wire_rocketmq::OffsetId;
+use diwan_wire_rocketmq::codes::request::CONSUMER_SEND_MSG_BACK;
 use serde_json::Value::Null;
 use serde_json::{Value, json};
 

@@ -9,7 +9,7 @@ use super::{Fixture, field_values};
 #[test]
 fn traces_have_operations_dependencies_and_details() {
     let node = Fixture::start();
-    let now_ms = diwan_clock::unix_ms();
+    let now_ms = diwan_core_clock::unix_ms();
     let attribute =
         |key: &str, value: &str| json!([{ "key": key, "value": { "stringValue": value } }]);
     let spans = |service: &str, id: u64, parent: &str| {

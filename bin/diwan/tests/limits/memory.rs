@@ -6,8 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_seata::frame::{self, EncodingCodes, Kind};
 use diwan_testkit::Node;
+use diwan_wire_seata::frame::{self, EncodingCodes, Kind};
 use flate2::write::GzEncoder;
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};

@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use diwan_rocketmq::{Command, Decoded, Form, decode};
+use diwan_wire_rocketmq::{Command, Decoded, Form, decode};
 
 /// One connection to a broker.
 pub struct Client(pub TcpStream);

@@ -18,8 +18,8 @@ use diwan::tx::{
 use diwan_testkit::{KillOnDrop, eventually_value_async};
 
 use crate::tx::{SeataClient, xid_request};
-use diwan_seata::frame::Kind;
-use diwan_seata::{BranchType, Message};
+use diwan_wire_seata::frame::Kind;
+use diwan_wire_seata::{BranchType, Message};
 
 use super::{
     Participant, ParticipantServer, RunningParticipant, TxCluster, WorkError, participant_client,

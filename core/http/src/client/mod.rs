@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 #[cfg(feature = "client-tls")]
-use diwan_net::ClientTls;
+use diwan_core_net::ClientTls;
 use hyper::header::{CONTENT_LENGTH, HOST};
 use hyper::http::request::Builder;
 use hyper::{Method, Request, Response};

@@ -12,11 +12,13 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
-use diwan_admin::ApiError;
-use diwan_limits::{TooManyElements, check_estimate, json_tree_bytes};
-use diwan_nacos::{Parameters, TooManyParameters};
-use diwan_net::admission::{BodyError, CLIENT_CONNECTIONS, CLIENT_MEMORY, Reservation, read_body};
-use diwan_otlp::{Encoding, RpcStatus};
+use diwan_core_net::admission::{
+    BodyError, CLIENT_CONNECTIONS, CLIENT_MEMORY, Reservation, read_body,
+};
+use diwan_wire_admin::ApiError;
+use diwan_wire_limits::{TooManyElements, check_estimate, json_tree_bytes};
+use diwan_wire_nacos::{Parameters, TooManyParameters};
+use diwan_wire_otlp::{Encoding, RpcStatus};
 use http_body_util::BodyExt as _;
 use tokio::net::TcpListener;
 

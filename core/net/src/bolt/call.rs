@@ -1,7 +1,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use diwan_bolt::{Frame, Head};
+use diwan_wire_bolt::{Frame, Head};
 use thiserror::Error;
 
 use super::{Peer, Responder};

@@ -28,7 +28,7 @@ pub trait Handler {
 
     /// Handles a response that matches no call of a [`Peer`], for handlers that write their own
     /// requests to the connection. Returns true if the response was expected.
-    fn response(&self, frame: &diwan_bolt::Frame<'_>) -> bool {
+    fn response(&self, frame: &diwan_wire_bolt::Frame<'_>) -> bool {
         let _ = frame;
         false
     }

@@ -1,7 +1,7 @@
 use std::io;
 use std::sync::Arc;
 
-use diwan_bolt::{Decoded, Frame, Kind, decode};
+use diwan_wire_bolt::{Decoded, Frame, Kind, decode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::OwnedFrame;

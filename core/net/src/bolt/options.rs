@@ -1,7 +1,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use diwan_bolt::FRAME_BYTES_MAX_DEFAULT;
+use diwan_wire_bolt::FRAME_BYTES_MAX_DEFAULT;
 
 use super::client::ClientEvents;
 use super::{HandlerFactory, OpeningFactory};

@@ -1,6 +1,6 @@
 use std::rc::Rc;
 
-use diwan_bolt::{FrameTooLarge, FrameWriter, Head, Status};
+use diwan_wire_bolt::{FrameTooLarge, FrameWriter, Head, Status};
 
 use crate::Connection;
 use crate::stats::Stats;

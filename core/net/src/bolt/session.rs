@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use diwan_bolt::{
+use diwan_wire_bolt::{
     Command as Code, Decoded, Frame, FrameWriter, Head, Kind, RefusedFrame, Status, decode,
 };
 use tokio::sync::mpsc;

@@ -10,9 +10,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_bolt::{Decoded, FrameWriter, Head, Status, decode};
-use diwan_net::bolt::{Bolt, CallError, Handler, Incoming, Peer, SessionOptions};
-use diwan_net::{Protocol, Server, ServerOptions};
+use diwan_core_net::bolt::{Bolt, CallError, Handler, Incoming, Peer, SessionOptions};
+use diwan_core_net::{Protocol, Server, ServerOptions};
+use diwan_wire_bolt::{Decoded, FrameWriter, Head, Status, decode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -139,7 +139,7 @@ impl RawClient {
         loop {
             match decode(&self.received, 1 << 30).unwrap() {
                 Decoded::Frame { frame, bytes } => {
-                    let diwan_bolt::Kind::Response { status } = frame.head.kind else {
+                    let diwan_wire_bolt::Kind::Response { status } = frame.head.kind else {
                         panic!("{frame:?}")
                     };
                     let response = (frame.head.id, status, frame.content.to_vec());

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use diwan_http::StatusCode;
+use diwan_core_http::StatusCode;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

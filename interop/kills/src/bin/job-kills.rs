@@ -12,7 +12,7 @@ use clap::Parser;
 use diwan_kills::node::{Node, configure_cluster, loopback_address};
 use diwan_load::executor::{Executor, ReceivedRun, SchedulerNodes};
 use diwan_load::http::Connection;
-use diwan_sim::Random;
+use diwan_sim_cluster::Random;
 
 /// Kills the leader of three nodes while jobs are due, and checks the runs that an executor
 /// receives.

@@ -12,10 +12,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use diwan_app_mq::{Consumer, Message, MqError, MqOptions, Producer};
 use diwan_kills::node::{Node, configure_cluster, loopback_address};
 use diwan_kills::rewind::Losses;
-use diwan_mq_client::{Consumer, Message, MqError, MqOptions, Producer};
-use diwan_sim::Random;
+use diwan_sim_cluster::Random;
 
 /// Kills the leader of three nodes while messages are sent, and checks the messages that a consumer
 /// receives.

@@ -14,15 +14,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use diwan_bolt::{Decoded, Frame, FrameWriter, Head, Kind, Status, decode};
-use diwan_hessian::Dialect;
 use diwan_kills::network::Network;
 use diwan_kills::process::{Process, command_in_namespace};
-use diwan_registry_wire::{
+use diwan_sim_cluster::Random;
+use diwan_wire_bolt::{Decoded, Frame, FrameWriter, Head, Kind, Status, decode};
+use diwan_wire_hessian::Dialect;
+use diwan_wire_registry::{
     Answer, BaseRegister, Codec, DataBox, PublisherRegister, Push, Request, SubscriberRegister,
     SyncResult,
 };
-use diwan_sim::Random;
 use rustix::process::Signal;
 
 /// Injects faults into registry nodes and checks the lists that their clients receive.
@@ -570,7 +570,7 @@ impl Client {
         let mut rest = &input[..];
         let mut has_response = false;
         loop {
-            match decode(rest, diwan_bolt::FRAME_BYTES_MAX_DEFAULT) {
+            match decode(rest, diwan_wire_bolt::FRAME_BYTES_MAX_DEFAULT) {
                 Ok(Decoded::Frame { frame, bytes }) => {
                     match frame.head.kind {
                         Kind::Response { .. } => has_response |= Some(frame.head.id) == awaited_id,

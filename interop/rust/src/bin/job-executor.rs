@@ -1,4 +1,4 @@
-//! A Rust executor with the handlers of `interop/check-xxl`. It stops gracefully on SIGTERM.
+//! A Rust executor with the handlers of `interop/check-job`. It stops gracefully on SIGTERM.
 
 use std::collections::BTreeSet;
 use std::error::Error;

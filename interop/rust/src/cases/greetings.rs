@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use diwan::hessian::{Encode, Encoder};
 use diwan::net::bolt::{CallError, Client, ClientOptions, Handler};
-use diwan_bolt::{FrameWriter, Head, Kind, Version};
+use diwan_wire_bolt::{FrameWriter, Head, Kind, Version};
 use tokio::time::sleep;
 
 use super::{CaseFailure, CaseRunner, Outcome, check_equal, check_true};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use diwan_role::{Availability, Epoch};
+use diwan_service_role::{Availability, Epoch};
 use serde::{Deserialize, Serialize};
 
 use super::report::{HealthReport, LogHealth};

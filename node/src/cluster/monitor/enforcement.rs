@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_auth::Authenticator;
-use diwan_role::{Availability, ClusterView, WithoutMajority};
-use diwan_runtime::NodeHandle;
+use diwan_core_auth::Authenticator;
+use diwan_service_role::{Availability, ClusterView, WithoutMajority};
+use diwan_storage_runtime::NodeHandle;
 
 use super::assessment::Assessment;
 use super::report::HealthReport;
@@ -59,7 +59,9 @@ impl Enforcement {
     pub(super) fn restrict_clients(&mut self, now: Duration, own: &HealthReport) {
         self.publish_availability(own);
 
-        let users_availability = self.view.availability(diwan_config::role::ROLE.logs);
+        let users_availability = self
+            .view
+            .availability(diwan_service_config::role::ROLE.logs);
         self.users
             .set_suspended(users_availability == Availability::Fenced);
 

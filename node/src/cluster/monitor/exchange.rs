@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_raft::PeerId;
-use diwan_runtime::ServiceReply;
+use diwan_storage_raft::PeerId;
+use diwan_storage_runtime::ServiceReply;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -17,9 +17,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use diwan_metrics::Readings;
-use diwan_role::{Availability, Epoch};
-use diwan_runtime::NodeHandle;
+use diwan_core_metrics::Readings;
+use diwan_service_role::{Availability, Epoch};
+use diwan_storage_runtime::NodeHandle;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
@@ -83,7 +83,7 @@ impl Monitor {
         enforcement: Enforcement,
     ) -> io::Result<Self> {
         let path = data.join("members");
-        let memory: PersistentState = diwan_state_file::load(&path).unwrap_or_default();
+        let memory: PersistentState = diwan_storage_state_file::load(&path).unwrap_or_default();
         let assessment = Assessment::new(memory.fences.clone());
 
         let monitor = Self {
@@ -335,7 +335,7 @@ impl Ticker {
     fn update_persistent_state(&self, own: &HealthReport, peers: &Peers) -> BTreeSet<String> {
         let mut memory = self.monitor.memory.borrow().clone();
         memory.fences.clone_from(&self.assessment.fences);
-        memory.update_members(own, peers, diwan_clock::unix_ms());
+        memory.update_members(own, peers, diwan_core_clock::unix_ms());
         let contacts = memory.contacts(&own.name, peers);
 
         let members = memory.members.iter().chain([(&own.name, &own.settings)]);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use diwan_role::Availability;
+use diwan_service_role::Availability;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -75,7 +75,7 @@ impl PersistentState {
 pub(super) async fn save_on_change(path: PathBuf, mut memory: watch::Receiver<PersistentState>) {
     while memory.changed().await.is_ok() {
         let content = memory.borrow_and_update().clone();
-        if let Err(error) = diwan_state_file::save(&path, &content).await {
+        if let Err(error) = diwan_storage_state_file::save(&path, &content).await {
             tracing::warn!(path = %path.display(), %error, "cannot save the list of members; will retry");
             tokio::time::sleep(RETRY_INTERVAL).await;
             memory.mark_changed();

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use diwan_raft::PeerId;
-use diwan_role::{Availability, Epoch};
-use diwan_runtime::GroupMetrics;
+use diwan_service_role::{Availability, Epoch};
+use diwan_storage_raft::PeerId;
+use diwan_storage_runtime::GroupMetrics;
 use serde::{Deserialize, Serialize};
 
 use crate::settings::shared::SharedSettings;

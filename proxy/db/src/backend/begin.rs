@@ -1,6 +1,6 @@
 //! Deferred transaction start: the opening statement is sent together with the first query.
 
-use diwan_mysql::Command;
+use diwan_wire_mysql::Command;
 
 use super::connection::{Backend, BackendError};
 use super::variables::concat_bytes;

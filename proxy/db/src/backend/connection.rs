@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_mysql::{
+use diwan_proxy_sharding::Column;
+use diwan_wire_mysql::{
     Capabilities, Command, Login, MalformedPacket, OkPacket, PrepareResponse, ServerError,
     ServerHandshake, ServerStatus, SessionChange, read_column_count, read_text_row,
 };
-use diwan_sharding::Column;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 

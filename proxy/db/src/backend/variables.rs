@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_mysql::ServerError;
+use diwan_wire_mysql::ServerError;
 
 /// `ER_INCORRECT_GLOBAL_LOCAL_VAR` and `ER_VARIABLE_IS_READONLY`.
 const READ_ONLY_VARIABLE: [u16; 2] = [1238, 1621];

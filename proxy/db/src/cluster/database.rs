@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use diwan_mysql::ServerError;
-use diwan_sharding::{Keys, Options, Planner};
+use diwan_proxy_sharding::{Keys, Options, Planner};
+use diwan_wire_mysql::ServerError;
 
 use super::schemas::Schemas;
 use super::{Cluster, ReadPreference, ReplicaGroup};

@@ -19,8 +19,8 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, RwLock};
 
-use diwan_mysql::ServerHandshake;
-use diwan_net::ServerTls;
+use diwan_core_net::ServerTls;
+use diwan_wire_mysql::ServerHandshake;
 use tokio::task::JoinSet;
 
 use crate::Settings;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use diwan_sharding::{PlacementCheck, Requirement, write_yaml};
+use diwan_proxy_sharding::{PlacementCheck, Requirement, write_yaml};
 
 use super::health_checks::SERVER_IDENTITY;
 use super::{Cluster, Database, StartError};

@@ -3,8 +3,8 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use diwan_random::random;
-use diwan_sharding::Access;
+use diwan_core_random::random;
+use diwan_proxy_sharding::Access;
 
 use crate::config::{Group, InTransaction, LoadBalancer};
 

@@ -4,7 +4,7 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use diwan_mysql::ServerError;
+use diwan_wire_mysql::ServerError;
 use tokio::time::{Instant, sleep};
 
 use super::health::{Availability, Lag};

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use diwan_sharding::{DDL_RECORD_PREFIX, NAMES_QUERY, SCHEMA_QUERY, Schema};
+use diwan_proxy_sharding::{DDL_RECORD_PREFIX, NAMES_QUERY, SCHEMA_QUERY, Schema};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use diwan_mysql::{Capabilities, ServerHandshake, ServerStatus};
+use diwan_wire_mysql::{Capabilities, ServerHandshake, ServerStatus};
 use tokio::time::sleep;
 
 use super::Cluster;

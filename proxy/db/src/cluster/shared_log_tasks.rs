@@ -4,8 +4,8 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use diwan_clock::unix_ms;
-use diwan_sharding::{Keys, Worker};
+use diwan_core_clock::unix_ms;
+use diwan_proxy_sharding::{Keys, Worker};
 use tokio::time::sleep;
 
 use crate::xa::{DecisionLogs, WorkerAssignment};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, MutexGuard, PoisonError};
 
-use diwan_sharding::Options;
+use diwan_proxy_sharding::Options;
 use futures_util::future::join_all;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::task::JoinSet;

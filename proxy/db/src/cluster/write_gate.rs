@@ -3,7 +3,7 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use diwan_mysql::ServerError;
+use diwan_wire_mysql::ServerError;
 use tokio::time::{Instant, sleep};
 
 use super::Cluster;

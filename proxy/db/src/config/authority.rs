@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use diwan_document::{Node, TAG, Value};
+use diwan_core_document::{Node, TAG, Value};
 
 use super::reader::{ConfigReader, map_entries, scalar_text};
 use super::{LogicalDatabase, Severity, User};

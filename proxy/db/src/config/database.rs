@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use diwan_document::{Node, TAG, Value};
-use diwan_sharding::Rules;
+use diwan_core_document::{Node, TAG, Value};
+use diwan_proxy_sharding::Rules;
 
 use super::groups::{Group, read_groups};
 use super::reader::{ConfigReader, map_entries, scalar_text};

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use diwan_document::{Node, TAG, Value, parse};
-use diwan_sharding::{Rejection, write_yaml};
+use diwan_core_document::{Node, TAG, Value, parse};
+use diwan_proxy_sharding::{Rejection, write_yaml};
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
@@ -93,7 +93,7 @@ fn has_table_rules(root: &Node) -> bool {
 
 /// Returns the definition of a logical database, which may be spread over several files.
 pub(crate) fn export_database(files: &[ConfigFile], database: &str) -> Node {
-    let mut exported: Vec<diwan_document::Entry> = Vec::new();
+    let mut exported: Vec<diwan_core_document::Entry> = Vec::new();
     for root in files.iter().filter_map(|file| file.root_for(database)) {
         for entry in map_entries(Some(&root)) {
             if !DATABASE_KEYS.contains(&&*entry.key)

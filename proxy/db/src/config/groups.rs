@@ -1,7 +1,7 @@
 //! `!READWRITE_SPLITTING`: a primary and its replicas.
 //! Source: apache/shardingsphere:features/readwrite-splitting/core/.../yaml/config
 
-use diwan_document::{Node, Value};
+use diwan_core_document::{Node, Value};
 
 use super::reader::scalar_text;
 

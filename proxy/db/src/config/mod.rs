@@ -17,9 +17,9 @@ pub use groups::{Group, InTransaction, LoadBalancer};
 pub use reader::load_settings;
 pub(crate) use reader::read_files;
 
-use diwan_mysql::rsa::PublicKey;
-use diwan_net::ClientTls;
-use diwan_sharding::Rules;
+use diwan_core_net::ClientTls;
+use diwan_proxy_sharding::Rules;
+use diwan_wire_mysql::rsa::PublicKey;
 
 /// An error or warning about a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use diwan_document::{Entry, Node, TAG, Value, parse};
+use diwan_core_document::{Entry, Node, TAG, Value, parse};
 
 use super::authority::DatabaseMapping;
 use super::database::DatabaseSection;

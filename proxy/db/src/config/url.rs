@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use diwan_mysql::rsa::PublicKey;
-use diwan_net::{ClientTls, Pem};
+use diwan_core_net::{ClientTls, Pem};
+use diwan_wire_mysql::rsa::PublicKey;
 
 use super::{DataSource, ServerKey};
 
@@ -177,8 +177,8 @@ fn tls_from_url(url: &str) -> Result<Option<ClientTls>, String> {
 fn server_key_from_url(url: &str) -> Result<ServerKey, String> {
     match url_option(url, "serverRSAPublicKeyFile") {
         Some(path) => {
-            let pem =
-                diwan_net::read_pem(path.as_ref()).map_err(|error| format!("{path}: {error}"))?;
+            let pem = diwan_core_net::read_pem(path.as_ref())
+                .map_err(|error| format!("{path}: {error}"))?;
             let key = PublicKey::read(&pem).map_err(|error| format!("{path}: {error}"))?;
             Ok(ServerKey::Known(key))
         }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use diwan_sharding::RuleChange;
+use diwan_proxy_sharding::RuleChange;
 use tokio::time::{Instant, sleep};
 
 use super::members::Member;

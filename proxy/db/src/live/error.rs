@@ -3,8 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use diwan_external_protocol::Failure;
-use diwan_sharding::Rejection;
+use diwan_proxy_sharding::Rejection;
+use diwan_storage_external_protocol::Failure;
 
 /// The reason why a change of the configuration was rejected, or has not reached all proxies.
 #[derive(Debug, thiserror::Error)]

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Weak;
 use std::time::Duration;
 
-use diwan_external_protocol::Seen;
+use diwan_storage_external_protocol::Seen;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::members::{Member, Membership};

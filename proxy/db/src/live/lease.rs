@@ -7,8 +7,8 @@
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use diwan_mysql::ServerError;
-use diwan_random::random;
+use diwan_core_random::random;
+use diwan_wire_mysql::ServerError;
 use tokio::time::{Instant, sleep};
 
 pub(crate) const LEASE: Duration = Duration::from_secs(5);

@@ -2,9 +2,9 @@
 //!
 //! Each proxy owns one numbered log without blocks, whose snapshot record is its latest report.
 
-use diwan_admin::db::ProxyReport;
-use diwan_db_decisions::REPORT_LOG_PREFIX;
-use diwan_external_protocol::{Failure, Reply, Request, Seen};
+use diwan_service_db_decisions::REPORT_LOG_PREFIX;
+use diwan_storage_external_protocol::{Failure, Reply, Request, Seen};
+use diwan_wire_admin::db::ProxyReport;
 
 use super::ChangeError;
 use super::shared_config::read_head;

@@ -20,7 +20,7 @@ mod stored;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use diwan_db_decisions::CONFIGURATION_LOG;
+use diwan_service_db_decisions::CONFIGURATION_LOG;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinSet;

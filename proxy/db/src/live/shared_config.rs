@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use diwan_db_decisions::CONFIGURATION_LOG;
-use diwan_external_protocol::{Failure, Head, Reply, Request, VALUE_BYTES_MAX};
-use diwan_random::random;
+use diwan_core_random::random;
+use diwan_service_db_decisions::CONFIGURATION_LOG;
+use diwan_storage_external_protocol::{Failure, Head, Reply, Request, VALUE_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 

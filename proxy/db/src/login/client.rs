@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use diwan_mysql::auth::{CACHING_SHA2, NATIVE_PASSWORD, SALT_BYTES, verify_auth_response};
-use diwan_mysql::{Capabilities, ChangeUser, Login, ServerError, ServerHandshake};
-use diwan_net::ServerTls;
+use diwan_core_net::ServerTls;
+use diwan_wire_mysql::auth::{CACHING_SHA2, NATIVE_PASSWORD, SALT_BYTES, verify_auth_response};
+use diwan_wire_mysql::{Capabilities, ChangeUser, Login, ServerError, ServerHandshake};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;

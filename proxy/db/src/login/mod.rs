@@ -6,7 +6,7 @@ mod server;
 
 use std::time::Duration;
 
-use diwan_mysql::{MalformedPacket, ServerError, write_packet};
+use diwan_wire_mysql::{MalformedPacket, ServerError, write_packet};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use diwan_mysql::auth::compute_auth_response;
-use diwan_mysql::rsa::{PublicKey, SEED_BYTES};
-use diwan_mysql::{
+use diwan_wire_mysql::auth::compute_auth_response;
+use diwan_wire_mysql::rsa::{PublicKey, SEED_BYTES};
+use diwan_wire_mysql::{
     AuthReply, Capabilities, ChangeUser, Command, Login, ServerError, ServerHandshake,
 };
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -233,13 +233,13 @@ fn encrypt_password(
 
 #[cfg(test)]
 mod tests {
-    use diwan_mysql::auth::CACHING_SHA2;
+    use diwan_wire_mysql::auth::CACHING_SHA2;
     use tokio::io::duplex;
 
     use super::*;
 
     /// Mock of a MySQL 8 server that has not cached the password. The encryption itself is tested
-    /// in `diwan_mysql::rsa`.
+    /// in `diwan_wire_mysql::rsa`.
     async fn mock_mysql_server(mut stream: tokio::io::DuplexStream, pem: &[u8]) -> Vec<Vec<u8>> {
         let mut channel = LoginChannel::new(&mut stream, 1);
         let mut received = vec![channel.read().await.unwrap()];

@@ -1,7 +1,7 @@
 //! Execution of `BACKFILL ENCRYPTED COLUMNS`, in short transactions on one shard at a time.
 
-use diwan_mysql::{ColumnType, OkPacket, Parameter, ServerError, read_binary_row};
-use diwan_sharding::{Backfill, Column, Plan, Value};
+use diwan_proxy_sharding::{Backfill, Column, Plan, Value};
+use diwan_wire_mysql::{ColumnType, OkPacket, Parameter, ServerError, read_binary_row};
 
 use super::client::ResponseEnd;
 use super::parameters::{UNSIGNED, parameter_to_value};

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering::Acquire;
 use std::sync::{Arc, Weak};
 
-use diwan_mysql::Parameter;
-use diwan_sharding::{Plan, Rejection, RouteTemplate, TextSettings};
+use diwan_proxy_sharding::{Plan, Rejection, RouteTemplate, TextSettings};
+use diwan_wire_mysql::Parameter;
 
 use super::parameters::parameter_to_value;
 use super::{CommandError, Session};

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_mysql::{BulkExecute, OkPacket, ServerError, read_statement_id};
-use diwan_sharding::{Access, Action, Merge};
+use diwan_proxy_sharding::{Access, Action, Merge};
+use diwan_wire_mysql::{BulkExecute, OkPacket, ServerError, read_statement_id};
 
 use super::client::ResponseEnd;
 use super::cursor::Cursor;

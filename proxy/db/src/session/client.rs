@@ -4,10 +4,10 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_mysql::{
+use diwan_proxy_sharding::{Column, Format, LogicalNames, write_row};
+use diwan_wire_mysql::{
     Capabilities, OkPacket, ServerError, ServerStatus, SessionChange, write_column_count,
 };
-use diwan_sharding::{Column, Format, LogicalNames, write_row};
 
 use super::cursor::Cursor;
 use super::federation::ScratchConnection;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use diwan_mysql::{
+use diwan_proxy_sharding::{Command, DistSql, Format, first_statement};
+use diwan_wire_mysql::{
     Capabilities, ChangeUser, Command as Code, OkPacket, ServerError, ServerStatus, SessionChange,
 };
-use diwan_sharding::{Command, DistSql, Format, first_statement};
 
 use super::client::ResponseEnd;
 use super::comments::resolve_executable_comments;

@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use diwan_sharding::Context;
+use diwan_proxy_sharding::Context;
 
 /// Server product and version, which determine the executable comments that apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -207,7 +207,7 @@ mod tests {
             for context in [Context::default(), Context { ansi_quotes: true, no_backslash_escapes: true, ..Context::default() }] {
                 let meant = resolve_executable_comments(sql, Dialect::from_version(b"10.11.19-MariaDB"), &context);
                 prop_assert_eq!(meant.len(), sql.len());
-                let (first, rest) = diwan_sharding::first_statement(sql, &context);
+                let (first, rest) = diwan_proxy_sharding::first_statement(sql, &context);
                 prop_assert!(first.len() + rest.len() <= sql.len());
             }
         }

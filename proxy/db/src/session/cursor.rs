@@ -12,8 +12,8 @@ use std::io::{self, Seek as _};
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use diwan_mysql::{FetchRequest, OkPacket, ServerError, ServerStatus, write_column_count};
-use diwan_sharding::{Format, Plan, Rejection};
+use diwan_proxy_sharding::{Format, Plan, Rejection};
+use diwan_wire_mysql::{FetchRequest, OkPacket, ServerError, ServerStatus, write_column_count};
 
 use super::client::{ResponseEnd, RowSink};
 use super::protection::StoredStatement;

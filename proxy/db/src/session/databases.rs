@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use diwan_mysql::ServerError;
-use diwan_sharding::Qualifier;
+use diwan_proxy_sharding::Qualifier;
+use diwan_wire_mysql::ServerError;
 
 use super::Session;
 use crate::cluster::Database;

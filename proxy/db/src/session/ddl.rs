@@ -10,8 +10,8 @@
 //! The copies of a broadcast table must give a new column the same `NOW()`, so the record also has
 //! the time of the first attempt, as part -1.
 
-use diwan_mysql::{OkPacket, Parameter, ServerError};
-use diwan_sharding::{DDL_RECORD_PREFIX, LogicalNames, Merge, Part};
+use diwan_proxy_sharding::{DDL_RECORD_PREFIX, LogicalNames, Merge, Part};
+use diwan_wire_mysql::{OkPacket, Parameter, ServerError};
 use ring::digest::{SHA256, digest};
 
 use super::merge::Lane;

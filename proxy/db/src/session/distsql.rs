@@ -1,9 +1,9 @@
 //! Execution of DistSQL statements, which only administrators may run.
 
-use diwan_mysql::{OkPacket, ServerError};
-use diwan_sharding::{
+use diwan_proxy_sharding::{
     Action, DistSql, Format, Plan, TABLE_RULE_COLUMNS, describe_table_rules, write_yaml,
 };
+use diwan_wire_mysql::{OkPacket, ServerError};
 
 use super::client::ResponseEnd;
 use super::{CommandError, Session};

@@ -1,7 +1,7 @@
 use std::io;
 
-use diwan_mysql::{MalformedPacket, ServerError};
-use diwan_sharding::Rejection;
+use diwan_proxy_sharding::Rejection;
+use diwan_wire_mysql::{MalformedPacket, ServerError};
 
 /// Failure of a command, before any error has been sent to the client.
 #[derive(Debug)]

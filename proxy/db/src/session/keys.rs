@@ -1,7 +1,7 @@
 //! The key that an OK packet reports, and the session's value of `LAST_INSERT_ID()`.
 
-use diwan_mysql::{OkPacket, read_text_row};
-use diwan_sharding::{Access, LastId, Plan};
+use diwan_proxy_sharding::{Access, LastId, Plan};
+use diwan_wire_mysql::{OkPacket, read_text_row};
 
 use super::{CommandError, Session};
 

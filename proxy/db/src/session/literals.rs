@@ -1,7 +1,7 @@
 //! The parameters of a prepared session command, such as `SET @x = ?`, as SQL literals.
 
-use diwan_mysql::Parameter;
-use diwan_sharding::{Context, Rejection, Value, placeholders};
+use diwan_proxy_sharding::{Context, Rejection, Value, placeholders};
+use diwan_wire_mysql::Parameter;
 
 use super::parameters::parameter_to_value;
 

@@ -3,8 +3,8 @@
 //! A server does not allow XA under `LOCK TABLES`, and `START TRANSACTION` would release the locks.
 //! While a session holds locks, its transactions therefore run with `autocommit = 0`.
 
-use diwan_mysql::OkPacket;
-use diwan_sharding::Part;
+use diwan_proxy_sharding::Part;
+use diwan_wire_mysql::OkPacket;
 
 use super::statement::send_part;
 use super::{CommandError, Session};

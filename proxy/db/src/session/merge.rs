@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
 use bytes::Bytes;
-use diwan_mysql::{OkPacket, Parameter, ServerError};
-use diwan_sharding::{Column, Format, Merger, Part, Rejection, RowMerge, Step};
+use diwan_proxy_sharding::{Column, Format, Merger, Part, Rejection, RowMerge, Step};
+use diwan_wire_mysql::{OkPacket, Parameter, ServerError};
 
 use super::client::ResponseEnd;
 use super::parameters::UNSIGNED;

@@ -52,8 +52,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_mysql::{Capabilities, Login, ServerError, ServerStatus};
-use diwan_sharding::Context;
+use diwan_proxy_sharding::Context;
+use diwan_wire_mysql::{Capabilities, Login, ServerError, ServerStatus};
 use tokio::time::{sleep, sleep_until};
 
 use crate::User;

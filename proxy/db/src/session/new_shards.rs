@@ -1,6 +1,6 @@
 //! The check that `CREATE TABLE IF NOT EXISTS` gives new shards the columns of the existing ones.
 
-use diwan_mysql::ServerError;
+use diwan_wire_mysql::ServerError;
 
 use super::databases::contains_name;
 use super::{CommandError, Session};

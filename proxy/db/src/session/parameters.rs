@@ -1,7 +1,7 @@
 //! Conversion between prepared statement parameters and the planner's values.
 
-use diwan_mysql::{ColumnType, ExecuteRequest, Parameter, write_length_encoded_bytes};
-use diwan_sharding::{Argument, Value};
+use diwan_proxy_sharding::{Argument, Value};
+use diwan_wire_mysql::{ColumnType, ExecuteRequest, Parameter, write_length_encoded_bytes};
 
 /// The column flag of an unsigned number.
 pub(super) const UNSIGNED: u16 = 32;

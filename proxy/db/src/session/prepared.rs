@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_mysql::{
+use diwan_proxy_sharding::{Access, Action, Column, Format, RouteTemplate};
+use diwan_wire_mysql::{
     ExecuteRequest, MalformedPacket, Parameter, PrepareResponse, ServerError, read_statement_id,
 };
-use diwan_sharding::{Access, Action, Column, Format, RouteTemplate};
 use foldhash::fast::RandomState;
 
 use super::binding::{Execution, StatementBinding};
@@ -115,7 +115,7 @@ impl Session {
         let parameter = Column {
             name: b"?".to_vec(),
             collation: 63,
-            kind: diwan_mysql::ColumnType::NULL,
+            kind: diwan_wire_mysql::ColumnType::NULL,
             flags: 128,
             ..Column::default()
         };

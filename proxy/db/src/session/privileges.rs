@@ -1,7 +1,7 @@
 //! Enforcement of the user's privileges on each statement.
 
-use diwan_mysql::ServerError;
-use diwan_sharding::{Denial, Qualifier};
+use diwan_proxy_sharding::{Denial, Qualifier};
+use diwan_wire_mysql::ServerError;
 
 use super::Session;
 use super::databases::contains_name;

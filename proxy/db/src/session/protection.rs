@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use diwan_mysql::{Parameter, ServerError};
-use diwan_sharding::{Format, ResultRules};
+use diwan_proxy_sharding::{Format, ResultRules};
+use diwan_wire_mysql::{Parameter, ServerError};
 
 use super::parameters::{parameter_to_value, rewritten_parameters};
 use super::result_filter::ResultFilter;

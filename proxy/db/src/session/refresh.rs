@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use diwan_mysql::ServerError;
+use diwan_wire_mysql::ServerError;
 
 use super::{CommandError, Session};
 use crate::backend::{BackendError, INTERRUPTED};

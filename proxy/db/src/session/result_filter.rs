@@ -1,10 +1,10 @@
 //! Decryption and masking of a result set before it is sent to the client.
 
-use diwan_mysql::{
+use diwan_proxy_sharding::{Column, Format, ResultRules, Value, ValueError, ValueRule};
+use diwan_wire_mysql::{
     ColumnType, MalformedPacket, Parameter, ServerError, read_binary_row, read_text_row,
     write_length_encoded_bytes,
 };
-use diwan_sharding::{Column, Format, ResultRules, Value, ValueError, ValueRule};
 
 use super::parameters::{UNSIGNED, parameter_to_value};
 

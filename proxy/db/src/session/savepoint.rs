@@ -1,6 +1,6 @@
 //! Savepoints, applied on every database of a transaction.
 
-use diwan_mysql::ServerError;
+use diwan_wire_mysql::ServerError;
 
 use super::transaction::quote_identifier;
 use super::{CommandError, Session};

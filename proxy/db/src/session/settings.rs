@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use diwan_mysql::{OkPacket, ServerError};
-use diwan_sharding::{Assignment, Context, Target};
+use diwan_proxy_sharding::{Assignment, Context, Target};
+use diwan_wire_mysql::{OkPacket, ServerError};
 
 use super::transaction::quote_identifier;
 use super::{CommandError, DEFAULT_IDLE_TIMEOUT_SECONDS, Session};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use diwan_mysql::OkPacket;
-use diwan_sharding::Format;
+use diwan_proxy_sharding::Format;
+use diwan_wire_mysql::OkPacket;
 
 use super::client::ResponseEnd;
 use super::{CommandError, Session, SessionHandle};

@@ -4,8 +4,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use diwan_mysql::ServerError;
-use diwan_random::random;
+use diwan_core_random::random;
+use diwan_wire_mysql::ServerError;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep, timeout};
 

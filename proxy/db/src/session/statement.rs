@@ -2,11 +2,11 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_clock::unix_ms;
-use diwan_mysql::{OkPacket, Parameter, ServerError, ServerStatus};
-use diwan_sharding::{
+use diwan_core_clock::unix_ms;
+use diwan_proxy_sharding::{
     Access, Action, Command, Format, FoundRows, Guard, LastId, Merge, Part, Plan, Rejection,
 };
+use diwan_wire_mysql::{OkPacket, Parameter, ServerError, ServerStatus};
 use futures_util::future::join_all;
 
 use super::client::{Client, ResponseEnd};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_mysql::{ServerError, ServerStatus};
+use diwan_wire_mysql::{ServerError, ServerStatus};
 
 use super::{CommandError, HeldConnection, Session};
 use crate::backend::{Backend, BackendError, concat_bytes};

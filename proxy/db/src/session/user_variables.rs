@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use diwan_mysql::{ColumnType, read_text_row};
-use diwan_sharding::Column;
+use diwan_proxy_sharding::Column;
+use diwan_wire_mysql::{ColumnType, read_text_row};
 
 use super::parameters::UNSIGNED;
 use super::transaction::quote_identifier;

@@ -1,8 +1,8 @@
 //! Execution of a statement that changes rows in several shards or copies.
 
 use bytes::Bytes;
-use diwan_mysql::{OkPacket, Parameter, ServerError};
-use diwan_sharding::{Merge, Part};
+use diwan_proxy_sharding::{Merge, Part};
+use diwan_wire_mysql::{OkPacket, Parameter, ServerError};
 
 use super::client::ResponseEnd;
 use super::merge::{Lane, ROWS_BYTES_MAX, add_warnings_and_status};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_mysql::ServerError;
+use diwan_wire_mysql::ServerError;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 

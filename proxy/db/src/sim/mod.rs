@@ -4,7 +4,7 @@
 //! delayed. Time is virtual, and each run is determined by its seed.
 //!
 //! The simulation runs the production code of `xa/`. Use
-//! `SEEDS=1..100000 cargo test -p diwan-db --lib sim::` to run more seeds.
+//! `SEEDS=1..100000 cargo test -p diwan-proxy-db --lib sim::` to run more seeds.
 
 mod database;
 mod simulation;
@@ -16,7 +16,7 @@ use simulation::Simulation;
 fn total_balance_is_conserved_under_crashes() {
     let mut committed = 0;
     let mut late = 0;
-    for seed in diwan_sim::seed_range(1..11) {
+    for seed in diwan_sim_cluster::seed_range(1..11) {
         let report = Simulation::run_seed(seed, false)
             .unwrap_or_else(|violation| panic!("SEEDS={seed}..{}: {violation}", seed + 1));
         committed += report.committed;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_external_protocol::{Failure, Reply, Request};
-use diwan_sim::engine::LogStoreModel;
+use diwan_sim_cluster::engine::LogStoreModel;
+use diwan_storage_external_protocol::{Failure, Reply, Request};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_mysql::ServerError;
+use diwan_wire_mysql::ServerError;
 
 use super::pause::wait_for_resumption;
 use super::server::{XaServer, run_statements};

@@ -7,7 +7,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
-use diwan_wal::{Batch, Entry, Error, GroupId, MaintenanceOutcome, Options, OsDirectory, Wal};
+use diwan_storage_wal::{
+    Batch, Entry, Error, GroupId, MaintenanceOutcome, Options, OsDirectory, Wal,
+};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::sync::watch;
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use diwan_external_protocol::{Failure, Owner, Reply, Request, Seen};
+use diwan_storage_external_protocol::{Failure, Owner, Reply, Request, Seen};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};

@@ -15,8 +15,8 @@
 
 use std::time::Duration;
 
-use diwan_mysql::ServerError;
-use diwan_random::random;
+use diwan_core_random::random;
+use diwan_wire_mysql::ServerError;
 use tokio::time::{Instant, sleep};
 
 use super::commit::run_and_check;

@@ -9,9 +9,9 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
 
-use diwan_document::{Node, Value as Json, parse};
-use diwan_mysql::{ColumnType, Command, Parameter, ServerError, write_length_encoded_bytes};
-use diwan_sharding::Format;
+use diwan_core_document::{Node, Value as Json, parse};
+use diwan_proxy_sharding::Format;
+use diwan_wire_mysql::{ColumnType, Command, Parameter, ServerError, write_length_encoded_bytes};
 
 use crate::sessions::integer_parameter;
 use crate::support::{QueryResult, RunningProxy, Server, TestClient};

@@ -3,8 +3,8 @@
 //! The exact type of a computed column depends on whether the server's plan uses a temporary table,
 //! so such columns only need the same family of types and the same values.
 
-use diwan_mysql::{read_binary_row, read_text_row};
-use diwan_sharding::{Column, Format};
+use diwan_proxy_sharding::{Column, Format};
+use diwan_wire_mysql::{read_binary_row, read_text_row};
 
 use crate::support::{QueryResult, is_mysql};
 

@@ -3,15 +3,15 @@
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
-use diwan_mysql::auth::compute_auth_response;
-use diwan_mysql::{
+use diwan_testkit::wait_timeout;
+use diwan_wire_mysql::auth::compute_auth_response;
+use diwan_wire_mysql::{
     AuthReply, Capabilities, ChangeUser, Command, ExecuteRequest, FetchRequest, Login, OkPacket,
     Parameter, PrepareResponse, ServerError, ServerHandshake, read_column_count, read_text_row,
     write_packet,
 };
-use diwan_testkit::wait_timeout;
 
-use diwan_sharding::Column;
+use diwan_proxy_sharding::Column;
 
 /// The response to a statement.
 #[derive(Clone, Debug, Default)]

@@ -7,8 +7,8 @@ mod servers;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use diwan_db::{Proxy, StartOptions, load_settings};
-use diwan_net::ServerTls;
+use diwan_core_net::ServerTls;
+use diwan_proxy_db::{Proxy, StartOptions, load_settings};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -117,7 +117,10 @@ impl RunningProxy {
     }
 
     /// Edits the configuration file and reloads it.
-    pub fn reload(&self, change: impl Fn(String) -> String) -> Result<(), diwan_db::StartError> {
+    pub fn reload(
+        &self,
+        change: impl Fn(String) -> String,
+    ) -> Result<(), diwan_proxy_db::StartError> {
         let text = std::fs::read_to_string(self.folder.path().join("database-bank.yaml")).unwrap();
         let (settings, _) =
             load_settings(&write_config(self.folder.path(), &change(text))).unwrap();

@@ -169,7 +169,7 @@ fn generate_trace_id(entry: &AccessLogEntry) -> String {
         std::net::IpAddr::V4(ip) => u32::from(ip),
         std::net::IpAddr::V6(_) => 0x7f00_0001,
     };
-    let millis = diwan_clock::since_epoch(entry.started).as_millis();
+    let millis = diwan_core_clock::since_epoch(entry.started).as_millis();
     let number = 1000 + NEXT.fetch_add(1, Relaxed) % 9000;
     format!("{ip:08x}{millis}{number}{}", std::process::id())
 }

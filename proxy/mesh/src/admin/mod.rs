@@ -11,9 +11,9 @@ use axum::Router;
 use axum::body::to_bytes;
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
-use diwan_http::server::serve_with_pool;
-use diwan_net::Listening;
-use diwan_net::admission::ConnectionPool;
+use diwan_core_http::server::serve_with_pool;
+use diwan_core_net::Listening;
+use diwan_core_net::admission::ConnectionPool;
 use tokio::net::TcpListener;
 
 use crate::mesh::MeshInner;

@@ -2,8 +2,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_metrics::{Format, Meter, Text};
-use diwan_net::Stats;
+use diwan_core_metrics::{Format, Meter, Text};
+use diwan_core_net::Stats;
 use serde_json::{Map, Value as Json};
 
 use crate::cluster::Host;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use diwan_net::Address;
+use diwan_core_net::Address;
 use tokio::time::{sleep, timeout};
 
 use super::health::check_health;

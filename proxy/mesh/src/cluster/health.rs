@@ -82,7 +82,7 @@ impl HealthCheck {
         matches!(timeout(self.timeout, probing).await, Ok(Some(())))
     }
 
-    async fn connect(&self, host: &Host) -> Option<diwan_net::Socket> {
+    async fn connect(&self, host: &Host) -> Option<diwan_core_net::Socket> {
         let addr = host.addr.clone()?;
         let connecting = host.dialer.connect(addr, host.client_tls(), self.timeout);
         connecting.await.ok()

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use diwan_net::{Address, ClientTls, CloseReason, ConnectionLimits, Dialer, Socket};
+use diwan_core_net::{Address, ClientTls, CloseReason, ConnectionLimits, Dialer, Socket};
 
 use super::outlier::ErrorCounts;
 use super::{Cluster, Metadata, NEXT_HOST, SlowStart};

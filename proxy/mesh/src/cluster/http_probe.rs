@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_net::{Address, ClientTls, Socket};
+use diwan_core_net::{Address, ClientTls, Socket};
 use http_body_util::Empty;
 use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;

@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use diwan_net::Address;
+use diwan_core_net::Address;
 
 use super::balance::HostGroup;
 use super::{BalanceInput, Cluster, Host, Metadata};

@@ -155,7 +155,7 @@ impl Cluster {
     ) -> Option<Arc<Host>> {
         let choice = BalanceInput {
             tick: to_tick(now),
-            random: diwan_random::random(),
+            random: diwan_core_random::random(),
             hash,
             tried,
         };

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use diwan_net::Address;
+use diwan_core_net::Address;
 
 use super::discovery::{DnsHosts, HostSource, sort_addresses};
 use super::service::Service;

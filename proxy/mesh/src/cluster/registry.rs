@@ -6,9 +6,11 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use diwan_nacos_client::{Key, NacosClient, NacosOptions};
-use diwan_rpc::client::Discovery as _;
-use diwan_rpc::registry::{DubboOptions, DubboRegistry, RegistryClient, RegistryOptions, Servers};
+use diwan_app_nacos::{Key, NacosClient, NacosOptions};
+use diwan_app_rpc::client::Discovery as _;
+use diwan_app_rpc::registry::{
+    DubboOptions, DubboRegistry, RegistryClient, RegistryOptions, Servers,
+};
 
 use super::subscription::{RegistryLayout, ServiceName, Subscription};
 use crate::config::{Origin, Section, read_address};

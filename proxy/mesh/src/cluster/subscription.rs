@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use diwan_nacos_client::Instance;
-use diwan_rpc::Binding;
-use diwan_rpc::client::Provider;
+use diwan_app_nacos::Instance;
+use diwan_app_rpc::Binding;
+use diwan_app_rpc::client::Provider;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 

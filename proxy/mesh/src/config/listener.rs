@@ -3,7 +3,7 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_net::Address;
+use diwan_core_net::Address;
 
 use super::tcp::{TcpProxy, read_tcp};
 use super::{Section, ServerContext, Snapshot, is_restriction, read_server_tls};

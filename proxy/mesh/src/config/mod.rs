@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use std::{fs, thread};
 
-pub(crate) use diwan_document::{Node, Value, parse};
+pub(crate) use diwan_core_document::{Node, Value, parse};
 pub(crate) use listener::{HttpVersion, HttpVersions, Listener, Mode, read_address};
 use listener::{ListenerEnvironment, read_listener};
 pub(crate) use networks::Networks;

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use diwan_nacos_client::NacosOptions;
+use diwan_app_nacos::NacosOptions;
 
 use crate::state_directory::StateDirectory;
 

@@ -1,7 +1,7 @@
 //! Recognises settings that restrict access. Ignoring one would admit callers that the file's author
 //! meant to reject, so it is an error instead of a warning.
 
-use diwan_document::{Node, Value};
+use diwan_core_document::{Node, Value};
 
 pub(super) const NOT_ENFORCED: &str =
     "the proxy does not start with an access restriction that it cannot enforce";

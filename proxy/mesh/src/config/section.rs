@@ -2,7 +2,7 @@ use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::time::Duration;
 
-use diwan_document::{Entry, Node, Value};
+use diwan_core_document::{Entry, Node, Value};
 
 use super::restrictions::{NOT_ENFORCED, contains_restriction};
 

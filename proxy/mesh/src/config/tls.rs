@@ -1,4 +1,4 @@
-use diwan_net::{
+use diwan_core_net::{
     ClientAuth, ClientTls, Curves, Pem, ServerTls, TlsContext, TlsContextSettings, TlsContexts,
 };
 

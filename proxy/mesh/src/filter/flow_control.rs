@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_guard::{Call, Decision, Entry, Guard, Resource, Rules};
+use diwan_app_guard::{Call, Decision, Entry, Guard, Resource, Rules};
 use serde_json::json;
 
 use super::{Filter, Phase, Verdict};
@@ -187,7 +187,7 @@ impl Filter for FlowControl {
 
         let resource = self.guard.resource(&target);
         let mut entry = Entry::default();
-        let now_ns = diwan_call::instant_to_ns(request.resumed_at().into_std());
+        let now_ns = diwan_core_call::instant_to_ns(request.resumed_at().into_std());
         match request_admission(&resource, &mut entry, now_ns) {
             Decision::Wait(wait) => {
                 let this = self.clone();
@@ -212,7 +212,7 @@ impl FlowControl {
     ) -> Verdict {
         loop {
             tokio::time::sleep(wait).await;
-            match request_admission(&resource, &mut entry, diwan_call::now_ns()) {
+            match request_admission(&resource, &mut entry, diwan_core_call::now_ns()) {
                 Decision::Wait(next_wait) => wait = next_wait,
                 decision => {
                     return self

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use diwan_net::{PeerCertificates, TlsContext, TlsContexts};
+use diwan_core_net::{PeerCertificates, TlsContext, TlsContexts};
 
 use crate::config::{Listener, Snapshot};
 use crate::failure::{Cause, Failure};

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use diwan_net::Connection;
+use diwan_core_net::Connection;
 use tokio::time::Instant;
 
 use super::ambiguous_path::unambiguous_path;

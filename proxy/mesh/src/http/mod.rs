@@ -27,7 +27,7 @@ use std::time::Duration;
 
 pub(crate) use attempts::RetryingSender;
 pub(crate) use body::{Body, BodySource, Chunk, NextChunk};
-use diwan_net::{CloseReason, Serving, Socket, Stats};
+use diwan_core_net::{CloseReason, Serving, Socket, Stats};
 pub(crate) use http1::fuzz_messages;
 pub(crate) use message::{BufferedResponse, RequestHead, Response};
 pub(crate) use pool::Pool;

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use diwan_net::{Socket, Stats};
+use diwan_core_net::{Socket, Stats};
 
 use super::{Body, KEEPALIVE, RequestHead, Response, http1, http2};
 use crate::cluster::{Cluster, Host, Permit, Resource};

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use diwan_trace::SpanContext;
+use diwan_app_trace::SpanContext;
 use tokio::time::Instant;
 
 use super::attempts::Attempt;

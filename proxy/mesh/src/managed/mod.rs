@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_admin::proxies::{CONFIG_GROUP, data_id};
-use diwan_nacos_client::{ConfigContent, Key, NacosClient, NacosError, NacosOptions};
+use diwan_app_nacos::{ConfigContent, Key, NacosClient, NacosError, NacosOptions};
+use diwan_wire_admin::proxies::{CONFIG_GROUP, data_id};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::time::Instant;
 
-use diwan_admin::proxies::{ProxyHost, ProxyRoute, ProxyStatus, STATUS_GROUP, STATUS_KEY};
-use diwan_nacos_client::{Instance, Key, NacosClient, Registration};
+use diwan_app_nacos::{Instance, Key, NacosClient, Registration};
+use diwan_wire_admin::proxies::{ProxyHost, ProxyRoute, ProxyStatus, STATUS_GROUP, STATUS_KEY};
 
 use crate::cluster::{Cluster, to_tick};
 use crate::config::{Listener, Snapshot};
@@ -34,7 +34,7 @@ impl StatusReporter {
         Self {
             client,
             service: Key::new(STATUS_GROUP, group),
-            process_id: format!("{:016x}", diwan_random::random()),
+            process_id: format!("{:016x}", diwan_core_random::random()),
             local_ip: None,
             last_request_count: 0,
             measured_at: Instant::now(),
@@ -57,7 +57,7 @@ impl StatusReporter {
         status.requests_per_second = status.requests.saturating_sub(self.last_request_count) as f64
             / elapsed.as_secs_f64().max(0.001);
 
-        status.reported_ms = diwan_clock::unix_ms();
+        status.reported_ms = diwan_core_clock::unix_ms();
         let report = encode_within_limits(&mut status);
         let instance = Instance {
             ip: status.ip.clone(),

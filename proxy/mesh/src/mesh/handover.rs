@@ -9,7 +9,7 @@ use std::sync::mpsc::{RecvTimeoutError, Sender};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use diwan_net::{Address, LateAnswers, Listening};
+use diwan_core_net::{Address, LateAnswers, Listening};
 use tokio::sync::mpsc;
 
 use super::{MeshInner, Port};
@@ -30,7 +30,7 @@ pub(super) fn request_sockets(
     directory: &str,
     identity: &str,
 ) -> io::Result<Option<(HandoverChannel, ListeningSockets)>> {
-    diwan_directories::create_durably(Path::new(directory))?;
+    diwan_core_directories::create_durably(Path::new(directory))?;
     let handed_over = upgrade::inherit_listeners(directory)?;
 
     let identity_file = Path::new(directory).join(IDENTITY_FILE);
@@ -247,7 +247,7 @@ async fn release_port(port: Port, graceful_timeout: Duration, moving_sender: Sen
     drop(port.socket);
 
     // Sending cannot fail, because the receiver reads until all senders are dropped.
-    let send = |mut connection: diwan_net::Released| {
+    let send = |mut connection: diwan_core_net::Released| {
         let responses = connection.answers.take();
         let number = responses.as_ref().map_or(0, |responses| responses.number);
         let moved = MovedConnection {

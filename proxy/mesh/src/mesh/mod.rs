@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-use diwan_net::{
+use diwan_app_rpc::registry::RegistryClient;
+use diwan_core_net::{
     Address, ConnectionLimits, Listening, Server, ServerOptions, ServerTls, Stats, WithoutTls,
     Workers,
 };
-use diwan_rpc::registry::RegistryClient;
 use tokio::sync::{oneshot, watch};
 
 use crate::admin::{self, Endpoints};
@@ -331,7 +331,7 @@ impl MeshInner {
             return Ok(None);
         }
         if let Some(directory) = &snapshot.upgrade_directory {
-            diwan_directories::create_durably(Path::new(directory))
+            diwan_core_directories::create_durably(Path::new(directory))
                 .map_err(|error| uds_dir_error(&self.file, directory, &error))?;
         }
 

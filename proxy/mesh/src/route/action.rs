@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_random::random;
+use diwan_core_random::random;
 use regex_lite::Regex;
 
 use super::{HeaderRules, Scope, Variable, path};

@@ -1,10 +1,10 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use diwan_bolt::{
+use diwan_core_net::Recognition;
+use diwan_wire_bolt::{
     Command, FRAME_BYTES_MAX_DEFAULT, FrameWriter, HeaderMap, Kind, Status, Version, write_entry,
 };
-use diwan_net::Recognition;
 
 use super::{Codec, Decoded, FrameKind, Head, ReplyTo};
 use crate::failure::{Cause, Failure};
@@ -30,7 +30,7 @@ impl Bolt {
     }
 }
 
-fn convert_head(head: diwan_bolt::Head) -> Head {
+fn convert_head(head: diwan_wire_bolt::Head) -> Head {
     let is_heartbeat = head.command == Command::Heartbeat;
     let (kind, timeout_ms, status) = match head.kind {
         Kind::Response { status } if is_heartbeat => (FrameKind::HeartbeatAnswer, 0, status),
@@ -67,21 +67,21 @@ fn convert_head(head: diwan_bolt::Head) -> Head {
     }
 }
 
-fn bolt_head_for(reply_to: ReplyTo) -> diwan_bolt::Head {
-    diwan_bolt::Head {
+fn bolt_head_for(reply_to: ReplyTo) -> diwan_wire_bolt::Head {
+    diwan_wire_bolt::Head {
         version: match reply_to.version {
             0 => Version::V1,
             1 => Version::V2,
             _ => Version::V2Crc,
         },
         switch: reply_to.switch,
-        ..diwan_bolt::Head::request(reply_to.id as u32, reply_to.serialization, 0)
+        ..diwan_wire_bolt::Head::request(reply_to.id as u32, reply_to.serialization, 0)
     }
 }
 
 fn header_map(frame: &[u8]) -> Option<HeaderMap<'_>> {
-    match diwan_bolt::decode(frame, usize::MAX) {
-        Ok(diwan_bolt::Decoded::Frame { frame, .. }) => Some(HeaderMap::new(frame.header)),
+    match diwan_wire_bolt::decode(frame, usize::MAX) {
+        Ok(diwan_wire_bolt::Decoded::Frame { frame, .. }) => Some(HeaderMap::new(frame.header)),
         _ => None,
     }
 }
@@ -113,13 +113,13 @@ impl Codec for Bolt {
             ));
         }
 
-        match diwan_bolt::decode(input, FRAME_BYTES_MAX_DEFAULT) {
-            Ok(diwan_bolt::Decoded::Frame { frame, bytes }) => Ok(Decoded::Frame {
+        match diwan_wire_bolt::decode(input, FRAME_BYTES_MAX_DEFAULT) {
+            Ok(diwan_wire_bolt::Decoded::Frame { frame, bytes }) => Ok(Decoded::Frame {
                 head: convert_head(frame.head),
                 bytes,
             }),
-            Ok(diwan_bolt::Decoded::Incomplete { bytes }) => Ok(Decoded::Incomplete { bytes }),
-            Ok(diwan_bolt::Decoded::TooLarge(oversized)) => Ok(Decoded::TooLarge {
+            Ok(diwan_wire_bolt::Decoded::Incomplete { bytes }) => Ok(Decoded::Incomplete { bytes }),
+            Ok(diwan_wire_bolt::Decoded::TooLarge(oversized)) => Ok(Decoded::TooLarge {
                 head: convert_head(oversized.head),
                 bytes: oversized.bytes,
             }),
@@ -148,7 +148,8 @@ impl Codec for Bolt {
     }
 
     fn replace_headers(&self, frame: &[u8], headers: &[(String, String)]) -> Option<Vec<u8>> {
-        let Ok(diwan_bolt::Decoded::Frame { frame, .. }) = diwan_bolt::decode(frame, usize::MAX)
+        let Ok(diwan_wire_bolt::Decoded::Frame { frame, .. }) =
+            diwan_wire_bolt::decode(frame, usize::MAX)
         else {
             return None;
         };
@@ -206,7 +207,7 @@ impl Codec for Bolt {
             version: u8::from(self.is_v2),
             switch: 0,
         };
-        let head = diwan_bolt::Head {
+        let head = diwan_wire_bolt::Head {
             command: Command::Heartbeat,
             ..bolt_head_for(reply_to)
         };
@@ -214,8 +215,8 @@ impl Codec for Bolt {
     }
 
     fn write_heartbeat_response(&self, out: &mut Vec<u8>, heartbeat: &[u8]) {
-        if let Ok(diwan_bolt::Decoded::Frame { frame, .. }) =
-            diwan_bolt::decode(heartbeat, usize::MAX)
+        if let Ok(diwan_wire_bolt::Decoded::Frame { frame, .. }) =
+            diwan_wire_bolt::decode(heartbeat, usize::MAX)
         {
             let _ = FrameWriter::begin(out, frame.head.response(Status::Success), b"").finish();
         }
@@ -244,7 +245,7 @@ mod tests {
     #[test]
     fn headers_are_added_replaced_and_removed() {
         let mut request = Vec::new();
-        let head = diwan_bolt::Head::request(7, 1, 3000);
+        let head = diwan_wire_bolt::Head::request(7, 1, 3000);
         let mut frame = FrameWriter::begin(&mut request, head, b"class");
         frame.header(|out| {
             for (key, value) in [("service", "s"), ("Old", "1"), ("zone", "a")] {
@@ -269,8 +270,8 @@ mod tests {
             .collect();
         assert_eq!(pairs, [("service", "s"), ("zone", "b"), ("New", "b")]);
 
-        let Ok(diwan_bolt::Decoded::Frame { frame, .. }) =
-            diwan_bolt::decode(&changed_frame, usize::MAX)
+        let Ok(diwan_wire_bolt::Decoded::Frame { frame, .. }) =
+            diwan_wire_bolt::decode(&changed_frame, usize::MAX)
         else {
             panic!("no frame")
         };

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use diwan_net::{CloseReason, Connection, LateAnswers};
-use diwan_timer::TimerKey;
-use diwan_trace::SpanContext;
+use diwan_app_trace::SpanContext;
+use diwan_core_net::{CloseReason, Connection, LateAnswers};
+use diwan_core_timer::TimerKey;
 use smallvec::SmallVec;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
@@ -394,7 +394,7 @@ impl Call {
     ) {
         let choice = BalanceInput {
             tick: to_tick(self.started_at.into_std()),
-            random: diwan_random::random(),
+            random: diwan_core_random::random(),
             hash: self.hash,
             tried: &self.tried,
         };

@@ -2,7 +2,7 @@ use std::borrow::Cow;
 use std::fmt::Debug;
 use std::time::Duration;
 
-use diwan_net::{CloseReason, Received, Recognition, Stats};
+use diwan_core_net::{CloseReason, Received, Recognition, Stats};
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;

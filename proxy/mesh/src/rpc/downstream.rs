@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
-use diwan_net::{CloseReason, Connection, LateAnswers, Received, Session, Stats};
+use diwan_core_net::{CloseReason, Connection, LateAnswers, Received, Session, Stats};
 use tokio::time::Instant;
 
 use super::codec::for_each_frame;

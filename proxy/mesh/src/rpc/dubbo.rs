@@ -1,11 +1,11 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use diwan_dubbo::{
+use diwan_core_net::Recognition;
+use diwan_wire_dubbo::{
     AttachmentMap, FRAME_BYTES_MAX_DEFAULT, Frame, Kind, MAGIC, RequestBody, Status, write_error,
     write_event, write_heartbeat, write_readonly,
 };
-use diwan_net::Recognition;
 
 use super::{Codec, Decoded, FrameKind, Head, ReplyTo};
 use crate::failure::{Cause, Failure};
@@ -17,7 +17,7 @@ const LEADING_FIELDS: [&str; 4] = ["service", "version", "method", "dubbo"];
 #[derive(Debug)]
 pub(super) struct Dubbo;
 
-fn convert_head(head: diwan_dubbo::Head, frame: Option<&Frame<'_>>) -> Head {
+fn convert_head(head: diwan_wire_dubbo::Head, frame: Option<&Frame<'_>>) -> Head {
     let is_go_away = frame.is_some_and(Frame::is_readonly_event);
     let (kind, status) = match head.kind {
         Kind::Request { two_way: true } => (FrameKind::Request, 0),
@@ -51,8 +51,8 @@ fn convert_head(head: diwan_dubbo::Head, frame: Option<&Frame<'_>>) -> Head {
 }
 
 fn request_body(frame: &[u8]) -> Option<RequestBody<'_>> {
-    match diwan_dubbo::decode(frame, usize::MAX) {
-        Ok(diwan_dubbo::Decoded::Frame { frame, .. }) => {
+    match diwan_wire_dubbo::decode(frame, usize::MAX) {
+        Ok(diwan_wire_dubbo::Decoded::Frame { frame, .. }) => {
             Some(RequestBody::new(frame.head.serialization, frame.body))
         }
         _ => None,
@@ -60,8 +60,8 @@ fn request_body(frame: &[u8]) -> Option<RequestBody<'_>> {
 }
 
 fn decode_attachments(frame: &[u8]) -> Option<AttachmentMap<'_>> {
-    match diwan_dubbo::decode(frame, usize::MAX) {
-        Ok(diwan_dubbo::Decoded::Frame { frame, .. }) => AttachmentMap::from_frame(frame),
+    match diwan_wire_dubbo::decode(frame, usize::MAX) {
+        Ok(diwan_wire_dubbo::Decoded::Frame { frame, .. }) => AttachmentMap::from_frame(frame),
         _ => None,
     }
 }
@@ -88,13 +88,15 @@ impl Codec for Dubbo {
     }
 
     fn decode(&self, input: &[u8]) -> Result<Decoded, String> {
-        match diwan_dubbo::decode(input, FRAME_BYTES_MAX_DEFAULT) {
-            Ok(diwan_dubbo::Decoded::Frame { frame, bytes }) => Ok(Decoded::Frame {
+        match diwan_wire_dubbo::decode(input, FRAME_BYTES_MAX_DEFAULT) {
+            Ok(diwan_wire_dubbo::Decoded::Frame { frame, bytes }) => Ok(Decoded::Frame {
                 head: convert_head(frame.head, Some(&frame)),
                 bytes,
             }),
-            Ok(diwan_dubbo::Decoded::Incomplete { bytes }) => Ok(Decoded::Incomplete { bytes }),
-            Ok(diwan_dubbo::Decoded::TooLarge(oversized)) => Ok(Decoded::TooLarge {
+            Ok(diwan_wire_dubbo::Decoded::Incomplete { bytes }) => {
+                Ok(Decoded::Incomplete { bytes })
+            }
+            Ok(diwan_wire_dubbo::Decoded::TooLarge(oversized)) => Ok(Decoded::TooLarge {
                 head: convert_head(oversized.head, None),
                 bytes: oversized.bytes,
             }),
@@ -168,7 +170,7 @@ impl Codec for Dubbo {
     }
 
     fn set_id(&self, frame: &mut [u8], id: u64) {
-        diwan_dubbo::set_id(frame, id);
+        diwan_wire_dubbo::set_id(frame, id);
     }
 
     fn write_failure(&self, out: &mut Vec<u8>, reply_to: ReplyTo, failure: &Failure) {
@@ -190,8 +192,8 @@ impl Codec for Dubbo {
     }
 
     fn write_heartbeat_response(&self, out: &mut Vec<u8>, heartbeat: &[u8]) {
-        if let Ok(diwan_dubbo::Decoded::Frame { frame, .. }) =
-            diwan_dubbo::decode(heartbeat, usize::MAX)
+        if let Ok(diwan_wire_dubbo::Decoded::Frame { frame, .. }) =
+            diwan_wire_dubbo::decode(heartbeat, usize::MAX)
         {
             let kind = Kind::EventResponse {
                 status: Status::Ok as u8,

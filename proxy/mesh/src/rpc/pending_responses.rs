@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::task::Context;
 use std::time::Duration;
 
-use diwan_net::{
+use diwan_core_net::{
     CloseReason, Connection, ConnectionLimits, Dialer, Received, Released, Session, Stats,
 };
 use serde::{Deserialize, Serialize};

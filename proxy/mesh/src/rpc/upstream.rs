@@ -5,7 +5,7 @@ use std::sync::mpsc::Sender;
 use std::task::Context;
 use std::time::Duration;
 
-use diwan_net::{CloseReason, Connection, Received, Session, Stats};
+use diwan_core_net::{CloseReason, Connection, Received, Session, Stats};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::Instant;
 

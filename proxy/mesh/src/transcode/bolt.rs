@@ -1,8 +1,10 @@
 //! The Bolt frames of transcoded requests.
 
-use diwan_bolt::{Decoded, Frame, FrameWriter, Head, HeaderMap, Kind, write_entry};
-use diwan_hessian::{Decoder, Encode as _, Encoder, Limits};
-use diwan_sofarpc::{CallResult, RequestHead as CallHead, names, read_response, write_request};
+use diwan_wire_bolt::{Decoded, Frame, FrameWriter, Head, HeaderMap, Kind, write_entry};
+use diwan_wire_hessian::{Decoder, Encode as _, Encoder, Limits};
+use diwan_wire_sofarpc::{
+    CallResult, RequestHead as CallHead, names, read_response, write_request,
+};
 
 use super::java::{CallOutcome, Invocation};
 use super::{Transcoded, invalid_request, undecodable_response};
@@ -12,7 +14,7 @@ use crate::http::{Body, RequestHead, Response};
 use crate::rpc::BOLT;
 
 fn decode_frame(bytes: &[u8]) -> Result<Frame<'_>, Failure> {
-    match diwan_bolt::decode(bytes, usize::MAX).map_err(undecodable_response)? {
+    match diwan_wire_bolt::decode(bytes, usize::MAX).map_err(undecodable_response)? {
         Decoded::Frame { frame, .. } => Ok(frame),
         _ => Err(undecodable_response("the frame is incomplete")),
     }
@@ -109,7 +111,7 @@ pub(super) fn encode_request(call: &Invocation<'_>) -> Result<Transcoded, Failur
 }
 
 pub(super) fn decode_response(bytes: &[u8]) -> Result<CallOutcome<'_>, Failure> {
-    let not_hessian = |_| Err(diwan_sofarpc::Error::Missing("Hessian content"));
+    let not_hessian = |_| Err(diwan_wire_sofarpc::Error::Missing("Hessian content"));
     Ok(
         match read_response(
             &decode_frame(bytes)?,

@@ -1,10 +1,10 @@
 //! The Dubbo frames of transcoded requests.
 
-use diwan_dubbo::{
+use diwan_wire_dubbo::{
     Decoded, Kind, NO_VERSION, RequestHead, ResultKind, Status, jvm_descriptor, read_result,
     write_invocation,
 };
-use diwan_hessian::{Decoder, Dialect, Encode as _, Encoder, Limits};
+use diwan_wire_hessian::{Decoder, Dialect, Encode as _, Encoder, Limits};
 
 use super::java::{CallOutcome, Invocation};
 use super::{Transcoded, undecodable_response};
@@ -64,7 +64,7 @@ pub(super) fn encode_request(call: &Invocation<'_>) -> Transcoded {
 
 pub(super) fn decode_response(bytes: &[u8]) -> Result<CallOutcome<'_>, Failure> {
     let Decoded::Frame { frame, .. } =
-        diwan_dubbo::decode(bytes, usize::MAX).map_err(undecodable_response)?
+        diwan_wire_dubbo::decode(bytes, usize::MAX).map_err(undecodable_response)?
     else {
         return Err(undecodable_response("the frame is incomplete"));
     };

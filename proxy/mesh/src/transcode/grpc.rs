@@ -308,7 +308,9 @@ impl MessageReader {
                 Some(Chunk::Trailers(trailers)) => self.trailers = trailers,
                 None if self.input.is_empty() => return Poll::Ready(Ok(None)),
                 None => {
-                    return Poll::Ready(Err(undecodable_response("its last message is incomplete")));
+                    return Poll::Ready(Err(undecodable_response(
+                        "its last message is incomplete",
+                    )));
                 }
             }
         }

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::fmt;
 use std::path::Path;
 
-use diwan_generic::{parse_method, read_types};
-use diwan_hessian::{Throwable, Value};
-use diwan_java::{
+use diwan_app_generic::{parse_method, read_types};
+use diwan_wire_hessian::{Throwable, Value};
+use diwan_wire_java::{
     Types, alternatives_with_doubles, from_value, parse_exact_json, to_plain_json, to_value,
 };
 use serde_json::{Map, Value as Json, json};

@@ -1,6 +1,6 @@
 //! Takes the arguments of a Java method from a query string.
 
-use diwan_java::Types;
+use diwan_wire_java::Types;
 use serde_json::{Map, Value as Json, json};
 
 use super::invalid_request;

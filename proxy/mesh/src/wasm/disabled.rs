@@ -5,7 +5,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use diwan_metrics::Text;
+use diwan_core_metrics::Text;
 
 use crate::cluster::{Cluster, Clusters, Host};
 use crate::config::Section;

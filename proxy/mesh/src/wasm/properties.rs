@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use diwan_net::Address;
+use diwan_core_net::Address;
 use tokio::time::Instant;
 
 use super::host::{Host, StreamState};
@@ -115,8 +115,8 @@ fn read_stream_property(stream: &StreamState, path: &[&str]) -> Option<Vec<u8>> 
         ["request", "protocol"] => text(properties.protocol),
         ["request", "size"] => number(properties.body_bytes),
         ["request", "time"] => number(
-            diwan_clock::since_epoch(SystemTime::now() - properties.started_at.elapsed()).as_nanos()
-                as u64,
+            diwan_core_clock::since_epoch(SystemTime::now() - properties.started_at.elapsed())
+                .as_nanos() as u64,
         ),
         ["request", "duration"] => number(properties.started_at.elapsed().as_nanos() as u64),
         ["response", "code"] => number(properties.status?.into()),

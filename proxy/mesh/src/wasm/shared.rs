@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use diwan_metrics::Text;
+use diwan_core_metrics::Text;
 
 use super::sandbox::Status;
 

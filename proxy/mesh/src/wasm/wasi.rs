@@ -27,7 +27,7 @@ pub(super) fn find_host_function(name: &str) -> HostFunction {
 }
 
 pub(super) fn now_ns() -> u64 {
-    diwan_clock::since_epoch(SystemTime::now()).as_nanos() as u64
+    diwan_core_clock::since_epoch(SystemTime::now()).as_nanos() as u64
 }
 
 /// Logs standard output at the level info, and standard error at the level error.

@@ -1,6 +1,6 @@
 //! The DistSQL statements that change a configuration, as edits of its YAML tree.
 
-use diwan_document::{Node, TAG, Value};
+use diwan_core_document::{Node, TAG, Value};
 
 use super::clause::Clause;
 use super::yaml::{entry_mut, new_node, remove_key, scalar_text, set_text, write_yaml};

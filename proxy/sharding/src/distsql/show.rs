@@ -1,6 +1,6 @@
 //! The result of `SHOW SHARDING TABLE RULES`.
 
-use diwan_document::{Entry, Node, TAG};
+use diwan_core_document::{Entry, Node, TAG};
 
 use super::yaml::scalar_text;
 use crate::rules::read::map_entries;

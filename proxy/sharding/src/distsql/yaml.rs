@@ -1,6 +1,6 @@
 //! Editing and writing of a configuration's YAML tree.
 
-use diwan_document::{Entry, Node, TAG, Value};
+use diwan_core_document::{Entry, Node, TAG, Value};
 
 pub(super) fn new_node(value: Value) -> Node {
     Node { line: 1, value }

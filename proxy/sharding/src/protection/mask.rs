@@ -73,7 +73,7 @@ impl Mask {
                         '0'..='9' => digits,
                         _ => others,
                     };
-                    alphabet[diwan_random::random() as usize % alphabet.len()]
+                    alphabet[diwan_core_random::random() as usize % alphabet.len()]
                 };
 
                 text.chars().map(replacement).collect()

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use diwan_document::{Node, TAG, Value};
+use diwan_core_document::{Node, TAG, Value};
 
 use super::encryptor::Encryptor;
 use super::mask::{Mask, Region};

@@ -7,7 +7,7 @@ mod suggestions;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use diwan_document::Node;
+use diwan_core_document::Node;
 
 use crate::Schema;
 use crate::algorithm::{Algorithm, NamingScheme};

@@ -5,7 +5,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use diwan_document::{Entry, Node, TAG, Value};
+use diwan_core_document::{Entry, Node, TAG, Value};
 
 use super::{
     DataNode, Diagnostic, GeneratedKey, Generator, Rules, ShardedTable, SinglePattern, Strategy,

@@ -7,13 +7,13 @@ mod transfer;
 
 use axum::extract::DefaultBodyLimit;
 use axum::{Json, Router};
-use diwan_admin::config::{
+use diwan_core_auth::Principal;
+use diwan_wire_admin::config::{
     self as api, CheckSyntax, ConfigItem, ConfigItemList, GrayRelease, ItemQuery, PublishRequest,
     ReleaseAction, ReleaseMetadata, SyntaxCheck, SyntaxProblem,
 };
-use diwan_admin::server::{ApiRequest, Handlers, Reply};
-use diwan_admin::{ApiError, ErrorCode, ListQuery, Reason, Revision, SortOrder};
-use diwan_auth::Principal;
+use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, Reason, Revision, SortOrder};
 
 use super::namespaces::is_description;
 use super::users::stored_namespace;

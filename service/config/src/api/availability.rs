@@ -16,8 +16,8 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
-use diwan_nacos::{Code, Failure, push_payload};
-use diwan_role::Availability;
+use diwan_service_role::Availability;
+use diwan_wire_nacos::{Code, Failure, push_payload};
 use serde_json::json;
 use tokio::sync::watch;
 

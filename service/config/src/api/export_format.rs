@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use diwan_admin::config::{ConfigItem, PublishRequest, ReleaseMetadata};
-use diwan_zip::{self as zip, ZipError};
+use diwan_wire_admin::config::{ConfigItem, PublishRequest, ReleaseMetadata};
+use diwan_wire_zip::{self as zip, ZipError};
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use serde_json::Value;
 
@@ -294,7 +294,7 @@ pub fn write_export(items: Vec<ConfigItem>) -> Result<Vec<u8>, ZipError> {
 
 #[cfg(test)]
 mod tests {
-    use diwan_admin::config::Release;
+    use diwan_wire_admin::config::Release;
 
     use super::*;
 

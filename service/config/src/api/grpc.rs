@@ -14,10 +14,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use diwan_auth::Principal;
-use diwan_nacos::{Code, Failure, Payload, Request, RequestError, push_payload, response_payload};
-use diwan_net::Listener;
-use diwan_net::admission::CLIENT_CONNECTIONS;
+use diwan_core_auth::Principal;
+use diwan_core_net::Listener;
+use diwan_core_net::admission::CLIENT_CONNECTIONS;
+use diwan_wire_nacos::{
+    Code, Failure, Payload, Request, RequestError, push_payload, response_payload,
+};
 use serde_json::{Map, Value, json};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, oneshot};

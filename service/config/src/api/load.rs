@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use diwan_nacos::push_payload;
+use diwan_wire_nacos::push_payload;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

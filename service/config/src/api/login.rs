@@ -14,11 +14,11 @@ use axum::routing::post;
 use axum::{Json, Router};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use diwan_auth::{
+use diwan_core_auth::{
     AuthError, Authenticator, Denied, Login, Principal, Role, TOKEN_SECONDS, UserStore as _, Users,
     bearer_token,
 };
-use diwan_nacos::{Code, Failure, Parameters};
+use diwan_wire_nacos::{Code, Failure, Parameters};
 use ring::hmac;
 use serde_json::json;
 
@@ -125,7 +125,7 @@ fn check_signature(
     };
 
     let signed_at = signed_at().ok_or(AuthError::InvalidToken)?;
-    if diwan_clock::unix_time().abs_diff(signed_at) >= SIGNATURE_SKEW_MAX {
+    if diwan_core_clock::unix_time().abs_diff(signed_at) >= SIGNATURE_SKEW_MAX {
         return Err(AuthError::ExpiredToken);
     }
     Ok(())

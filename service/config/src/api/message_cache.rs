@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
-use diwan_nacos::Payload;
+use diwan_wire_nacos::Payload;
 
 /// Maximum number of encoded messages in the cache. The oldest is evicted first.
 const CACHED_MESSAGES_MAX: usize = 32;

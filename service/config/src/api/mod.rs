@@ -30,8 +30,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use connections::ConnectionTable;
-use diwan_auth::{Authenticator, Denied};
-use diwan_service_host::{OnChange, Options, SubmitError};
+use diwan_core_auth::{Authenticator, Denied};
+use diwan_storage_service_host::{OnChange, Options, SubmitError};
 use members::MemberCache;
 use message_cache::MessageCache;
 use pacer::NotificationPacer;
@@ -128,7 +128,7 @@ impl Configuration {
     ) -> Self {
         let watchers = Watchers::default();
         let notified_watchers = watchers.clone();
-        let host = diwan_service_host::start(
+        let host = diwan_storage_service_host::start(
             options,
             |_, ()| {},
             move |key| notified_watchers.notify_changed(&key),

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use diwan_auth::{Principal, Readable};
-use diwan_nacos::{
+use diwan_core_auth::{Principal, Readable};
+use diwan_wire_nacos::{
     ClientSetup, Code, ConfigKey, ConfigListen, ConfigPublish, ConfigQuery, ConfigRemove, Failure,
     Payload, Request, push_payload, response_payload,
 };

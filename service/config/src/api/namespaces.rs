@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_auth::Principal;
+use diwan_core_auth::Principal;
 use serde::{Deserialize, Serialize};
 
 use super::Configuration;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_auth::{Principal, Readable};
-use diwan_service_host::Caller;
+use diwan_core_auth::{Principal, Readable};
+use diwan_storage_service_host::Caller;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use diwan_nacos::{Code, Payload, PayloadError};
-use diwan_net::admission::{CLIENT_MEMORY, GrpcReader, Reservation};
+use diwan_core_net::admission::{CLIENT_MEMORY, GrpcReader, Reservation};
+use diwan_wire_nacos::{Code, Payload, PayloadError};
 use tonic::Status;
 
 use super::Rejections;

@@ -11,8 +11,8 @@
 
 use std::time::Duration;
 
-use diwan_auth::Readable;
-use diwan_nacos::{Code, Failure};
+use diwan_core_auth::Readable;
+use diwan_wire_nacos::{Code, Failure};
 
 use super::Configuration;
 use crate::state::{Client, Key};

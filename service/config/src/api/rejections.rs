@@ -8,7 +8,7 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
-use diwan_nacos::Code;
+use diwan_wire_nacos::Code;
 use tokio::time::Instant;
 
 /// Maximum number of rejections that are logged in one [`LOG_PERIOD`].

@@ -10,9 +10,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_archive::Record;
-use diwan_auth::{BoxFuture, Principal, Readable, StoreError, UserChange, UserStore, Users};
-use diwan_service_host::Host;
+use diwan_core_auth::{BoxFuture, Principal, Readable, StoreError, UserChange, UserStore, Users};
+use diwan_storage_archive::Record;
+use diwan_storage_service_host::Host;
 use tokio::time::{Instant, timeout_at};
 
 use super::{CONTENT_BYTES_MAX, ChangeError, Configuration};
@@ -275,11 +275,11 @@ impl Configuration {
     }
 
     /// Returns the status of the archive of old releases.
-    pub fn archive_status(&self) -> Option<diwan_archive::Status> {
+    pub fn archive_status(&self) -> Option<diwan_storage_archive::Status> {
         Some(self.store.0.state().archive()?.status())
     }
 
-    /// Returns the storage of users, for the node's [`Authenticator`](diwan_auth::Authenticator).
+    /// Returns the storage of users, for the node's [`Authenticator`](diwan_core_auth::Authenticator).
     pub fn user_store(&self) -> impl UserStore + use<> {
         self.store.clone()
     }

@@ -1,16 +1,16 @@
 //! The admin API for users, grants and access keys.
 
 use axum::{Json, Router};
-use diwan_admin::server::{ApiRequest, Handlers, Reply};
-use diwan_admin::users::{
-    self as api, MessageKey, NewSecret, PutAccessKey, PutGrant, PutMessageKey, PutUser, UserGrant,
-    UserList, UserRole,
-};
-use diwan_admin::{ApiError, ErrorCode, Reason, Revision, Rows, SortField};
-use diwan_auth::{
+use diwan_core_auth::{
     Grant, InvalidRight, Principal, QueueKey, Role, Scope, User, UserChange, UserStore as _,
     hash_password, random_token,
 };
+use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::users::{
+    self as api, MessageKey, NewSecret, PutAccessKey, PutGrant, PutMessageKey, PutUser, UserGrant,
+    UserList, UserRole,
+};
+use diwan_wire_admin::{ApiError, ErrorCode, Reason, Revision, Rows, SortField};
 use tokio::task::JoinError;
 
 use super::Configuration;

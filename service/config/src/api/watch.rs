@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use diwan_auth::Readable;
+use diwan_core_auth::Readable;
 use tokio::sync::Notify;
 
 use crate::state::{Client, Key};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use diwan_auth::Principal;
-use diwan_role::{ConfigService, ConfigValue, Node, Task};
+use diwan_core_auth::Principal;
+use diwan_service_role::{ConfigService, ConfigValue, Node, Task};
 
 use crate::api::Configuration;
 use crate::state::Key;

@@ -1,7 +1,7 @@
 //! Metrics of the configuration service.
 
-use diwan_auth::Principal;
-use diwan_metrics::Readings;
+use diwan_core_auth::Principal;
+use diwan_core_metrics::Readings;
 
 use crate::api::Configuration;
 

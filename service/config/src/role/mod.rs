@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use diwan_archive::Status;
-use diwan_metrics::Readings;
-use diwan_role::settings::ConfigError;
-use diwan_role::{
+use diwan_core_metrics::Readings;
+use diwan_service_role::settings::ConfigError;
+use diwan_service_role::{
     Availability, Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage,
     Task, TlsSupport, role_section,
 };
-use diwan_service_host::{Options, Service as _};
+use diwan_storage_archive::Status;
+use diwan_storage_service_host::{Options, Service as _};
 
 use crate::api::{self, ClusterNodes, Configuration, Endpoints, NODE_CLASS, WATCHERS_CLASS};
 use crate::state::{Command, Configs};

@@ -6,9 +6,9 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
-use diwan_auth::Principal;
-use diwan_nacos::{Code, Failure, Payload};
-use diwan_role::{LocalRegistry, NacosPeer, Task};
+use diwan_core_auth::Principal;
+use diwan_service_role::{LocalRegistry, NacosPeer, Task};
+use diwan_wire_nacos::{Code, Failure, Payload};
 use tower::ServiceExt as _;
 
 use crate::api::{Connection, NamingHandler};
@@ -40,7 +40,7 @@ impl NamingHandler for NamingForwarder {
         &self,
         connection: Arc<Connection>,
         caller: Principal,
-        request: diwan_nacos::Request,
+        request: diwan_wire_nacos::Request,
     ) -> Task<'static, Result<Payload, Failure>> {
         let registry = self.0.service.get().cloned();
         Box::pin(async move {

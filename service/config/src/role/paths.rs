@@ -2,8 +2,8 @@
 
 use axum::http::Method;
 use axum::http::request::Parts;
-use diwan_http::server::{DEFAULT_BYTES_MAX, Syntax};
-use diwan_nacos::Parameters;
+use diwan_core_http::server::{DEFAULT_BYTES_MAX, Syntax};
+use diwan_wire_nacos::Parameters;
 
 use crate::api;
 

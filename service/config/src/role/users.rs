@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use diwan_auth::{Authenticator, UserStore, Users};
-use diwan_metrics::Readings;
-use diwan_role::{Node, Prepared, Role, RoleError, Running, Storage, Task};
+use diwan_core_auth::{Authenticator, UserStore, Users};
+use diwan_core_metrics::Readings;
+use diwan_service_role::{Node, Prepared, Role, RoleError, Running, Storage, Task};
 
 use super::GROUP;
 use crate::api::Configuration;
@@ -38,14 +38,14 @@ pub(crate) async fn load_users(node: &Node, configuration: &Configuration) {
 /// Returns an authenticator that uses the users from before the restart until the log is loaded.
 /// Only discovery is served during that time.
 pub(crate) fn authenticator_with_saved_users(node: &Node) -> Authenticator {
-    let saved = diwan_state_file::load::<Users>(&node.data.join(SAVED_USERS_FILE));
+    let saved = diwan_storage_state_file::load::<Users>(&node.data.join(SAVED_USERS_FILE));
     node.users.with_fallback(saved.map(Arc::new))
 }
 
 async fn save_users_on_change(path: PathBuf, store: impl UserStore) {
     loop {
         let users = store.users();
-        if let Err(error) = diwan_state_file::save(&path, &*users).await {
+        if let Err(error) = diwan_storage_state_file::save(&path, &*users).await {
             tracing::warn!(path = %path.display(), %error, "cannot save the users; will retry");
             // An outdated copy could admit a deleted user. There may be no copy to remove.
             let _ = std::fs::remove_file(&path);
@@ -86,7 +86,7 @@ impl Running for RunningUsers {
         self.0.clone().user_routes().fallback(async || {
             let message =
                 "the configuration service is disabled on this node, which stores only users";
-            diwan_auth::json_rejection(axum::http::StatusCode::SERVICE_UNAVAILABLE, message)
+            diwan_core_auth::json_rejection(axum::http::StatusCode::SERVICE_UNAVAILABLE, message)
         })
     }
 

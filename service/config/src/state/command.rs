@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use diwan_auth::{Resource, Scope, UserChange, UserError};
+use diwan_core_auth::{Resource, Scope, UserChange, UserError};
 use serde::{Deserialize, Serialize};
 
 use super::{About, Audience, Key};

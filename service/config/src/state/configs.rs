@@ -6,9 +6,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_auth::Users;
-use diwan_log::{LogTime, SnapshotWriter};
-use diwan_service_host::{Context, Ended, Output, Service, State, json};
+use diwan_core_auth::Users;
+use diwan_storage_log::{LogTime, SnapshotWriter};
+use diwan_storage_service_host::{Context, Ended, Output, Service, State, json};
 use serde::{Deserialize, Serialize};
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use diwan_auth::{ItemKind, Items, Resource, Scope};
+use diwan_core_auth::{ItemKind, Items, Resource, Scope};
 use serde::{Deserialize, Serialize};
 
 /// The identifier of a configuration: namespace, group and data ID.

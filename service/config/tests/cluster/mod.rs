@@ -9,12 +9,12 @@ use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::ConnectInfo;
 use axum::http::Request;
-use diwan_archive::Archive;
-use diwan_auth::{Authenticator, Principal};
-use diwan_config::api::{self, Configuration};
-use diwan_config::state::{About, Audience, Command, Configs, Key, Publish};
-use diwan_log::{Command as Entry, LogTime, StateMachine};
-use diwan_service_host::{Options, Service as _, State, barrier_fn, proposer_fn};
+use diwan_core_auth::{Authenticator, Principal};
+use diwan_service_config::api::{self, Configuration};
+use diwan_service_config::state::{About, Audience, Command, Configs, Key, Publish};
+use diwan_storage_archive::Archive;
+use diwan_storage_log::{Command as Entry, LogTime, StateMachine};
+use diwan_storage_service_host::{Options, Service as _, State, barrier_fn, proposer_fn};
 use tower::ServiceExt as _;
 
 /// A node's copy of the log.

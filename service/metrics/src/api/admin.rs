@@ -1,9 +1,9 @@
 //! The admin API for metrics, which `diwan metrics` and the console use.
 
 use axum::{Json, Router};
-use diwan_admin::metrics::{MetricsQuery, MetricsStatus, QueryResult, ResultSeries};
-use diwan_admin::server::{ApiRequest, Handlers, Reply};
-use diwan_admin::{ApiError, Reason};
+use diwan_wire_admin::metrics::{MetricsQuery, MetricsStatus, QueryResult, ResultSeries};
+use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::{ApiError, Reason};
 use serde::Deserialize;
 
 use super::{Parameters, SuccessResponse};
@@ -90,9 +90,7 @@ async fn evaluate_query(metrics: Metrics, call: ApiRequest) -> Reply<QueryResult
     } = call.query()?;
 
     let end_ms = time_ms.unwrap_or_else(now_ms);
-    let format_seconds = |ms: i64| {
-        (ms as f64 / 1e3).to_string()
-    };
+    let format_seconds = |ms: i64| (ms as f64 / 1e3).to_string();
     let mut parameters = vec![("query", query), ("limit", limit.unwrap_or(0).to_string())];
     let route = if let Some(since_ms) = since_ms {
         let step_ms = step_ms.unwrap_or((since_ms / DEFAULT_STEPS).max(1_000));

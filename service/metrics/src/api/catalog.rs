@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use diwan_promql::QueryError;
-use diwan_samples::key;
-use diwan_tsdb::Selection;
+use diwan_core_promql::QueryError;
+use diwan_storage_tsdb::Selection;
+use diwan_wire_samples::key;
 use serde_json::{Map, Value, json};
 
 use super::query::Seconds;

@@ -35,7 +35,7 @@ impl Metrics {
             .route(WRITE_PATH, post(write::handle_remote_write))
             .route(OTLP_PATH, post(write::handle_otlp))
             .layer(DefaultBodyLimit::max(
-                diwan_http::server::DECOMPRESSED_BYTES_MAX,
+                diwan_core_http::server::DECOMPRESSED_BYTES_MAX,
             ))
             .with_state(self.clone())
     }

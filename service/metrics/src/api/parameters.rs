@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use axum::http::{HeaderMap, Uri, header};
-use diwan_promql::{Matcher, Query, parse_duration_ms};
+use diwan_core_promql::{Matcher, Query, parse_duration_ms};
 
 use super::ErrorResponse;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_promql::{
+use diwan_core_promql::{
     Annotation, Labels, QueryError, QueryOutcome, Sample, Series, Value, format_value,
 };
 use serde::ser::SerializeMap as _;

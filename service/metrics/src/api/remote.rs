@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::http::{Method, StatusCode, header};
-use diwan_http::client::{Client, Limits};
-use diwan_spool::Endpoint;
+use diwan_core_http::client::{Client, Limits};
+use diwan_storage_spool::Endpoint;
 use serde_json::Value;
 
 use super::{ErrorResponse, Parameters, SuccessResponse};

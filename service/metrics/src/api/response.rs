@@ -6,7 +6,7 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use diwan_promql::{Annotation, QueryError};
+use diwan_core_promql::{Annotation, QueryError};
 use serde::Serialize;
 use serde_json::json;
 

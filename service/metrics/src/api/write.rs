@@ -6,10 +6,10 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use diwan_http::server::{DecompressError, content_encoding, decompress, otlp_error};
-use diwan_otlp::Encoding;
-use diwan_role::SamplesError;
-use diwan_samples::remote_write;
+use diwan_core_http::server::{DecompressError, content_encoding, decompress, otlp_error};
+use diwan_service_role::SamplesError;
+use diwan_wire_otlp::Encoding;
+use diwan_wire_samples::remote_write;
 
 use crate::Metrics;
 use crate::ingest::from_decode_error;

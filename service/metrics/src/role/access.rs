@@ -6,10 +6,10 @@ use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use diwan_auth::{Login, Role, bearer_token, check_shared_token};
-use diwan_http::server::otlp_error;
-use diwan_role::Node;
-use diwan_role::settings::ConfigError;
+use diwan_core_auth::{Login, Role, bearer_token, check_shared_token};
+use diwan_core_http::server::otlp_error;
+use diwan_service_role::Node;
+use diwan_service_role::settings::ConfigError;
 
 use super::settings::Config;
 use crate::Metrics;

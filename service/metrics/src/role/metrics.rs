@@ -1,6 +1,6 @@
 //! The role's own metrics.
 
-use diwan_metrics::Readings;
+use diwan_core_metrics::Readings;
 
 use crate::Metrics;
 use crate::service::lock_ignoring_poison;

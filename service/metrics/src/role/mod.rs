@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::request::Parts;
-use diwan_http::server::{DECOMPRESSED_BYTES_MAX, Syntax};
-use diwan_metrics::Readings;
-use diwan_role::settings::ConfigError;
-use diwan_role::{
+use diwan_core_http::server::{DECOMPRESSED_BYTES_MAX, Syntax};
+use diwan_core_metrics::Readings;
+use diwan_service_role::settings::ConfigError;
+use diwan_service_role::{
     Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport,
 };
 

@@ -4,9 +4,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use diwan_role::settings::{ConfigError, check_in_range};
-use diwan_role::{role_section, secrets};
-use diwan_spool::Endpoint;
+use diwan_service_role::settings::{ConfigError, check_in_range};
+use diwan_service_role::{role_section, secrets};
+use diwan_storage_spool::Endpoint;
 
 use crate::{Options, ScrapeOptions, StaticTarget};
 
@@ -136,7 +136,7 @@ impl Config {
         };
 
         Ok(Options {
-            store: diwan_tsdb::Options {
+            store: diwan_storage_tsdb::Options {
                 directory,
                 keep_ms: self.keep_hours as i64 * 3_600_000,
                 bytes_max: self.bytes_max,

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use axum::{Json, Router};
-use diwan_admin::alerts::{
+use diwan_service_role::Alarm;
+use diwan_wire_admin::alerts::{
     ReceiverList, ReceiverSettings, RuleFile, RuleList, RulesReport, TestResult,
 };
-use diwan_admin::server::{ApiRequest, Handlers, Reply};
-use diwan_admin::{ApiError, ErrorCode, Revision};
-use diwan_role::Alarm;
+use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::{ApiError, ErrorCode, Revision};
 
 use super::catalog::{BUILTIN, BUILTIN_TEXT, is_builtin};
 use super::notify::receiver::Receiver;

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use diwan_promql::{METRIC_NAME, format_value};
+use diwan_core_promql::{METRIC_NAME, format_value};
 
 use super::RuleError;
 use super::file::AlertingFields;

@@ -77,9 +77,9 @@ impl RuleCatalog {
         disabled: BTreeSet<String>,
     ) -> Self {
         let mut catalog = Self {
-                revision,
-                ..Self::default()
-            };
+            revision,
+            ..Self::default()
+        };
         let mut excluded_builtins = disabled;
 
         // The built-in file is last, because an alert of the same name in another file replaces it.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use diwan_promql::{Labels, METRIC_NAME, Query, STALE_MARKER, Sample, Value};
-use diwan_samples::Batch;
+use diwan_core_promql::{Labels, METRIC_NAME, Query, STALE_MARKER, Sample, Value};
+use diwan_wire_samples::Batch;
 
 use super::RuleError;
 use super::alerting::{TrackedAlerts, instantiate_alerts};

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
-use diwan_document::{Entry, Node, Value};
-use diwan_promql::{METRIC_NAME, Query, parse_duration_ms};
+use diwan_core_document::{Entry, Node, Value};
+use diwan_core_promql::{METRIC_NAME, Query, parse_duration_ms};
 
 use super::template::Template;
 
@@ -372,7 +372,7 @@ pub(super) fn parse_rule_file(text: &str) -> ParseResult<Vec<ParsedGroup>> {
         return Err(error_at_line(1, "the file exceeds 256 KiB: split it"));
     }
 
-    let root = diwan_document::parse(&text.replace("\r\n", "\n"), true)
+    let root = diwan_core_document::parse(&text.replace("\r\n", "\n"), true)
         .map_err(|it| error_at_line(it.line, it.problem))?;
 
     let mut budget = FileBudget {

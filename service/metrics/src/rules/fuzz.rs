@@ -1,6 +1,6 @@
 //! The fuzz target for rule files and templates.
 
-use diwan_promql::Labels;
+use diwan_core_promql::Labels;
 
 use super::file;
 use super::template::{Template, TemplateEnvironment, VectorElement};

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use diwan_admin::alerts::{Delivery, ReceiverSettings};
-use diwan_promql::{METRIC_NAME, STALE_MARKER, Sample};
-use diwan_samples::Batch;
-use diwan_service_host::Host;
+use diwan_core_promql::{METRIC_NAME, STALE_MARKER, Sample};
+use diwan_storage_service_host::Host;
+use diwan_wire_admin::alerts::{Delivery, ReceiverSettings};
+use diwan_wire_samples::Batch;
 use serde::de::IgnoredAny;
 use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};

@@ -1,12 +1,12 @@
 //! The admin API's lists of rules and alerts.
 
 use axum::Json;
-use diwan_admin::SortField;
-use diwan_admin::alerts::{
+use diwan_wire_admin::SortField;
+use diwan_wire_admin::alerts::{
     ActiveAlert, AlertList, RuleKind, RuleState, RuleStatus, RuleSummary, RuleSummaryList,
     RulesReport,
 };
-use diwan_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::server::{ApiRequest, Reply};
 
 use super::catalog::BUILTIN;
 use crate::Metrics;

@@ -24,9 +24,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use diwan_promql::QueryError;
-use diwan_role::{LogSpec, Node};
-use diwan_service_host::{Caller, Host, Options, Signal, Signals, State, SubmitError};
+use diwan_core_promql::QueryError;
+use diwan_service_role::{LogSpec, Node};
+use diwan_storage_service_host::{Caller, Host, Options, Signal, Signals, State, SubmitError};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -144,7 +144,7 @@ impl UnopenedLog {
             propose: node.cluster.proposer(LOG_NAME),
             barrier: node.cluster.barrier(LOG_NAME),
         };
-        let host = diwan_service_host::start(options, |_, _| {}, |()| {});
+        let host = diwan_storage_service_host::start(options, |_, _| {}, |()| {});
 
         let rules = &metrics.rules;
         let caller = node.cluster.caller(REPORT_CLASS, CALL_TIMEOUT);

@@ -3,8 +3,8 @@
 //! Source: prometheus/prometheus:web/api/v1/api.go
 
 use axum::http::StatusCode;
-use diwan_admin::alerts::{ActiveAlert, RuleGroup, RuleKind, RuleStatus, RulesReport};
-use diwan_promql::Matcher;
+use diwan_core_promql::Matcher;
+use diwan_wire_admin::alerts::{ActiveAlert, RuleGroup, RuleKind, RuleStatus, RulesReport};
 use serde_json::{Value, json};
 
 use super::report::format_timestamp;

@@ -3,10 +3,10 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use diwan_admin::alerts::{
+use diwan_core_metrics::Readings;
+use diwan_wire_admin::alerts::{
     ActiveAlert, Evaluation, ReceiverStatus, RuleGroup, RuleKind, RuleStatus, RulesReport,
 };
-use diwan_metrics::Readings;
 
 use super::catalog::ActiveGroup;
 use super::evaluator::LastEvaluation;

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_admin::alerts::ReceiverSettings;
-use diwan_log::{LogTime, SnapshotWriter};
-use diwan_service_host::{Context, Output, Service, State, json};
+use diwan_storage_log::{LogTime, SnapshotWriter};
+use diwan_storage_service_host::{Context, Output, Service, State, json};
+use diwan_wire_admin::alerts::ReceiverSettings;
 use serde::{Deserialize, Serialize};
 
 use super::file::RULES_MAX;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use diwan_role::{LocalRegistry, RegisteredInstance};
-use diwan_spool::Endpoint;
+use diwan_service_role::{LocalRegistry, RegisteredInstance};
+use diwan_storage_spool::Endpoint;
 
 use super::ScrapeOptions;
 use super::target::{ScrapeSource, ScrapeTarget};

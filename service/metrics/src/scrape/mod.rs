@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_role::{LocalMetrics, LocalRegistry};
+use diwan_service_role::{LocalMetrics, LocalRegistry};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use twox_hash::XxHash32;

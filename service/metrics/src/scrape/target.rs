@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use axum::http::{Method, header};
 use bytes::Bytes;
-use diwan_http::client::{Client, Limits};
-use diwan_http::server::{DECOMPRESSED_BYTES_MAX, content_encoding, decompress};
-use diwan_role::{LocalMetrics, SamplesError};
-use diwan_samples::exposition::{self, Scrape};
-use diwan_samples::{Batch, METRIC_NAME, STALE_MARKER, Sample};
-use diwan_spool::Endpoint;
+use diwan_core_http::client::{Client, Limits};
+use diwan_core_http::server::{DECOMPRESSED_BYTES_MAX, content_encoding, decompress};
+use diwan_service_role::{LocalMetrics, SamplesError};
+use diwan_storage_spool::Endpoint;
+use diwan_wire_samples::exposition::{self, Scrape};
+use diwan_wire_samples::{Batch, METRIC_NAME, STALE_MARKER, Sample};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{TargetReport, stable_hash};

@@ -9,7 +9,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use diwan_auth::{AuthError, QueueKey, Right};
+use diwan_core_auth::{AuthError, QueueKey, Right};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 

@@ -7,12 +7,12 @@ mod search;
 mod tier;
 
 use axum::{Json, Router};
-use diwan_admin::mq::{
+use diwan_wire_admin::mq::{
     PutTopic, Topic, TopicDetails, TopicList, TopicQuery, TopicQueue, TopicSettings,
 };
-use diwan_admin::server::{ApiRequest, Handlers, Reply};
-use diwan_admin::{ApiError, Empty, ErrorCode, SortOrder};
-use diwan_rocketmq::check_topic;
+use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::{ApiError, Empty, ErrorCode, SortOrder};
+use diwan_wire_rocketmq::check_topic;
 
 use super::{ChangeError, MessageLog, system_topics};
 use crate::state::{Broker, Command, RETENTION_ATTRIBUTE, Rejection, TopicConfig};

@@ -81,8 +81,8 @@ fn stored_bytes_max(message: &ProducedMessage) -> usize {
 mod tests {
     use std::sync::Arc;
 
-    use diwan_rocketmq::{Properties, key};
-    use diwan_service_host::Service as _;
+    use diwan_storage_service_host::Service as _;
+    use diwan_wire_rocketmq::{Properties, key};
 
     use super::*;
     use crate::api::produce::to_put;

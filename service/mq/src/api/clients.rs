@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use diwan_rocketmq::Command;
+use diwan_wire_rocketmq::Command;
 use tokio::sync::{mpsc, oneshot};
 
 use super::filter::{FilterError, MessageFilter};

@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use diwan_service_host::{Batch, Batcher, SubmitError};
+use diwan_storage_service_host::{Batch, Batcher, SubmitError};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 

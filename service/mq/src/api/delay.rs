@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
-use diwan_rocketmq::{Properties, key};
+use diwan_wire_rocketmq::{Properties, key};
 
 use crate::state::{DeliveryTime, GroupConfig};
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_rocketmq::{Message, OffsetId, Properties, key, sys_flag};
+use diwan_wire_rocketmq::{Message, OffsetId, Properties, key, sys_flag};
 use tokio::time::sleep;
 
 use super::message::{PROPERTIES_BYTES_MAX, REGION};

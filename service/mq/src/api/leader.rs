@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use diwan_service_host::{Options, Signal};
+use diwan_storage_service_host::{Options, Signal};
 use tokio::sync::mpsc;
 
 use crate::state::Broker;

@@ -3,7 +3,7 @@
 use std::mem;
 use std::time::Duration;
 
-use diwan_service_host::SubmitError;
+use diwan_storage_service_host::SubmitError;
 use tokio::time::{Instant, sleep_until};
 
 use super::deliver::DeliveredMessage;
@@ -121,7 +121,7 @@ impl MessageLog {
         on_lost: &dyn Fn(),
     ) -> Result<PopRound, ChangeError> {
         let pop = Pop {
-            id: diwan_random::random().max(1),
+            id: diwan_core_random::random().max(1),
             ..pop.clone()
         };
         let has_backlog = self.has_sealed_backlog(&pop);

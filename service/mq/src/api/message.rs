@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use diwan_rocketmq::Properties;
+use diwan_wire_rocketmq::Properties;
 
 use crate::state::{DeliveryTime, Name};
 

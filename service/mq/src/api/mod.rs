@@ -47,11 +47,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use diwan_log::ProposalError;
-use diwan_net::admission::Admission;
-use diwan_net::{PortPolicy, Server, ServerOptions, ServerTls, WithoutTls, Workers, listen};
-use diwan_role::RetainedEntries;
-use diwan_service_host::{Host, OnChange, Options, SubmitError};
+use diwan_core_net::admission::Admission;
+use diwan_core_net::{PortPolicy, Server, ServerOptions, ServerTls, WithoutTls, Workers, listen};
+use diwan_service_role::RetainedEntries;
+use diwan_storage_log::ProposalError;
+use diwan_storage_service_host::{Host, OnChange, Options, SubmitError};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -118,9 +118,9 @@ pub struct Settings {
     /// Number of additional broker names in routes, under which other nodes accept sends.
     pub retry_brokers: usize,
     /// The availability of this log on this node.
-    pub availability: watch::Receiver<diwan_role::Availability>,
+    pub availability: watch::Receiver<diwan_service_role::Availability>,
     /// The source of the members' retention settings.
-    pub view: Arc<diwan_role::ClusterView>,
+    pub view: Arc<diwan_service_role::ClusterView>,
     /// Cluster name reported to clients, together with [`Settings::broker_name`].
     pub cluster: String,
     /// Registration with external name servers, and of other brokers.
@@ -252,7 +252,7 @@ impl MessageLog {
 
         let (checks, due_checks) = tokio::sync::mpsc::unbounded_channel();
         let event_waiters = waiters.clone();
-        let host = diwan_service_host::start(
+        let host = diwan_storage_service_host::start(
             options,
             |_, never| match never {},
             move |event| match event {
@@ -415,7 +415,7 @@ impl MessageLog {
     }
 
     /// Returns this node's replica of the broker state.
-    pub fn state(&self) -> &diwan_service_host::State<Broker> {
+    pub fn state(&self) -> &diwan_storage_service_host::State<Broker> {
         self.0.host.state()
     }
 

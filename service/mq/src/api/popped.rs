@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-use diwan_service_host::SubmitError;
+use diwan_storage_service_host::SubmitError;
 use tokio::time::{Instant, sleep};
 
 use super::deliver::DeliveredMessage;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_rocketmq::{Properties, key};
-use diwan_service_host::{EarlyResult, SubmitError};
+use diwan_storage_service_host::{EarlyResult, SubmitError};
+use diwan_wire_rocketmq::{Properties, key};
 use tokio::time::Instant;
 
 use super::batch::MessageBatch;

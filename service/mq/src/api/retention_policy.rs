@@ -1,7 +1,7 @@
 //! The retention settings in effect. Any node deletes messages for all, so each one uses the values
 //! that keep the most data among the members.
 
-use diwan_role::ClusterView;
+use diwan_service_role::ClusterView;
 
 use crate::state::RetentionRule;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use diwan_rocketmq::name_server::Queues;
-use diwan_rocketmq::{Broker, Route};
+use diwan_wire_rocketmq::name_server::Queues;
+use diwan_wire_rocketmq::{Broker, Route};
 use tokio::time::timeout;
 
 use super::MessageLog;

@@ -2,8 +2,8 @@
 
 use std::io;
 
-use diwan_rocketmq::codes::request as code;
-use diwan_rocketmq::{Command, OffsetId, key};
+use diwan_wire_rocketmq::codes::request as code;
+use diwan_wire_rocketmq::{Command, OffsetId, key};
 use tokio::sync::mpsc;
 
 use super::clients::ClientLink;

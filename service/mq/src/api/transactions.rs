@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use diwan_service_host::SubmitError;
+use diwan_storage_service_host::SubmitError;
 use tokio::time::{Instant, sleep};
 
 use super::{ChangeError, MessageLog, POLL_INTERVAL};

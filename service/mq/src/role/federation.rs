@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_auth::AllowList;
-use diwan_metrics::Readings;
-use diwan_rocketmq::check_topic;
-use diwan_role::secrets::read_password_file;
-use diwan_role::settings::{ConfigError, check_in_range};
+use diwan_core_auth::AllowList;
+use diwan_core_metrics::Readings;
+use diwan_service_role::secrets::read_password_file;
+use diwan_service_role::settings::{ConfigError, check_in_range};
+use diwan_wire_rocketmq::check_topic;
 
 use super::Config;
 use crate::api::{Federation, MessageLog};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_metrics::Readings;
+use diwan_core_metrics::Readings;
 
 use crate::api::{Lag, MessageLog};
 use crate::state::{Name, Totals};

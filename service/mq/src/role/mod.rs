@@ -10,17 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use diwan_auth::Authenticator;
-use diwan_metrics::Readings;
-use diwan_net::{ClientAuth, Pem, ServerTls};
-use diwan_objects::{Bucket, Location};
-use diwan_role::secrets::read_password_file;
-use diwan_role::settings::{ConfigError, check_in_range};
-use diwan_role::{
+use diwan_core_auth::Authenticator;
+use diwan_core_metrics::Readings;
+use diwan_core_net::{ClientAuth, Pem, ServerTls};
+use diwan_service_role::secrets::read_password_file;
+use diwan_service_role::settings::{ConfigError, check_in_range};
+use diwan_service_role::{
     Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport,
     WithoutMajority, role_section,
 };
-use diwan_service_host::{Options, Service as _};
+use diwan_storage_objects::{Bucket, Location};
+use diwan_storage_service_host::{Options, Service as _};
 
 use crate::api::{
     DelayLevels, Federation, MessageLog, PortPolicies, Settings, TIER_GRACE_HOURS_DEFAULT, Users,

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use diwan_role::Epoch;
+use diwan_service_role::Epoch;
 
 use super::ownership::StoredObject;
 use super::store::SegmentStore;

@@ -16,8 +16,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use diwan_objects::ListedObject;
-use diwan_role::Epoch;
+use diwan_service_role::Epoch;
+use diwan_storage_objects::ListedObject;
 
 use super::tier::Tier;
 

@@ -194,7 +194,7 @@ impl SegmentStore {
         write: impl FnOnce(BufWriter<PacedFileWriter>) -> io::Result<BufWriter<PacedFileWriter>>,
         install: impl FnOnce(&Path) -> io::Result<()>,
     ) -> io::Result<()> {
-        diwan_directories::create_durably(&self.directory)?;
+        diwan_core_directories::create_durably(&self.directory)?;
 
         let path = self.directory.join(temporary);
         let created = File::create(&path)

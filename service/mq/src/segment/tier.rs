@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_objects::{Bucket, ListedObject};
+use diwan_storage_objects::{Bucket, ListedObject};
 
 /// Time within which a small read must succeed, including its retries.
 const READ_TIMEOUT_MIN: Duration = Duration::from_secs(5);

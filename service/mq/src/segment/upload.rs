@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::FileExt as _;
 
-use diwan_role::Epoch;
+use diwan_service_role::Epoch;
 
 use super::error::SegmentError;
 use super::format::{CHECKSUM_BYTES, FOOTER_BYTES, directory_extent};

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_log::{LogTime, SnapshotWriter};
-use diwan_service_host::{Context, Output, Service, State};
+use diwan_storage_log::{LogTime, SnapshotWriter};
+use diwan_storage_service_host::{Context, Output, Service, State};
 use serde::{Deserialize, Serialize};
 
 use super::arrivals::LateArrivals;
@@ -643,7 +643,7 @@ impl Service for Broker {
             .collect()
     }
 
-    fn required_objects(&self) -> Vec<diwan_log::RequiredObject> {
+    fn required_objects(&self) -> Vec<diwan_storage_log::RequiredObject> {
         self.segments()
             .filter_map(super::Segment::required_object)
             .collect()

@@ -7,7 +7,7 @@
 //! before log version 4. From then on it advances with the log's time, and by the time between
 //! one leader's last entry and the next leader's first.
 
-use diwan_service_host::{Context, WallOffset};
+use diwan_storage_service_host::{Context, WallOffset};
 use serde::{Deserialize, Serialize};
 
 use super::broker::Broker;

@@ -263,7 +263,7 @@ pub enum MessageContent {
 pub struct NewMessage {
     /// Application-defined flag.
     pub flag: i32,
-    /// RocketMQ system flags. See [`diwan_rocketmq::sys_flag`].
+    /// RocketMQ system flags. See [`diwan_wire_rocketmq::sys_flag`].
     pub sys_flag: i32,
     /// Time at which the producer sent the message, in milliseconds since the Unix epoch.
     pub born_ms: u64,

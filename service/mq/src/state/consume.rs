@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use diwan_service_host::Output;
+use diwan_storage_service_host::Output;
 
 use super::broker::Broker;
 use super::clock::DualClockTime;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use diwan_service_host::Output;
+use diwan_storage_service_host::Output;
 
 use super::broker::Broker;
 use super::command::{CommandResult, SendBack};

@@ -13,7 +13,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_rocketmq::{Properties, key};
+use diwan_wire_rocketmq::{Properties, key};
 
 use super::command::{Command, DeduplicationKey, DeliveryTime, MessageContent, NewMessage, Put};
 use super::position::{ALIGNMENT, Name, checksum};
@@ -37,7 +37,7 @@ pub struct StoredMessage {
     pub queue: u32,
     /// Application-defined flag.
     pub flag: i32,
-    /// RocketMQ system flags. See [`diwan_rocketmq::sys_flag`].
+    /// RocketMQ system flags. See [`diwan_wire_rocketmq::sys_flag`].
     pub sys_flag: i32,
     /// Time at which the producer sent the message, in milliseconds since the Unix epoch.
     pub born_ms: u64,

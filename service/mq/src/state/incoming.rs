@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use diwan_service_host::Output;
+use diwan_storage_service_host::Output;
 
 use super::broker::{Broker, MessageCopy, PENDING_MESSAGES_MAX, PendingMessage};
 use super::command::{

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use diwan_log::RequiredObject;
+use diwan_storage_log::RequiredObject;
 use serde::{Deserialize, Serialize};
 
 use super::broker::Broker;

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use diwan_service_host::{Context, WallOffset};
+use diwan_storage_service_host::{Context, WallOffset};
 use serde::{Deserialize, Serialize};
 
 use super::command::is_default;
@@ -106,7 +106,7 @@ impl StoreTimes {
 
 #[cfg(test)]
 mod tests {
-    use diwan_log::LogTime;
+    use diwan_storage_log::LogTime;
 
     use super::*;
 

@@ -46,8 +46,8 @@ mod tests {
     fn thinning_bounds_the_mark_count_and_the_time_error() {
         const YEAR_MS: u64 = 365 * 86_400_000;
 
-        for seed in diwan_sim::seed_range(0..3) {
-            let mut random = diwan_sim::Random::new(seed);
+        for seed in diwan_sim_cluster::seed_range(0..3) {
+            let mut random = diwan_sim_cluster::Random::new(seed);
             let mut times_ms = vec![1_800_000_000_000];
             let mut marks = VecDeque::new();
             for position in 0..20_000 {

@@ -1,6 +1,6 @@
 //! Timer processing: delivering delayed messages and triggering transaction checks.
 
-use diwan_service_host::Output;
+use diwan_storage_service_host::Output;
 
 use super::broker::Broker;
 use super::clock::DualClockTime;

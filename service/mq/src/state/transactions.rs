@@ -1,6 +1,6 @@
 //! Half messages: storing them, deciding them, and scheduling their transaction checks.
 
-use diwan_service_host::Output;
+use diwan_storage_service_host::Output;
 use serde::{Deserialize, Serialize};
 
 use super::broker::{Broker, PendingMessage};

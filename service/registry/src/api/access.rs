@@ -9,8 +9,8 @@
 
 use std::collections::BTreeMap;
 
-use diwan_auth::RegistryKeys;
-use diwan_registry_wire::BaseRegister;
+use diwan_core_auth::RegistryKeys;
+use diwan_wire_registry::BaseRegister;
 
 use crate::state::{ServiceName, Setting};
 
@@ -283,7 +283,7 @@ mod tests {
     #[test]
     fn log_keys_add_to_file_keys_and_removal_forces_reregistration() {
         let setting = |text: &str| Setting {
-            version: diwan_registry_wire::Version(1),
+            version: diwan_wire_registry::Version(1),
             value: Some(text.into()),
         };
 

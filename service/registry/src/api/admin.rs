@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::{Json, Router};
-use diwan_admin::registry::{
+use diwan_core_auth::Principal;
+use diwan_wire_admin::registry::{
     AddKey, ByNode, ClientQuery, DiffQuery, Difference, DifferenceList, GuardRelease, InstanceList,
     KeyAdded, KeyQuery, KeyRemoved, NodeLists, NodeResult, OfflineList, PushSwitch, PushView,
     RegistryKeyList, RegistryNodes, ServiceList, ServiceQuery, ServiceView, ServicesQuery,
     SubscriberView, SwitchPosition, SwitchQuery,
 };
-use diwan_admin::server::{ApiRequest, Handlers, Reply};
-use diwan_admin::{ApiError, ErrorCode, ListQuery};
-use diwan_auth::Principal;
+use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::{ApiError, ErrorCode, ListQuery};
 use serde::de::DeserializeOwned;
 
 use super::access::{self, Secrets};

@@ -3,9 +3,9 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use diwan_bolt::{Frame, Status};
-use diwan_net::bolt::{Handler, Incoming, Responder};
-use diwan_registry_wire::{
+use diwan_core_net::bolt::{Handler, Incoming, Responder};
+use diwan_wire_bolt::{Frame, Status};
+use diwan_wire_registry::{
     Answer, BaseRegister, Codec, DecodeError, EventType, RegisterResponse, Request, Scope,
     SyncConfigResponse, SyncResult,
 };
@@ -131,9 +131,11 @@ impl Handler for ClientConnection {
 /// Decodes a request. The Hessian decoder limits the number of elements itself; prost does not.
 fn decode_request(frame: &Frame<'_>) -> Result<(Request, Codec), DecodeError> {
     if frame.head.codec == Codec::Protobuf.byte() {
-        diwan_limits::check_protobuf(frame.content, &[]).map_err(|error| DecodeError::Damaged {
-            class: "the request",
-            what: error.to_string(),
+        diwan_wire_limits::check_protobuf(frame.content, &[]).map_err(|error| {
+            DecodeError::Damaged {
+                class: "the request",
+                what: error.to_string(),
+            }
         })?;
     }
     Request::decode(frame.class, frame.head.codec, frame.content)

@@ -7,7 +7,7 @@
 
 use std::io::Write as _;
 
-use diwan_registry_wire::{Codec, SubscriberRegister};
+use diwan_wire_registry::{Codec, SubscriberRegister};
 use flate2::write::GzEncoder;
 use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
@@ -115,7 +115,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a test")]
     use std::io::Read as _;
 
-    use diwan_registry_wire::DataBox;
+    use diwan_wire_registry::DataBox;
 
     use super::*;
 
@@ -190,7 +190,7 @@ mod tests {
             );
         }
 
-        let hessian = Codec::Hessian(diwan_hessian::Dialect::Draft);
+        let hessian = Codec::Hessian(diwan_wire_hessian::Dialect::Draft);
         assert_eq!(accepts(Some("zstd"), hessian), AcceptedFormats::default());
     }
 }

@@ -6,8 +6,8 @@ use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use diwan_auth::{BrowserPolicy, Login, Role};
-use diwan_service_host::Host;
+use diwan_core_auth::{BrowserPolicy, Login, Role};
+use diwan_storage_service_host::Host;
 use serde::Deserialize;
 use serde_json::json;
 

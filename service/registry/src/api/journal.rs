@@ -20,8 +20,8 @@ use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use diwan_registry_wire::Version;
-use diwan_registry_wire::nodes::{Instance, Name};
+use diwan_wire_registry::Version;
+use diwan_wire_registry::nodes::{Instance, Name};
 use prost::Message;
 
 use crate::state::{JournalChange, Publication, RefTimeUnit, RegistId, ServiceName};
@@ -230,7 +230,7 @@ impl Journal {
     ///
     /// The directory or the journal file cannot be accessed.
     pub(super) fn open(directory: &Path, unix_ms: u64) -> io::Result<(Self, RecoveredState)> {
-        diwan_directories::create_durably(directory)?;
+        diwan_core_directories::create_durably(directory)?;
         let path = directory.join(JOURNAL_FILE);
         let mut file = OpenOptions::new()
             .create(true)
@@ -238,7 +238,7 @@ impl Journal {
             .read(true)
             .write(true)
             .open(&path)?;
-        diwan_directories::sync_parent(&path)?;
+        diwan_core_directories::sync_parent(&path)?;
 
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
@@ -493,7 +493,7 @@ mod tests {
 
     fn sample_change(service: &str, id: &str, data: Option<&str>) -> JournalChange {
         let instance = data.map(|data| Instance {
-            items: vec![diwan_registry_wire::nodes::DataItem {
+            items: vec![diwan_wire_registry::nodes::DataItem {
                 data: Some(data.into()),
             }],
             cell: "cell".into(),

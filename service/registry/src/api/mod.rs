@@ -27,11 +27,11 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use diwan_bolt::{Frame, FrameWriter, Head, Kind};
-use diwan_net::admission::Admission;
-use diwan_net::bolt::{Bolt, Handler, HandlerFactory, SessionOptions};
-use diwan_net::{CloseReason, Connection, Protocol, Server, ServerOptions};
-use diwan_registry_wire::{
+use diwan_core_net::admission::Admission;
+use diwan_core_net::bolt::{Bolt, Handler, HandlerFactory, SessionOptions};
+use diwan_core_net::{CloseReason, Connection, Protocol, Server, ServerOptions};
+use diwan_wire_bolt::{Frame, FrameWriter, Head, Kind};
+use diwan_wire_registry::{
     Answer, Codec, DataBox, MultiReceivedData, MultiSegmentData, Push, ReceivedConfigData,
     ReceivedData,
 };
@@ -75,7 +75,7 @@ pub struct Options {
     pub directory: Option<PathBuf>,
     /// Access keys for signed registrations, in addition to those in the log. Unsigned
     /// registrations are accepted only if there are no keys at all.
-    pub access_keys: Option<diwan_auth::RegistryKeys>,
+    pub access_keys: Option<diwan_core_auth::RegistryKeys>,
 }
 
 /// Shared list of the addresses at which clients can connect.
@@ -279,7 +279,7 @@ struct Client {
     reason = "the API layer reads the clocks and passes the time to the state"
 )]
 fn unix_ms() -> u64 {
-    diwan_clock::unix_ms()
+    diwan_core_clock::unix_ms()
 }
 
 /// The registry state and its clients, shared by the tasks on the registry's thread.
@@ -499,7 +499,7 @@ impl RegistryContext {
 
     /// Handles a client's response to a push.
     fn handle_push_response(&self, connection: ConnectionId, response: &Frame<'_>) {
-        let is_accepted = matches!(response.head.kind, Kind::Response { status } if status == diwan_bolt::Status::Success.code())
+        let is_accepted = matches!(response.head.kind, Kind::Response { status } if status == diwan_wire_bolt::Status::Success.code())
             && is_successful_acknowledgement(response.class, response.head.codec, response.content);
         if !is_accepted {
             tracing::debug!(
@@ -557,7 +557,7 @@ fn encode_push(push: &OutgoingPush, codec: Codec, accepts: AcceptedFormats, out:
                 data_count: Some(counts.collect()),
                 encoding: zipped.as_ref().map(|zipped| zipped.encoding.name().into()),
                 unzip_data: zipped.is_none().then(|| zones.clone()),
-                zip_data: zipped.map(|zipped| diwan_hessian::Bytes(zipped.body.to_vec())),
+                zip_data: zipped.map(|zipped| diwan_wire_hessian::Bytes(zipped.body.to_vec())),
             };
             let data = MultiReceivedData {
                 data_id: text(data_id),
@@ -627,7 +627,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a test")]
     use std::io::Read as _;
 
-    use diwan_registry_wire::{Scope, Version, Zones};
+    use diwan_wire_registry::{Scope, Version, Zones};
 
     use super::*;
     use crate::state::InstanceList;

@@ -17,7 +17,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use axum::{Json, Router, middleware};
-use diwan_registry_wire::{DataBox, Scope};
+use diwan_wire_registry::{DataBox, Scope};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

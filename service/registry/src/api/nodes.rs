@@ -4,8 +4,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_registry_wire::nodes::{NodesMessage, NodesResponse};
-use diwan_service_host::Caller;
+use diwan_storage_service_host::Caller;
+use diwan_wire_registry::nodes::{NodesMessage, NodesResponse};
 use prost::Message as _;
 use tokio::sync::watch;
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use diwan_admin::registry::{RegistryNode, RegistryPeer};
+use diwan_wire_admin::registry::{RegistryNode, RegistryPeer};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;

@@ -7,7 +7,7 @@ use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use diwan_admin::registry::RegistryNode;
+use diwan_wire_admin::registry::RegistryNode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! The registry's metrics.
 
-use diwan_metrics::Readings;
+use diwan_core_metrics::Readings;
 
 use crate::api::RegistryStatus;
 

@@ -9,18 +9,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use diwan_auth::{Login, Principal, RegistryKeys};
-use diwan_metrics::Readings;
-use diwan_nacos::{Failure, Payload, Request};
-use diwan_net::ServerOptions;
-use diwan_registry_wire::nodes::NODES_CLASS as CLASS;
-use diwan_role::settings::{ConfigError, check_in_range};
-use diwan_role::{
+use diwan_core_auth::{Login, Principal, RegistryKeys};
+use diwan_core_metrics::Readings;
+use diwan_core_net::ServerOptions;
+use diwan_service_role::settings::{ConfigError, check_in_range};
+use diwan_service_role::{
     Availability, ClusterView, LogSpec, NacosPeer, Node, OwnInstance, PortKind, Prepared,
     RegisteredInstance, RegistryService, Role, RoleDescriptor, RoleError, Running, Storage, Task,
     TlsSupport, WithoutMajority, role_section, secrets,
 };
-use diwan_service_host::{CallError, Caller, PendingCall, Signals};
+use diwan_storage_service_host::{CallError, Caller, PendingCall, Signals};
+use diwan_wire_nacos::{Failure, Payload, Request};
+use diwan_wire_registry::nodes::NODES_CLASS as CLASS;
 
 use crate::api::{self, NodeTransport, OPERATE_CLASS, OperatorAuth, RegistryHttp};
 use crate::settings::{Settings, SettingsTable};
@@ -198,7 +198,7 @@ impl RegistryRole {
                 grace: Duration::from_millis(table.grace_ms),
                 lease: Duration::from_millis(table.lease_ms),
                 guard_max: Duration::from_millis(table.guard_ms),
-                seed: u64::from_ne_bytes(diwan_auth::random_bytes()),
+                seed: u64::from_ne_bytes(diwan_core_auth::random_bytes()),
                 ..state::Config::default()
             },
             server: ServerOptions {

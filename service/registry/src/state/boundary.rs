@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_registry_wire::nodes::Instance;
-use diwan_registry_wire::{DataBox, Scope, Version};
+use diwan_wire_registry::nodes::Instance;
+use diwan_wire_registry::{DataBox, Scope, Version};
 use serde::de::DeserializeOwned;
 
 use super::connection::{ConnectionId, PushId};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use diwan_registry_wire::Version;
+use diwan_wire_registry::Version;
 
 use super::ids::RegistId;
 use super::service::ServiceId;

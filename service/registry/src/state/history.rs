@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-pub use diwan_admin::registry::PushView;
-use diwan_registry_wire::Version;
+pub use diwan_wire_admin::registry::PushView;
+use diwan_wire_registry::Version;
 
 use super::boundary::Now;
 use super::service::ServiceId;

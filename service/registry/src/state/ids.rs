@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use diwan_registry_wire::nodes;
+use diwan_wire_registry::nodes;
 use serde::{Deserialize, Serialize};
 
 /// The full name of a service: data ID, instance ID (tenant) and group.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_registry_wire::nodes;
+use diwan_wire_registry::nodes;
 use smallvec::SmallVec;
 
 use super::connection::ConnectionId;

@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_registry_wire::Version;
-use diwan_registry_wire::nodes::{
+use diwan_wire_registry::Version;
+use diwan_wire_registry::nodes::{
     Digest, Instance, InstanceChange, Name, NodeStatus, NodesMessage, NodesResponse, SlotCopy,
     SlotRequest, Tombstone,
 };

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_registry_wire::nodes::Incarnation;
+use diwan_wire_registry::nodes::Incarnation;
 
 /// Number of slots into which services are hashed by name. Nodes compare and repair their state
 /// slot by slot.

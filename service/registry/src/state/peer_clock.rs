@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use diwan_registry_wire::nodes::NodeStatus;
+use diwan_wire_registry::nodes::NodeStatus;
 
 /// The relation between this node's monotonic clock and another node's, from the last round trip.
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use diwan_registry_wire::{Scope, Version};
+use diwan_wire_registry::{Scope, Version};
 
 use super::boundary::{Now, OutgoingPush, PushContent};
 use super::connection::{ConnectionId, InflightPush, PushId};

@@ -4,7 +4,7 @@
 //! (nacos-group/nacos-sdk-go:clients/naming_client/naming_cache/service_info_holder.go). The time
 //! must therefore grow with every change, also across nodes, restarts and upgrades.
 
-use diwan_registry_wire::Version;
+use diwan_wire_registry::Version;
 
 use super::boundary::Now;
 use super::ids::ServiceName;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_registry_wire::Version;
+use diwan_wire_registry::Version;
 use foldhash::quality::FixedState;
 use hashbrown::HashMap;
 

@@ -6,8 +6,8 @@ use std::ops::{Index, IndexMut};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use diwan_hessian::Dialect;
-use diwan_registry_wire::{Codec, DataBox, ReceivedData, Scope, Version, Zones};
+use diwan_wire_hessian::Dialect;
+use diwan_wire_registry::{Codec, DataBox, ReceivedData, Scope, Version, Zones};
 
 use super::boundary::{Config, Setting};
 use super::connection::ConnectionId;

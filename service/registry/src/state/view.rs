@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-pub use diwan_admin::registry::{
+pub use diwan_wire_admin::registry::{
     InstanceView, RegistryCounts as Counts, ServiceView, SubscriberView,
 };
-use diwan_registry_wire::Version;
+use diwan_wire_registry::Version;
 use serde::{Deserialize, Serialize};
 
 use super::boundary::Now;

@@ -1,6 +1,6 @@
 //! Naming in a cluster of several nodes.
 
-use diwan_role::OwnInstance;
+use diwan_service_role::OwnInstance;
 use diwan_testkit::wait_timeout;
 
 use super::*;

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use diwan_registry::state::{
+use diwan_service_registry::state::{
     Config, ConnectionId, Now, Publication, PushContent, PushId, RegistId, Registry, ServiceName,
     StartState, Subscription,
 };
-use diwan_registry_wire::nodes::{Instance, NodesMessage, NodesResponse};
-use diwan_registry_wire::{DataBox, Scope, Version};
-use diwan_sim::Random;
+use diwan_sim_cluster::Random;
+use diwan_wire_registry::nodes::{Instance, NodesMessage, NodesResponse};
+use diwan_wire_registry::{DataBox, Scope, Version};
 
 /// Length of one simulation step, in milliseconds.
 const STEP_MS: u64 = 10;

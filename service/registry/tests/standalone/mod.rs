@@ -7,11 +7,11 @@
 
 use std::time::Duration;
 
-use diwan_registry::state::{
+use diwan_service_registry::state::{
     Config, ConnectionId, Now, OutgoingPush, Publication, PushContent, RegistId, Registry,
     ServiceName, Subscription,
 };
-use diwan_registry_wire::{DataBox, Scope, Version};
+use diwan_wire_registry::{DataBox, Scope, Version};
 
 /// A standalone registry with ten connections.
 pub struct RegistryHarness {

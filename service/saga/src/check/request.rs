@@ -133,7 +133,7 @@ fn request_error(task: &Task) -> Option<String> {
     let headers: Vec<_> = headers
         .map(|(name, _)| (name.clone(), String::new()))
         .collect();
-    let call = diwan_rpc::HttpCall {
+    let call = diwan_app_rpc::HttpCall {
         route: &crate::role::http_route(&service.method, ""),
         arguments: &vec![Value::from("argument"); task.input.len()],
         headers: &headers,
@@ -150,7 +150,7 @@ fn request_error(_: &Task) -> Option<String> {
 /// Returns the states whose `Input` has a literal number that a double does not reproduce.
 fn states_with_rounded_input(definition: &str) -> Vec<String> {
     let rounded: Value = serde_json::from_str(definition).unwrap_or_default();
-    let exact = diwan_java::parse_exact_json(definition.as_bytes()).unwrap_or_default();
+    let exact = diwan_wire_java::parse_exact_json(definition.as_bytes()).unwrap_or_default();
 
     let states = rounded["States"].as_object().into_iter().flatten();
     let states = states.filter(|(name, state)| state["Input"] != exact["States"][name]["Input"]);

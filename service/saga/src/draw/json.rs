@@ -1,6 +1,6 @@
 //! JSON output for clients that render the diagram themselves.
 
-use diwan_admin::saga::{DrawnState, DrawnTransition, SagaDrawing};
+use diwan_wire_admin::saga::{DrawnState, DrawnTransition, SagaDrawing};
 use serde_json::Value;
 
 use super::{Drawing, Row, Shape};

@@ -115,7 +115,7 @@ pub(super) fn to_java_string(value: &Value) -> Option<Cow<'_, str>> {
 
 /// Formats Unix milliseconds as `2020-09-13T12:26:40.123Z`. It uses UTC, so all nodes agree.
 fn format_instant(ms: i64) -> String {
-    let date_time = diwan_calendar::DateTime::from_unix_ms(ms);
+    let date_time = diwan_wire_calendar::DateTime::from_unix_ms(ms);
     format!("{}T{}Z", date_time.date, date_time.time())
 }
 

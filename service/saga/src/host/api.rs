@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use axum::http::{StatusCode, header};
 use axum::{Json, Router};
-use diwan_admin::saga::{
+use diwan_wire_admin::saga::{
     self as api, SagaDetails, SagaException, SagaId, SagaList, SagaQuery, SagaRetry, SagaStep,
     StartSaga,
 };
-use diwan_admin::server::{ApiRequest, Handlers, Reply};
-use diwan_admin::{ApiError, ErrorCode, ListQuery, Page, Period};
-use diwan_java::parse_exact_json;
+use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, Page, Period};
+use diwan_wire_java::parse_exact_json;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -92,7 +92,7 @@ fn to_api_saga(saga: Summary) -> api::Saga {
 /// Returns the ID of the trace to which the saga's calls belong.
 #[cfg(feature = "role")]
 fn trace_id(saga: &SagaView) -> Option<String> {
-    use diwan_trace::SpanContext;
+    use diwan_app_trace::SpanContext;
     let started = saga.variables.get(TRACE).and_then(Value::as_str);
     let context = started
         .and_then(crate::role::parse_trace)

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Json;
-use diwan_admin::saga::{
+use diwan_wire_admin::saga::{
     DefinitionQuery, MachineList, SagaCheck, SagaDefinition, SagaFinding, SagaMachine, TenantQuery,
 };
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_admin::{ApiError, Empty};
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::{ApiError, Empty};
 
 use super::Hosts;
 use super::stored_checks::DefinitionKey;

@@ -6,9 +6,9 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_archive::Archive;
-use diwan_log::{LogTime, SnapshotWriter, StateMachine};
-use diwan_service_host::{Context, Output, Service, State, json};
+use diwan_storage_archive::Archive;
+use diwan_storage_log::{LogTime, SnapshotWriter, StateMachine};
+use diwan_storage_service_host::{Context, Output, Service, State, json};
 use serde::ser::{Error as _, SerializeSeq as _};
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::sync::mpsc;
@@ -32,18 +32,18 @@ pub enum Signal {
     Stopped(Vec<Arc<str>>),
 }
 
-impl From<diwan_service_host::Signal<Sagas>> for Signal {
-    fn from(signal: diwan_service_host::Signal<Sagas>) -> Self {
+impl From<diwan_storage_service_host::Signal<Sagas>> for Signal {
+    fn from(signal: diwan_storage_service_host::Signal<Sagas>) -> Self {
         match signal {
-            diwan_service_host::Signal::Leads { epoch } => Self::Leads { epoch },
-            diwan_service_host::Signal::Follows(_) => Self::Follows,
-            diwan_service_host::Signal::Effects(calls) => Self::Calls(calls),
-            diwan_service_host::Signal::Events(stopped) => Self::Stopped(stopped),
+            diwan_storage_service_host::Signal::Leads { epoch } => Self::Leads { epoch },
+            diwan_storage_service_host::Signal::Follows(_) => Self::Follows,
+            diwan_storage_service_host::Signal::Effects(calls) => Self::Calls(calls),
+            diwan_storage_service_host::Signal::Events(stopped) => Self::Stopped(stopped),
         }
     }
 }
 
-impl From<Signal> for diwan_service_host::Signal<Sagas> {
+impl From<Signal> for diwan_storage_service_host::Signal<Sagas> {
     fn from(signal: Signal) -> Self {
         match signal {
             Signal::Leads { epoch } => Self::Leads { epoch },
@@ -235,7 +235,7 @@ impl Service for Sagas {
                 }
                 Effect::Ended(ended) => {
                     output.event(Arc::clone(&ended.saga.id));
-                    output.ended(diwan_service_host::Ended {
+                    output.ended(diwan_storage_service_host::Ended {
                         id: ended.saga.id.to_string(),
                         // Serialization cannot fail, because a saga holds only JSON values and
                         // strings.

@@ -18,8 +18,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_archive::{Archive, ArchiveError};
-use diwan_service_host::{AttemptError, barrier_fn, proposer_fn};
+use diwan_storage_archive::{Archive, ArchiveError};
+use diwan_storage_service_host::{AttemptError, barrier_fn, proposer_fn};
 use serde_json::{Map, Value};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -86,7 +86,7 @@ type StopWaiters = HashMap<Arc<str>, Vec<oneshot::Sender<()>>>;
 #[derive(Clone)]
 pub struct Host {
     shared: Shared,
-    host: diwan_service_host::Host<Sagas>,
+    host: diwan_storage_service_host::Host<Sagas>,
     waiting: Arc<Mutex<StopWaiters>>,
 }
 
@@ -125,13 +125,13 @@ pub fn start(options: Options) -> Host {
 /// Like [`start`], with the proposer of a Diwan node.
 #[doc(hidden)]
 pub fn start_on(
-    propose: Arc<dyn diwan_service_host::Proposer>,
+    propose: Arc<dyn diwan_storage_service_host::Proposer>,
     shared: Shared,
     signals: mpsc::UnboundedReceiver<Signal>,
     invoker: Arc<dyn Invoker>,
 ) -> Host {
     let waiting: Arc<Mutex<StopWaiters>> = Arc::default();
-    let options = diwan_service_host::Options {
+    let options = diwan_storage_service_host::Options {
         state: shared.state.clone(),
         signals,
         propose,
@@ -139,7 +139,7 @@ pub fn start_on(
         barrier: barrier_fn(|| false),
     };
 
-    let call = move |host: &diwan_service_host::Host<Sagas>, call: Call| {
+    let call = move |host: &diwan_storage_service_host::Host<Sagas>, call: Call| {
         let host = host.clone();
         let id = call.id;
         let outcome = invoker.invoke(call);
@@ -163,7 +163,7 @@ pub fn start_on(
 
     Host {
         shared,
-        host: diwan_service_host::start(options, call, stopped),
+        host: diwan_storage_service_host::start(options, call, stopped),
         waiting,
     }
 }

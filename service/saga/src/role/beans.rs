@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::Request;
-use diwan_role::LocalRegistry;
+use diwan_service_role::LocalRegistry;
 use http_body_util::{BodyExt as _, Limited};
 use serde_json::Value;
 use tower::ServiceExt as _;
@@ -67,7 +67,7 @@ impl BeanResolver {
 
         let path = format!("/registry/v1/services?limit={SERVICES_MAX}");
         let request = Request::get(path)
-            .extension(diwan_auth::Principal::unrestricted())
+            .extension(diwan_core_auth::Principal::unrestricted())
             .body(Body::empty());
         let request = request.map_err(|error| error.to_string())?;
         let response = match http.admin_routes().oneshot(request).await {

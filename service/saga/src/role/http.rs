@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use diwan_java::to_plain_json;
-use diwan_net::ClientTls;
-use diwan_role::secrets::read_optional_secret_text;
-use diwan_role::settings::ConfigError;
-use diwan_rpc::HttpCall;
+use diwan_app_rpc::HttpCall;
+use diwan_core_net::ClientTls;
+use diwan_service_role::secrets::read_optional_secret_text;
+use diwan_service_role::settings::ConfigError;
+use diwan_wire_java::to_plain_json;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::engine::{Call, CallContext};

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use diwan_generic::{CallError, MethodCall, SignatureCache};
-use diwan_hessian::{Throwable, Value};
-use diwan_java::{Types, from_value, from_value_legacy};
-use diwan_rpc::client::CallOptions;
-use diwan_rpc::{Binding, ErrorKind, HttpCall, HttpResponse, RpcError};
-use diwan_trace::{SpanContext, Tracer, in_span, traced_at};
+use diwan_app_generic::{CallError, MethodCall, SignatureCache};
+use diwan_app_rpc::client::CallOptions;
+use diwan_app_rpc::{Binding, ErrorKind, HttpCall, HttpResponse, RpcError};
+use diwan_app_trace::{SpanContext, Tracer, in_span, traced_at};
+use diwan_wire_hessian::{Throwable, Value};
+use diwan_wire_java::{Types, from_value, from_value_legacy};
 use serde_json::Value as Json;
 use tokio::time::Instant;
 
@@ -198,7 +198,7 @@ impl Invoker for Participants {
 
         let invoked = async move {
             if is_traced {
-                diwan_trace::set("saga.id", call.saga.to_string());
+                diwan_app_trace::set("saga.id", call.saga.to_string());
             }
             participants.call_outcome(&call).await
         };

@@ -6,15 +6,15 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use diwan_generic::parse_service;
-use diwan_nacos_client::{NacosClient, NacosOptions};
-use diwan_role::LocalRegistry;
-use diwan_role::secrets::read_password_file;
-use diwan_role::settings::ConfigError;
-use diwan_rpc::registry::{
+use diwan_app_generic::parse_service;
+use diwan_app_nacos::{NacosClient, NacosOptions};
+use diwan_app_rpc::registry::{
     DubboOptions, DubboRegistry, RegistryClient, RegistryOptions, Servers, ZooKeeper,
 };
-use diwan_rpc::{Binding, Consumer};
+use diwan_app_rpc::{Binding, Consumer};
+use diwan_service_role::LocalRegistry;
+use diwan_service_role::secrets::read_password_file;
+use diwan_service_role::settings::ConfigError;
 
 use super::http::ParticipantTls;
 use crate::failure;

@@ -1,6 +1,6 @@
 //! Prometheus metrics of the saga role.
 
-use diwan_metrics::Readings;
+use diwan_core_metrics::Readings;
 
 use crate::host::Counts;
 

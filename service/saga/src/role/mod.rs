@@ -16,18 +16,18 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use axum::{Router, middleware};
-use diwan_archive::Status;
-use diwan_auth::{Login, PasswordFile};
-use diwan_java::Types;
-use diwan_metrics::Readings;
-use diwan_role::read_barrier::{RouteLogs, wait_until_current};
-use diwan_role::secrets::read_password_file;
-use diwan_role::settings::{ConfigError, check_in_range};
-use diwan_role::{
+use diwan_app_trace::SpanContext;
+use diwan_core_auth::{Login, PasswordFile};
+use diwan_core_metrics::Readings;
+use diwan_service_role::read_barrier::{RouteLogs, wait_until_current};
+use diwan_service_role::secrets::read_password_file;
+use diwan_service_role::settings::{ConfigError, check_in_range};
+use diwan_service_role::{
     LogSpec, Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task,
     TlsSupport, WithoutMajority, role_section,
 };
-use diwan_trace::SpanContext;
+use diwan_storage_archive::Status;
+use diwan_wire_java::Types;
 use tokio::sync::mpsc;
 
 use crate::engine;
@@ -186,7 +186,7 @@ impl Role for SagaRole {
             .table
             .types_file
             .as_deref()
-            .map(diwan_generic::read_types);
+            .map(diwan_app_generic::read_types);
         let types = types.transpose();
         let types = types
             .map_err(|error| RoleError::io("saga.types_file")(std::io::Error::other(error)))?;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_saga::engine::{Call, Command, Config, Effect, Exception, Kind, Outcome, Sagas};
+use diwan_service_saga::engine::{Call, Command, Config, Effect, Exception, Kind, Outcome, Sagas};
 use serde_json::{Map, Value, json};
 
 /// Xorshift random number generator.

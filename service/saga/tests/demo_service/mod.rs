@@ -2,7 +2,7 @@
 //! throws if the input contains `throwException`.
 #![allow(dead_code, reason = "each test uses some of it")]
 
-use diwan_saga::engine::{Call, Exception, Kind, Outcome};
+use diwan_service_saga::engine::{Call, Exception, Kind, Outcome};
 use serde_json::{Map, Value, json};
 
 pub const DEMO_EXCEPTION: &str = "org.apache.seata.saga.engine.mock.DemoException";

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use diwan_saga::engine::{
+use diwan_service_saga::engine::{
     Call, CallId, Command, Config, Effect, Ended, Exception, Kind, Outcome, Refused, Reply, Saga,
     Sagas,
 };
@@ -181,10 +181,12 @@ impl SagaHarness {
 
     pub fn history_of(&self, saga: &Saga) -> (String, Vec<String>) {
         let format_statuses =
-            |status: diwan_saga::engine::Status,
-             compensation: Option<diwan_saga::engine::Status>| match compensation {
-                Some(compensation) => format!("{status}/{compensation}"),
-                None => status.to_string(),
+            |status: diwan_service_saga::engine::Status,
+             compensation: Option<diwan_service_saga::engine::Status>| {
+                match compensation {
+                    Some(compensation) => format!("{status}/{compensation}"),
+                    None => status.to_string(),
+                }
             };
 
         let machine = self.sagas.machine(saga.machine).unwrap();

@@ -4,14 +4,14 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use axum::{Json, Router};
-use diwan_admin::server::{ApiRequest, Handlers, Reply};
-use diwan_admin::tx::{
+use diwan_storage_archive::{Archive, ArchiveError, Record};
+use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::tx::{
     self as api, Branches, DecisionQuery, DecisionResult, LockList, LockQuery, RowLock,
     Transaction, TransactionList, TransactionQuery,
 };
-use diwan_admin::{ApiError, ErrorCode, ListQuery, Page, Period};
-use diwan_archive::{Archive, ArchiveError, Record};
-use diwan_seata::GlobalStatus;
+use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, Page, Period};
+use diwan_wire_seata::GlobalStatus;
 use prost::Message as _;
 
 use super::Handle;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use diwan_net::admission::Reservation;
-use diwan_net::{CloseReason, Connection};
-use diwan_seata::body::{self, BodyEncoding};
-use diwan_seata::frame::Kind;
-use diwan_seata::{
+use diwan_core_net::admission::Reservation;
+use diwan_core_net::{CloseReason, Connection};
+use diwan_wire_seata::body::{self, BodyEncoding};
+use diwan_wire_seata::frame::Kind;
+use diwan_wire_seata::{
     BranchEndRequest, BranchEndResponse, BranchStatus, BranchType, IdentifyRequest, Message,
 };
 use tokio::time::Instant;

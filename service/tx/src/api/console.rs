@@ -14,8 +14,8 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post, put};
 use axum::{Form, Json, Router};
-use diwan_auth::{AuthError, Login, Role};
-use diwan_seata::GlobalStatus;
+use diwan_core_auth::{AuthError, Login, Role};
+use diwan_wire_seata::GlobalStatus;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

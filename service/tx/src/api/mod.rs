@@ -17,13 +17,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_net::admission::Admission;
-use diwan_net::{
+use diwan_core_net::admission::Admission;
+use diwan_core_net::{
     Connection, Protocol, ProtocolWorker, Recognition, Server, ServerOptions, Session,
 };
-use diwan_seata::GlobalStatus;
-use diwan_seata::frame::MAGIC;
-use diwan_service_host::{Barrier, Proposer};
+use diwan_storage_service_host::{Barrier, Proposer};
+use diwan_wire_seata::GlobalStatus;
+use diwan_wire_seata::frame::MAGIC;
 use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 
@@ -220,9 +220,9 @@ pub fn start_coordinator(options: Options) -> io::Result<Handle> {
     let shared = options.shared.clone();
     let nodes = options.nodes.clone();
     let ports = Ports {
-            transaction: options.advertise.clone(),
-            control: options.control.clone(),
-        };
+        transaction: options.advertise.clone(),
+        control: options.control.clone(),
+    };
 
     let (leadership, leadership_receiver) = watch::channel(Leadership::default());
     let protocol: Arc<dyn Protocol> = Arc::new(SeataProtocol {

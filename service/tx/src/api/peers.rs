@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_seata::{BranchEndRequest, BranchStatus, BranchType};
-use diwan_service_host::Caller;
+use diwan_storage_service_host::Caller;
+use diwan_wire_seata::{BranchEndRequest, BranchStatus, BranchType};
 use prost::{Message, Oneof};
 use tokio::sync::watch;
 

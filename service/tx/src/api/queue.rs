@@ -8,9 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_seata::{BranchEndRequest, BranchType, ExceptionCode, GlobalStatus, Message as Spoken};
-use diwan_service_host::{
+use diwan_storage_service_host::{
     AttemptError, Barrier, Batch, Batcher, CallError, Leader, Proposer, Service as _,
+};
+use diwan_wire_seata::{
+    BranchEndRequest, BranchType, ExceptionCode, GlobalStatus, Message as Spoken,
 };
 use prost::Message;
 use tokio::sync::{Notify, mpsc, watch};

@@ -3,9 +3,9 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use diwan_seata::body::BodyEncoding;
-use diwan_seata::frame::Kind as FrameKind;
-use diwan_seata::{
+use diwan_wire_seata::body::BodyEncoding;
+use diwan_wire_seata::frame::Kind as FrameKind;
+use diwan_wire_seata::{
     BranchRegister, BranchType, ExceptionCode, GlobalStatus, Message as Spoken, Outcome,
 };
 

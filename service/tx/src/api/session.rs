@@ -3,10 +3,10 @@
 use std::rc::Rc;
 use std::task::Context;
 
-use diwan_net::{CloseReason, Connection, Received, Session, Stats};
-use diwan_seata::body::{self, BodyEncoding};
-use diwan_seata::frame::{self, Decoded, FRAME_BYTES_MAX, Frame, Kind};
-use diwan_seata::{IdentifyRequest, IdentifyResponse, Message};
+use diwan_core_net::{CloseReason, Connection, Received, Session, Stats};
+use diwan_wire_seata::body::{self, BodyEncoding};
+use diwan_wire_seata::frame::{self, Decoded, FRAME_BYTES_MAX, Frame, Kind};
+use diwan_wire_seata::{IdentifyRequest, IdentifyResponse, Message};
 use tokio::time::Instant;
 
 use super::call::{Channel, PendingRequestGuard};

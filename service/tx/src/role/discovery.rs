@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use diwan_role::settings::ConfigError;
-use diwan_role::{Node, OwnInstance};
+use diwan_service_role::settings::ConfigError;
+use diwan_service_role::{Node, OwnInstance};
 
 use super::Tx;
 

@@ -1,7 +1,7 @@
 //! Prometheus metrics of the transaction coordinator.
 
-use diwan_metrics::Readings;
-use diwan_seata::GlobalStatus;
+use diwan_core_metrics::Readings;
+use diwan_wire_seata::GlobalStatus;
 
 use crate::api::Status;
 

@@ -11,18 +11,18 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::Response;
-use diwan_archive::Status;
-use diwan_auth::{Login, PasswordFile};
-use diwan_metrics::Readings;
-use diwan_net::ServerOptions;
-use diwan_role::read_barrier::{RouteLogs, wait_until_current};
-use diwan_role::secrets::read_password_file;
-use diwan_role::settings::ConfigError;
-use diwan_role::{
+use diwan_core_auth::{Login, PasswordFile};
+use diwan_core_metrics::Readings;
+use diwan_core_net::ServerOptions;
+use diwan_service_role::read_barrier::{RouteLogs, wait_until_current};
+use diwan_service_role::secrets::read_password_file;
+use diwan_service_role::settings::ConfigError;
+use diwan_service_role::{
     LogSpec, Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task,
     TlsSupport, WithoutMajority, role_section,
 };
-use diwan_service_host::Service as _;
+use diwan_storage_archive::Status;
+use diwan_storage_service_host::Service as _;
 use tokio::sync::mpsc;
 
 use crate::api::{self, ClusterNodes, Handle, TX_CLASS};
@@ -134,7 +134,7 @@ impl Role for Config {
     fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
         let state = Coordinator::new(
             state::Config::default(),
-            u64::from_ne_bytes(diwan_auth::random_bytes()),
+            u64::from_ne_bytes(diwan_core_auth::random_bytes()),
         );
         let (shared, signals) = SharedCoordinator::new(state, Some(storage.archive(GROUP)?));
         let replica = shared.clone();

@@ -1,7 +1,7 @@
 //! The coordinator's operations as stored in the log, and their results. Operations that arrive
 //! together form one log entry.
 
-use diwan_seata::{ExceptionCode, GlobalStatus};
+use diwan_wire_seata::{ExceptionCode, GlobalStatus};
 use prost::{Message, Oneof};
 
 /// The operations of one log entry.
@@ -92,7 +92,7 @@ pub struct Register {
     /// Transaction ID.
     #[prost(sint64, tag = "1")]
     pub transaction: i64,
-    /// Branch type, as the code of a [`diwan_seata::BranchType`].
+    /// Branch type, as the code of a [`diwan_wire_seata::BranchType`].
     #[prost(uint32, tag = "2")]
     pub branch_type: u32,
     /// ID of the resource that the branch modifies.
@@ -118,7 +118,7 @@ pub struct Report {
     /// Branch ID.
     #[prost(sint64, tag = "2")]
     pub branch: i64,
-    /// New status, as the code of a [`diwan_seata::BranchStatus`].
+    /// New status, as the code of a [`diwan_wire_seata::BranchStatus`].
     #[prost(uint32, tag = "3")]
     pub status: u32,
     /// New data for phase two. If empty, the earlier data is kept.
@@ -149,7 +149,7 @@ pub struct Ended {
     /// Whether the call was a commit rather than a rollback.
     #[prost(bool, tag = "3")]
     pub commit: bool,
-    /// Returned status, as the code of a [`diwan_seata::BranchStatus`]. `None` if the call failed.
+    /// Returned status, as the code of a [`diwan_wire_seata::BranchStatus`]. `None` if the call failed.
     #[prost(uint32, optional, tag = "4")]
     pub status: Option<u32>,
     /// Human-readable reason why the call failed.

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use diwan_log::Table;
-use diwan_seata::{BranchEndRequest, BranchStatus, BranchType, ExceptionCode, GlobalStatus};
+use diwan_storage_log::Table;
+use diwan_wire_seata::{BranchEndRequest, BranchStatus, BranchType, ExceptionCode, GlobalStatus};
 use serde_json::Value;
 
 use super::command::{

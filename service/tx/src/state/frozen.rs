@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use diwan_log::Table;
-use diwan_seata::GlobalStatus;
+use diwan_storage_log::Table;
+use diwan_wire_seata::GlobalStatus;
 
 use super::coordinator::{Coordinator, Effect, LockView, branch_call, is_committing, saga_call};
 use super::global::{CALL_IN_FLIGHT, Global};

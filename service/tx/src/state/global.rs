@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use diwan_seata::{BranchStatus, BranchType, GlobalStatus};
+use diwan_wire_seata::{BranchStatus, BranchType, GlobalStatus};
 
 /// A global transaction.
 #[derive(Clone, Debug, PartialEq)]

@@ -3,9 +3,9 @@
 use std::io::{self, Read};
 
 use bytes::Bytes;
-use diwan_log::{LogTime, SnapshotWriter};
-use diwan_seata::GlobalStatus;
-use diwan_service_host::{Context, Ended, Output, Service, State};
+use diwan_storage_log::{LogTime, SnapshotWriter};
+use diwan_storage_service_host::{Context, Ended, Output, Service, State};
+use diwan_wire_seata::GlobalStatus;
 use prost::Message;
 
 use super::command::{Batch, CommandResult, CommandResults, Kind, Operation};
@@ -16,7 +16,7 @@ use super::global::Global;
 /// it.
 pub type SharedCoordinator = State<Coordinator>;
 /// Notification from the log's thread to the network layer.
-pub type Signal = diwan_service_host::Signal<Coordinator>;
+pub type Signal = diwan_storage_service_host::Signal<Coordinator>;
 
 /// Encodes messages as the single repeated field of a [`Batch`] or [`CommandResults`], without
 /// taking ownership of them.

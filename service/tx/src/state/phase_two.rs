@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use diwan_seata::{BranchStatus, GlobalStatus};
+use diwan_wire_seata::{BranchStatus, GlobalStatus};
 
 use super::SAGA;
 use super::command::Ended;

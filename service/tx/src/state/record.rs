@@ -1,6 +1,6 @@
 //! Serialized form of a transaction, for snapshots and the archive.
 
-use diwan_seata::{BranchStatus, BranchType, GlobalStatus};
+use diwan_wire_seata::{BranchStatus, BranchType, GlobalStatus};
 use prost::Message;
 
 use super::global::{Branch, Global, Origin};

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Write};
 
-use diwan_log::SnapshotWriter;
+use diwan_storage_log::SnapshotWriter;
 use prost::Message;
 
 use super::coordinator::{Config, Coordinator};

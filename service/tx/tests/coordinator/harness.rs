@@ -1,10 +1,10 @@
 use std::collections::BTreeMap;
 
-use diwan_seata::{BranchStatus, BranchType, ExceptionCode, GlobalStatus};
-use diwan_tx::state::{
+use diwan_service_tx::state::{
     Begin, CommandResult, Config, Coordinator, Decision, Effect, Ended, Kind, Operate, Register,
     Report,
 };
+use diwan_wire_seata::{BranchStatus, BranchType, ExceptionCode, GlobalStatus};
 
 pub(crate) const SECOND: u64 = 1_000_000;
 const START_TIME_US: u64 = 1_800_000_000 * SECOND;
@@ -123,7 +123,7 @@ impl Harness {
 
     /// Returns the locked rows and their owners.
     pub(crate) fn locked_rows(&self) -> BTreeMap<String, (i64, i64)> {
-        let sorted = |mut locks: Vec<diwan_tx::state::LockView>| {
+        let sorted = |mut locks: Vec<diwan_service_tx::state::LockView>| {
             locks.sort_by(|left, right| {
                 (&left.resource, &left.row).cmp(&(&right.resource, &right.row))
             });

@@ -7,11 +7,11 @@ mod operator;
 mod rejections;
 mod schedules;
 
-use diwan_seata::{BranchStatus, BranchType, ExceptionCode, GlobalStatus};
-use diwan_service_host::Service as _;
-use diwan_tx::state::{
+use diwan_service_tx::state::{
     Batch, Begin, Config, Coordinator, Ended, GlobalReport, Kind, Operation, Register, Report, SAGA,
 };
+use diwan_storage_service_host::Service as _;
+use diwan_wire_seata::{BranchStatus, BranchType, ExceptionCode, GlobalStatus};
 use prost::Message as _;
 
 use harness::{COMMITTED, Harness, ROLLBACKED, SECOND, exception_code, global_status};

@@ -1,7 +1,7 @@
 //! Tests for operator decisions, and for transactions that need one.
 
-use diwan_seata::{BranchStatus, BranchType, ExceptionCode, GlobalStatus};
-use diwan_tx::state::{Decision, Kind, Operate};
+use diwan_service_tx::state::{Decision, Kind, Operate};
+use diwan_wire_seata::{BranchStatus, BranchType, ExceptionCode, GlobalStatus};
 
 use crate::harness::{COMMITTED, Harness, ROLLBACKED, SECOND, exception_code, global_status};
 

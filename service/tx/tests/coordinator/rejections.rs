@@ -6,16 +6,16 @@ use std::net::TcpStream;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use diwan_log::{Command, Event, LogTime, StateMachine};
-use diwan_seata::frame::{
+use diwan_service_tx::api::{self, Handle, Options};
+use diwan_service_tx::state::{Config, Coordinator, SharedCoordinator};
+use diwan_storage_log::{Command, Event, LogTime, StateMachine};
+use diwan_storage_service_host::{AttemptError, Proposer, barrier_fn, proposer_fn};
+use diwan_wire_seata::frame::{
     Decoded, EncodingCodes, FRAME_BYTES_MAX, Kind as FrameKind, decode, write,
 };
-use diwan_seata::{
+use diwan_wire_seata::{
     BranchRegister, BranchType, GlobalStatus, IdentifyRequest, Message as Spoken, Xid, binary,
 };
-use diwan_service_host::{AttemptError, Proposer, barrier_fn, proposer_fn};
-use diwan_tx::api::{self, Handle, Options};
-use diwan_tx::state::{Config, Coordinator, SharedCoordinator};
 
 struct Client(TcpStream);
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use diwan_seata::{BranchStatus, BranchType, GlobalStatus};
-use diwan_tx::state::{Config, Coordinator, Decision, Kind};
+use diwan_service_tx::state::{Config, Coordinator, Decision, Kind};
+use diwan_wire_seata::{BranchStatus, BranchType, GlobalStatus};
 
 use crate::harness::{COMMITTED, Call, Harness, ROLLBACKED, SECOND, global_status};
 

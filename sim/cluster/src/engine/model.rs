@@ -1,10 +1,10 @@
-//! An in-memory log store that implements the contract of `diwan_external_protocol::Request` and
+//! An in-memory log store that implements the contract of `diwan_storage_external_protocol::Request` and
 //! supports fault injection.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use diwan_external_protocol::{Failure, Head, Reply, Request, Seen};
+use diwan_storage_external_protocol::{Failure, Head, Reply, Request, Seen};
 
 use super::SeededBug;
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use diwan_external_protocol::{
+use diwan_storage_external_protocol::{
     Config, Failure, Leadership, Log, Outcome, Position, Reply, Request, Step,
 };
 

@@ -1,6 +1,6 @@
 //! The wall clocks of a simulated group, checked by the production rules.
 
-use diwan_log::provider::{ClockGuard, ClockLimits, Clocks};
+use diwan_storage_log::provider::{ClockGuard, ClockLimits, Clocks};
 
 use super::NODES;
 

@@ -2,8 +2,8 @@
 //! restarts and leader changes.
 
 use bytes::Bytes;
-use diwan_log::provider::{LeaderClock, WallTimeline};
-use diwan_log::{Command, Event, LogTime, StateMachine, WallTime};
+use diwan_storage_log::provider::{LeaderClock, WallTimeline};
+use diwan_storage_log::{Command, Event, LogTime, StateMachine, WallTime};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::clocks::WallClocks;

@@ -10,8 +10,8 @@ mod group;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use diwan_log::{LogTime, StateMachine};
-use diwan_service_host::{Service, Signal, Signals, State};
+use diwan_storage_log::{LogTime, StateMachine};
+use diwan_storage_service_host::{Service, Signal, Signals, State};
 
 pub use group::{Group, NODES, ProposalOutcome, Replicated};
 

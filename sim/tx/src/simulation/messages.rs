@@ -1,8 +1,8 @@
 //! Delivery of orders to banks and of their responses, with loss, delay and duplication.
 
-use diwan_saga::engine::Command;
-use diwan_saga::host;
-use diwan_tx::state::{Ended, Kind};
+use diwan_service_saga::engine::Command;
+use diwan_service_saga::host;
+use diwan_service_tx::state::{Ended, Kind};
 
 use super::{ACCOUNTS_PER_BANK, CALL_TIMEOUT_US, Event, SECOND_US, ServiceKind, Simulation};
 use crate::bank::{BankOrder, BankReply, Banks};
@@ -61,7 +61,7 @@ impl Simulation {
         let seeded_bug = self.options.seeded_bug;
         let response = self.banks.execute(order, seeded_bug);
         self.counts.add(match response {
-            BankReply::Done(diwan_tx_client::fence::Entered::Do) => "orders executed",
+            BankReply::Done(diwan_app_tx::fence::Entered::Do) => "orders executed",
             BankReply::Done(_) => "orders with nothing to do",
             BankReply::Refused => "orders rejected",
             BankReply::Fenced(_) => "orders rejected by the fence",

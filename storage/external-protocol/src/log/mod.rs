@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_random::SplitMix64;
+use diwan_core_random::SplitMix64;
 
 use crate::block::{Block, BlockError, EMPTY_BLOCK_BYTES};
 use crate::record::{Owner, Position, RecordError, Snapshot};

@@ -8,13 +8,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_external_protocol::{
+use diwan_storage_external_protocol::{
     Block, COMMAND_PREFIX_BYTES, EMPTY_BLOCK_BYTES, Head, Owner, Position, Request, Snapshot,
     VALUE_BYTES_MAX,
 };
-use diwan_log::provider::Envelope;
-use diwan_raft::{Configuration, Entry, LogId, Payload, PeerId, SnapshotMeta};
-use diwan_runtime::{StartError, Stopped, StoppedLog};
+use diwan_storage_log::provider::Envelope;
+use diwan_storage_raft::{Configuration, Entry, LogId, Payload, PeerId, SnapshotMeta};
+use diwan_storage_runtime::{StartError, Stopped, StoppedLog};
 
 use super::{
     Copied, CopyError, LogPart, READ_BYTES, execute_write, fence_log, parse_snapshot_record,
@@ -401,13 +401,13 @@ fn ensure_summaries_match(
 ) -> Result<Copied, CopyError> {
     let blocks = source_summary.blocks.max(copy_summary.blocks);
     let source_summary = Copied {
-            blocks,
-            ..source_summary
-        };
+        blocks,
+        ..source_summary
+    };
     let copy_summary = Copied {
-            blocks,
-            ..copy_summary
-        };
+        blocks,
+        ..copy_summary
+    };
     if source_summary == copy_summary {
         Ok(copy_summary)
     } else {

@@ -6,10 +6,10 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_external_protocol::{
+use diwan_storage_external_protocol::{
     Block, Failure, Head, Owner, Position, RecordError, Reply, Request, Snapshot,
 };
-use diwan_runtime::StartError;
+use diwan_storage_runtime::StartError;
 
 use crate::client::{Client, LogOrigin};
 

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_external_protocol::{Failure, Head, Reply, Request, Seen};
+use diwan_storage_external_protocol::{Failure, Head, Reply, Request, Seen};
 use tokio::sync::watch;
 
 use crate::address::EtcdAddress;

@@ -5,7 +5,7 @@ use std::sync::PoisonError;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use diwan_external_protocol::Failure;
+use diwan_storage_external_protocol::Failure;
 use prost::Message;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -291,6 +291,6 @@ fn load_tls_config(files: &TlsFiles) -> Result<ClientTlsConfig, Failure> {
 }
 
 fn read_pem_file(path: &std::path::Path) -> Result<Vec<u8>, Failure> {
-    diwan_net::read_pem(path)
+    diwan_core_net::read_pem(path)
         .map_err(|error| Failure::Denied(format!("{}: {error}", path.display())))
 }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_external_protocol::{Failure, Head, Reply, Request, Seen};
+use diwan_storage_external_protocol::{Failure, Head, Reply, Request, Seen};
 use tokio::sync::{Mutex, watch};
 use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;

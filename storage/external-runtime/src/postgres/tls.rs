@@ -26,7 +26,7 @@ use crate::address::{PostgresAddress, SslCheck};
 pub(super) struct TlsFactory(Arc<ClientConfig>);
 
 fn read_pem_file(path: &std::path::Path) -> Result<Vec<u8>, String> {
-    diwan_net::read_pem(path).map_err(|error| format!("{}: {error}", path.display()))
+    diwan_core_net::read_pem(path).map_err(|error| format!("{}: {error}", path.display()))
 }
 
 impl TlsFactory {

@@ -5,9 +5,9 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_external::{Host, LogOptions, LogStatus, Options};
-use diwan_log::Event;
-use diwan_log::provider::{ExternalLog, Kind};
+use diwan_storage_external_runtime::{Host, LogOptions, LogStatus, Options};
+use diwan_storage_log::Event;
+use diwan_storage_log::provider::{ExternalLog, Kind};
 use diwan_testkit::{Etcd, Postgres, eventually_async};
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;

@@ -8,8 +8,10 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_external::{Address, Client, CopyError, copy};
-use diwan_external_protocol::{Block, Failure, Position, Reply, Request, Seen, Snapshot, contract};
+use diwan_storage_external_protocol::{
+    Block, Failure, Position, Reply, Request, Seen, Snapshot, contract,
+};
+use diwan_storage_external_runtime::{Address, Client, CopyError, copy};
 use diwan_testkit::{
     Etcd, PgBouncer, Postgres, eventually_async, eventually_value_async, wait_timeout,
 };

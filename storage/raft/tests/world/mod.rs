@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use diwan_raft::{
+use diwan_storage_raft::{
     Body, Config, Configuration, Entry, Event, Fetch, HardState, LogId, LogState, Outgoing,
     Payload, PeerId, Purpose, Raft, Role, SnapshotMeta, Start, Time,
 };
@@ -28,7 +28,7 @@ struct Member {
     holds_writes: bool,
     /// Whether the disk is full. Entries are then held, but terms and votes are written.
     is_full: bool,
-    held_writes: Vec<diwan_raft::Write>,
+    held_writes: Vec<diwan_storage_raft::Write>,
     /// Whether snapshot fetches are held until the `finish_fetch` command.
     holds_fetch: bool,
     fetch: Option<Fetch>,
@@ -38,7 +38,7 @@ struct Member {
 pub(crate) struct TestCluster {
     /// Enabled seeded bugs.
     #[cfg(feature = "seeded-bugs")]
-    pub(crate) bugs: diwan_raft::seeded_bugs::Bugs,
+    pub(crate) bugs: diwan_storage_raft::seeded_bugs::Bugs,
     /// First invariant violation found by the external checks.
     pub(crate) violation: Option<String>,
     /// Each applied entry by index, with the member that applied it first.
@@ -711,7 +711,7 @@ impl Member {
         Time(now_ms * self.clock_permille + self.ahead_ms * 1000)
     }
 
-    fn submit_write(&mut self, mut write: diwan_raft::Write) {
+    fn submit_write(&mut self, mut write: diwan_storage_raft::Write) {
         if self.is_full && !(write.append.is_empty() && self.held_writes.is_empty()) {
             if let Some(hard_state) = write.hard_state.take() {
                 self.hard_state = hard_state;
@@ -728,7 +728,7 @@ impl Member {
         }
     }
 
-    fn persist(&mut self, write: diwan_raft::Write) {
+    fn persist(&mut self, write: diwan_storage_raft::Write) {
         let sequence = write.sequence;
 
         if let Some(hard_state) = write.hard_state {

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use diwan_directories::create_durably;
-use diwan_raft::PeerId;
+use diwan_core_directories::create_durably;
+use diwan_storage_raft::PeerId;
 use prost::Message as _;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
@@ -254,7 +254,7 @@ impl NodeHandle {
         receiver
     }
 
-    /// Verifies a [required file](diwan_log::StateMachine::required_files), and downloads it from
+    /// Verifies a [required file](diwan_storage_log::StateMachine::required_files), and downloads it from
     /// another member if it is damaged. Returns whether it is required and intact afterwards.
     pub async fn repair_attachment(&self, group: &str, name: String) -> bool {
         let repair = self.spawn_on_group_thread(group, |node, group_index| {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use diwan_wal::{OsFile, Reader};
+use diwan_storage_wal::{OsFile, Reader};
 use rustix::fs::{Advice, fadvise};
 use tokio::sync::oneshot;
 

@@ -8,10 +8,10 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use diwan_jraft::{GetFileRequest, Message, SNAPSHOT_META_FILE, SnapshotFiles};
-use diwan_raft::{Configuration, ErrorCode, LogId, PeerId, SnapshotMeta, Start};
-use diwan_replica::{store, wire};
-use diwan_wal::{OsFile, Reader, Recovery};
+use diwan_storage_raft::{Configuration, ErrorCode, LogId, PeerId, SnapshotMeta, Start};
+use diwan_storage_replica::{store, wire};
+use diwan_storage_wal::{OsFile, Reader, Recovery};
+use diwan_wire_jraft::{GetFileRequest, Message, SNAPSHOT_META_FILE, SnapshotFiles};
 use prost::Message as _;
 
 use super::checksum::describe_damage;

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use diwan_wal::{Error, OsDirectory};
+use diwan_storage_wal::{Error, OsDirectory};
 
 use super::damage::{Damage, DamageKind};
 
@@ -56,7 +56,7 @@ impl TailMarker {
 
     /// Fails if the log in `directory` ends before the recorded segment.
     pub(crate) fn check(&self, directory: &OsDirectory) -> Result<(), Error> {
-        match diwan_wal::newest_segment(directory) {
+        match diwan_storage_wal::newest_segment(directory) {
             Some(newest) if newest < self.segment => Err(Error::Corrupt {
                 file: self.directory.display().to_string(),
                 segment: self.segment,

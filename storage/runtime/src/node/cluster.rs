@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_raft::{Identity, PeerId, Raft};
+use diwan_storage_raft::{Identity, PeerId, Raft};
 
 use super::Node;
 use crate::directory::DirectoryError;

@@ -9,8 +9,8 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_raft::{Body, ErrorCode, Identity, PeerId, Role, Token};
-use diwan_replica::wire::Request;
+use diwan_storage_raft::{Body, ErrorCode, Identity, PeerId, Role, Token};
+use diwan_storage_replica::wire::Request;
 
 use super::{Node, strip_cluster_suffix};
 use crate::peers::PeerError;
@@ -52,7 +52,9 @@ impl Node {
             let may_follow = match response.await {
                 Ok(confirmed_term) => *confirmed_term == term.to_be_bytes(),
                 // Release 0.2 has no handler for the request.
-                Err(error) => error == PeerError::Status(diwan_bolt::Status::NoProcessor.code()),
+                Err(error) => {
+                    error == PeerError::Status(diwan_wire_bolt::Status::NoProcessor.code())
+                }
             };
 
             // Sending fails only if the node has stopped.

@@ -4,13 +4,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use diwan_jraft::Message;
-use diwan_net::bolt::{Peer, Responder};
-use diwan_raft::{ErrorCode, Identity, Outgoing, PeerId, StepError, Token};
-use diwan_replica::batch::{self, BatchError};
-use diwan_replica::identity;
-use diwan_replica::wire::{self, RequestKind, WireError};
-use diwan_wal::GroupId;
+use diwan_core_net::bolt::{Peer, Responder};
+use diwan_storage_raft::{ErrorCode, Identity, Outgoing, PeerId, StepError, Token};
+use diwan_storage_replica::batch::{self, BatchError};
+use diwan_storage_replica::identity;
+use diwan_storage_replica::wire::{self, RequestKind, WireError};
+use diwan_storage_wal::GroupId;
+use diwan_wire_jraft::Message;
 use tokio::sync::mpsc;
 
 use super::{Node, Task, increment};
@@ -61,11 +61,11 @@ impl Node {
         };
 
         let is_heartbeat =
-            matches!(&body, diwan_raft::Body::AppendRequest(append) if append.heartbeat);
+            matches!(&body, diwan_storage_raft::Body::AppendRequest(append) if append.heartbeat);
         let timeout = match kind {
             RequestKind::Append if !is_heartbeat => Duration::from_secs(5),
             RequestKind::Install => Duration::from_secs(300),
-            RequestKind::Vote => hosted.election_timeout * diwan_raft::VOTE_TIMEOUTS_MAX,
+            RequestKind::Vote => hosted.election_timeout * diwan_storage_raft::VOTE_TIMEOUTS_MAX,
             RequestKind::Append | RequestKind::TimeoutNow | RequestKind::ReadIndex => {
                 hosted.election_timeout / 2
             }
@@ -117,7 +117,7 @@ impl Node {
     pub(super) fn send_reply(
         &self,
         reply: ReplyTarget,
-        body: diwan_raft::Body,
+        body: diwan_storage_raft::Body,
         own_identity: Option<Identity>,
     ) {
         let mut message = wire::encode_response(body, reply.kind());
@@ -197,14 +197,22 @@ impl Node {
                             .record_unauthenticated_request(requester.addr(), false);
                         let code = UNAUTHENTICATED_CODE;
                         let message = UNPROVED_TEXT.to_owned();
-                        self.send_reply(reply, diwan_raft::Body::Error { code, message }, None);
+                        self.send_reply(
+                            reply,
+                            diwan_storage_raft::Body::Error { code, message },
+                            None,
+                        );
                     }
                 }
                 Err(error) => {
                     self.count_unreadable_request(&error);
                     let code = ErrorCode::Invalid;
                     let message = error.to_string();
-                    self.send_reply(reply, diwan_raft::Body::Error { code, message }, None);
+                    self.send_reply(
+                        reply,
+                        diwan_storage_raft::Body::Error { code, message },
+                        None,
+                    );
                 }
             }
         }
@@ -322,8 +330,12 @@ impl Node {
                 "group {} of member {} does not exist on this node",
                 request.group, request.to
             );
-            let code = diwan_raft::ErrorCode::Other(1012);
-            return self.send_reply(reply, diwan_raft::Body::Error { code, message }, None);
+            let code = diwan_storage_raft::ErrorCode::Other(1012);
+            return self.send_reply(
+                reply,
+                diwan_storage_raft::Body::Error { code, message },
+                None,
+            );
         };
 
         let token = Token(self.next_token.get());
@@ -430,7 +442,7 @@ impl Node {
 /// Sends `message` as the response to a request.
 pub(crate) fn send_response(responder: &mut Responder, message: &Message) {
     let sent = responder.send(
-        diwan_bolt::Status::Success,
+        diwan_wire_bolt::Status::Success,
         message.class().as_bytes(),
         |writer| {
             message.encode(writer.content());

@@ -3,11 +3,11 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use diwan_log::provider::{Entry, Kind, Proposed, Read};
-use diwan_log::{Committed, Event as LogEvent, Once, ProposalError, ReadError, SessionId};
-use diwan_raft::{Payload, ProposeError, Role};
-use diwan_replica::{CommittedEntry, Outcome, ReadOutcome};
-use diwan_wal::RECORD_HEADER_BYTES;
+use diwan_storage_log::provider::{Entry, Kind, Proposed, Read};
+use diwan_storage_log::{Committed, Event as LogEvent, Once, ProposalError, ReadError, SessionId};
+use diwan_storage_raft::{Payload, ProposeError, Role};
+use diwan_storage_replica::{CommittedEntry, Outcome, ReadOutcome};
+use diwan_storage_wal::RECORD_HEADER_BYTES;
 
 use super::{Node, leader_name};
 use crate::clock::{self, NodeClock};
@@ -218,9 +218,9 @@ impl Node {
         for (context, outcome) in reads {
             if let Some(read) = hosted.reads.remove(&context) {
                 let outcome = outcome.map_err(|error| match error {
-                    diwan_raft::ReadError::NoLeader => ReadError::NoLeader,
-                    diwan_raft::ReadError::NotConfirmed => ReadError::NotConfirmed,
-                    diwan_raft::ReadError::Busy => ReadError::Busy,
+                    diwan_storage_raft::ReadError::NoLeader => ReadError::NoLeader,
+                    diwan_storage_raft::ReadError::NotConfirmed => ReadError::NotConfirmed,
+                    diwan_storage_raft::ReadError::Busy => ReadError::Busy,
                 });
                 callbacks.push(Box::new(move || read(outcome)));
             }

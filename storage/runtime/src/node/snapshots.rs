@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use diwan_raft::SnapshotMeta;
+use diwan_storage_raft::SnapshotMeta;
 
 use super::Node;
 use crate::group::HostedGroup;

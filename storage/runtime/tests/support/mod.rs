@@ -10,13 +10,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_bolt::{FrameWriter, Head};
-use diwan_jraft::{ErrorResponse, Message};
-use diwan_log::{Command, SnapshotWriter, StateMachine};
-use diwan_net::bolt::{CallError, Client, ClientOptions, OwnedFrame};
-use diwan_raft::{Configuration, PeerId};
-use diwan_runtime::{ClusterToken, GroupOptions, NodeHandle, NodeMetrics, NodeOptions};
+use diwan_core_net::bolt::{CallError, Client, ClientOptions, OwnedFrame};
+use diwan_storage_log::{Command, SnapshotWriter, StateMachine};
+use diwan_storage_raft::{Configuration, PeerId};
+use diwan_storage_runtime::{ClusterToken, GroupOptions, NodeHandle, NodeMetrics, NodeOptions};
 use diwan_testkit::{eventually_async, free_port, wait_timeout};
+use diwan_wire_bolt::{FrameWriter, Head};
+use diwan_wire_jraft::{ErrorResponse, Message};
 
 pub fn cluster_token(secret: &str) -> Option<ClusterToken> {
     Some(ClusterToken::new(secret.as_bytes()).unwrap())
@@ -76,7 +76,7 @@ impl TestNode {
         configure(&mut options);
         Self {
             id: id.clone(),
-            handle: diwan_runtime::start(options, groups).unwrap(),
+            handle: diwan_storage_runtime::start(options, groups).unwrap(),
             _data: data,
         }
     }

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use diwan_sim::{Random, SimDisk};
-use diwan_wal::{Batch, Entry, GroupId, LogPoint, Options, Recovery, Wal};
+use diwan_sim_cluster::{Random, SimDisk};
+use diwan_storage_wal::{Batch, Entry, GroupId, LogPoint, Options, Recovery, Wal};
 
 pub const OPTIONS: Options = Options {
     segment_bytes: 32 << 10,

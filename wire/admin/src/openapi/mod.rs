@@ -26,7 +26,7 @@ fn check(file: &str, content: &str) {
     }
     assert!(
         fs::read_to_string(&path).is_ok_and(|committed| committed == content),
-        "{file} is stale: run `UPDATE=1 cargo test -p diwan-admin`"
+        "{file} is stale: run `UPDATE=1 cargo test -p diwan-wire-admin`"
     );
 }
 

@@ -22,7 +22,7 @@ impl TypeAttributes {
             class: None,
             throwable: false,
             default: false,
-            krate: quote!(::diwan_hessian),
+            krate: quote!(::diwan_wire_hessian),
         };
 
         for_each_hessian_attribute(&input.attrs, |meta| {

@@ -13,7 +13,7 @@ use crate::{Decode, Decoder, Dialect, Encode, Encoder, Limits, Result};
 /// constructors of [`Value`].
 ///
 /// ```
-/// use diwan_hessian::Builder;
+/// use diwan_wire_hessian::Builder;
 /// let mut b = Builder::new();
 /// let node = b.reserve();
 /// let name = b.str("root");

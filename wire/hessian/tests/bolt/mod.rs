@@ -1,6 +1,6 @@
 //! The SOFARPC request in a Bolt frame.
 
-use diwan_hessian::{Hessian, JavaArray, JavaMap, Value};
+use diwan_wire_hessian::{Hessian, JavaArray, JavaMap, Value};
 
 /// `com.alipay.sofa.rpc.core.request.SofaRequest`, as SOFARPC 5.14.3 writes it.
 #[derive(Clone, Debug, PartialEq, Hessian)]

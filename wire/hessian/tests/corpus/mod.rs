@@ -1,6 +1,6 @@
 //! Values encoded by Java, as lines of a name and hex bytes. `golden/Golden.java` generates them.
 
-use diwan_hessian::Dialect;
+use diwan_wire_hessian::Dialect;
 
 /// The corpus file of each dialect.
 pub(crate) const FILES: [(Dialect, &str); 2] = [

@@ -1,6 +1,6 @@
 //! The sample business object of the Java benchmark service.
 
-use diwan_hessian::{BigDecimal, Date, Hessian, JavaMap};
+use diwan_wire_hessian::{BigDecimal, Date, Hessian, JavaMap};
 
 /// `com.diwan.bench.Order`, 20 fields in the order of the Java source.
 #[derive(Clone, Debug, PartialEq, Hessian)]

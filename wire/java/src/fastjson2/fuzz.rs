@@ -1,7 +1,7 @@
 //! Fuzz target of the JSONB reader. The test suite runs it on seeds, and cargo-fuzz runs it from
 //! `fuzz/`.
 
-use diwan_hessian::{Limits, SqlTimestamp, Throwable, ZonedDateTime};
+use diwan_wire_hessian::{Limits, SqlTimestamp, Throwable, ZonedDateTime};
 
 use super::{decoder, from_hessian, to_hessian};
 

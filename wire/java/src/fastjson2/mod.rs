@@ -19,7 +19,7 @@ mod tests;
 mod times;
 mod write;
 
-use diwan_hessian::{Decoder, Dialect, Encoder, Limits};
+use diwan_wire_hessian::{Decoder, Dialect, Encoder, Limits};
 
 /// Maximum nesting depth, whatever the limits allow. The conversion is recursive.
 const DEPTH_MAX: u32 = 256;
@@ -42,7 +42,7 @@ pub enum Error {
     #[error("fastjson2 cannot represent {0}")]
     Unsupported(&'static str),
     #[error(transparent)]
-    Hessian(#[from] diwan_hessian::Error),
+    Hessian(#[from] diwan_wire_hessian::Error),
 }
 
 /// Converts a body to consecutive Hessian values.

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::rc::Rc;
 
-use diwan_hessian::{Builder, ENUM_MARKER, Kind, NodeId, Value};
+use diwan_wire_hessian::{Builder, ENUM_MARKER, Kind, NodeId, Value};
 
 use super::path::{self, PathSegment};
 use super::scalars::Cursor;

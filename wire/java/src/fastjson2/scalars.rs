@@ -1,6 +1,6 @@
 //! Reads the JSONB values that contain no others.
 
-use diwan_hessian::{
+use diwan_wire_hessian::{
     BigDecimal, BigInteger, Builder, Instant, LocalDate, LocalDateTime, LocalTime, Value,
 };
 

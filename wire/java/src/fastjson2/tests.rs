@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use diwan_hessian::testing::{Random, mutate};
-use diwan_hessian::{
+use diwan_wire_hessian::testing::{Random, mutate};
+use diwan_wire_hessian::{
     BigDecimal, BigInteger, Date, Decode, Duration, Encode, Hessian, Instant, LocalDateTime,
     OffsetDateTime, OffsetTime, OrderedMap, Shared, SqlTimestamp, Throwable, YearMonth,
     ZonedDateTime,
@@ -160,7 +160,7 @@ fn an_omitted_field_is_zero_and_not_its_initial_value() {
         0
     );
 
-    let generic = diwan_hessian::Value::map(None, []);
+    let generic = diwan_wire_hessian::Value::map(None, []);
     assert_eq!(generic.to_typed(), Ok(Query::default()));
 }
 

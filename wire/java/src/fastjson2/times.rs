@@ -3,7 +3,7 @@
 //! A `Timestamp` or a `java.sql.Time` is sent as the local time of the sender. Like a JVM, this
 //! process interprets it in its own time zone.
 
-use diwan_hessian::{
+use diwan_wire_hessian::{
     Instant, LocalDateTime, SqlTimestamp, Value, ValueRef, ZoneOffset, ZonedDateTime,
 };
 use jiff::tz::TimeZone;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use diwan_hessian::{
+use diwan_wire_hessian::{
     BigDecimal, BigInteger, ENUM_MARKER, Instant, Kind, LocalDate, LocalDateTime, LocalTime,
     SqlTimestamp, ValueRef,
 };
@@ -300,7 +300,7 @@ impl<'v> JsonbWriter<'v, '_> {
                 return self.try_write_time("$zonedDateTime", &format!("1970-01-01T{text}"));
             }
             "$offsetDateTime" | "$zonedDateTime" => {
-                let zoned: diwan_hessian::ZonedDateTime = parse_time_value(text)?;
+                let zoned: diwan_wire_hessian::ZonedDateTime = parse_time_value(text)?;
                 self.write_date_time(tag::ZONED_DATE_TIME, &zoned.date_time)?;
                 self.write_string(&zoned.zone_id)?;
             }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use diwan_hessian::{array_of, element_of};
+use diwan_wire_hessian::{array_of, element_of};
 
 use super::classes::{ClassHierarchy, RustShape, is_jdk_collection, is_jdk_map};
 use super::names::{IdentifierScope, pascal_case};

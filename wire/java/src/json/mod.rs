@@ -10,7 +10,7 @@ mod to_java;
 use std::collections::HashSet;
 use std::fmt::Write;
 
-use diwan_hessian::{Kind, Value, ValueRef};
+use diwan_wire_hessian::{Kind, Value, ValueRef};
 use serde_json::{Map, Number, Value as Json};
 
 pub use doubles::alternatives_with_doubles;

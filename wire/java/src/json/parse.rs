@@ -101,7 +101,7 @@ fn marker_for_number(number: &str) -> Option<&'static str> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
-    use diwan_hessian::{Decoder, Dialect, Encoder};
+    use diwan_wire_hessian::{Decoder, Dialect, Encoder};
     use proptest::prelude::*;
     use serde_json::json;
 

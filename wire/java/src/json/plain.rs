@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use diwan_hessian::Value;
+use diwan_wire_hessian::Value;
 use serde_json::Value as Json;
 
 use super::{ConversionError, to_value};

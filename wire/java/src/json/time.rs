@@ -1,7 +1,7 @@
 //! Dates and times as strings.
 
-pub(crate) use diwan_hessian::time_text::{class_of, from_handle, is_known, to_handle};
-use diwan_hessian::time_text::{has_offset, instant_ms};
+pub(crate) use diwan_wire_hessian::time_text::{class_of, from_handle, is_known, to_handle};
+use diwan_wire_hessian::time_text::{has_offset, instant_ms};
 use jiff::Timestamp;
 use jiff::civil::{DateTime, date};
 use jiff::tz::TimeZone;

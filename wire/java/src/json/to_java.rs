@@ -1,7 +1,7 @@
 //! Conversion of JSON to Java values. The type comes from the declaration, then from known classes,
 //! and otherwise from the shape of the JSON.
 
-use diwan_hessian::{BigInteger, Decoder, Dialect, Encoder, Value, array_class, element_of};
+use diwan_wire_hessian::{BigInteger, Decoder, Dialect, Encoder, Value, array_class, element_of};
 use serde_json::{Map, Number, Value as Json};
 
 use super::markers::{class_of_marker, escape_map, find_marker, is_class_key};

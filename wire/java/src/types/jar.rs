@@ -1,7 +1,7 @@
 //! Iteration over the classes of a jar, including the nested jars that Spring Boot packages.
 
 use super::class::{CLASS_BYTES_MAX, ClassDeclaration, parse_class_file};
-use diwan_zip::{ZipError, list_entries};
+use diwan_wire_zip::{ZipError, list_entries};
 
 /// Maximum size of a nested jar.
 const JAR_BYTES_MAX: usize = 256 << 20;

@@ -30,7 +30,7 @@ impl JavaTypeRef {
         match self {
             Self::Class(name, _) => name.clone(),
             Self::Variable(_) => OBJECT.to_owned(),
-            Self::Array(element) => diwan_hessian::array_of(&element.raw_name()),
+            Self::Array(element) => diwan_wire_hessian::array_of(&element.raw_name()),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use diwan_hessian::Decoder;
+use diwan_wire_hessian::Decoder;
 
 use super::HessianError;
 use super::read::{IsNested, read_messages};

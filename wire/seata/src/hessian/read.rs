@@ -1,6 +1,6 @@
 //! Decoding of Hessian messages.
 
-use diwan_hessian::{Decoder, Dialect, Limits};
+use diwan_wire_hessian::{Decoder, Dialect, Limits};
 
 use super::fields::MessageFields;
 use super::{HessianError, PROTOCOL_PACKAGE, TRANSACTION_PACKAGE};

@@ -1,6 +1,6 @@
 //! Encoding of Hessian messages.
 
-use diwan_hessian::{Dialect, Encoder};
+use diwan_wire_hessian::{Dialect, Encoder};
 
 use super::{PROTOCOL_PACKAGE, TRANSACTION_PACKAGE};
 use crate::body::JavaPackage;

@@ -211,7 +211,7 @@ fn decode_merged(name: &str, content: &[u8]) -> ReadResult<Merged> {
     // Count before decoding: an empty message takes two bytes on the wire and 48 in memory.
     let mut messages = 0;
     let mut ids = 0;
-    for (number, bytes) in diwan_limits::protobuf_fields(content) {
+    for (number, bytes) in diwan_wire_limits::protobuf_fields(content) {
         match number {
             2 => messages += 1,
             3 => ids += bytes.iter().filter(|byte| **byte < 0x80).count(),

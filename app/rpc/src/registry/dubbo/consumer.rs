@@ -281,7 +281,7 @@ async fn load_metadata(
         return Some(cached);
     }
 
-    let first = diwan_random::random() as usize % instances.len();
+    let first = diwan_core_random::random() as usize % instances.len();
     for instance in instances
         .iter()
         .cycle()

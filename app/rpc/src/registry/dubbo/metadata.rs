@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use diwan_hessian::Hessian;
+use diwan_wire_hessian::Hessian;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
@@ -151,7 +151,7 @@ pub(super) async fn fetch_metadata(
     };
     let discovery = StaticDiscovery::new();
     discovery.set(
-        &diwan_sofarpc::unique_name(INTERFACE, VERSION, application),
+        &diwan_wire_sofarpc::unique_name(INTERFACE, VERSION, application),
         [provider],
     );
     let consumer =

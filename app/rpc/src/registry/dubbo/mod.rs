@@ -22,7 +22,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use diwan_net::Workers;
+use diwan_core_net::Workers;
 use tokio::sync::watch;
 
 use super::{Announcement, ZooKeeper};
@@ -121,7 +121,7 @@ impl DubboRegistry {
     /// Fails if the options are invalid or the network worker threads cannot be started.
     #[cfg(feature = "nacos")]
     pub fn nacos(
-        client: &diwan_nacos_client::NacosClient,
+        client: &diwan_app_nacos::NacosClient,
         options: DubboOptions,
     ) -> Result<Self, SetupError> {
         let client = client.clone();

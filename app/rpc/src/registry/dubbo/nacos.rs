@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use diwan_nacos_client::{Instance, Key, NacosClient};
+use diwan_app_nacos::{Instance, Key, NacosClient};
 
 use super::store::{
     Feed, Record, RegistrationGuard, Store, Task, converted_feed, mapping_with_application,

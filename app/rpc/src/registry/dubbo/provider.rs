@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use diwan_clock::unix_ms;
+use diwan_core_clock::unix_ms;
 use serde_json::json;
 use tokio::sync::oneshot;
 

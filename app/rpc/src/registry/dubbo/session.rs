@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use diwan_net::Workers;
-use diwan_zookeeper::{
+use diwan_core_net::Workers;
+use diwan_wire_zookeeper::{
     Acl, Buffer, ConnectRequest, ConnectResponse, CreateRequest, DeleteRequest, ErrorCode,
     PathRequest, Record as _, Request, Response, ServerPacket, SetDataRequest, write_packet,
 };
@@ -96,7 +96,7 @@ impl Session {
 
     /// Keeps an ephemeral node, replacing an earlier one with the same path.
     pub(super) fn keep_ephemeral_node(&self, path: String, data: Vec<u8>) -> EphemeralNode {
-        let id = diwan_random::random();
+        let id = diwan_core_random::random();
         self.0.update_state(|state| {
             state.agenda.insert(Work::Write(path.clone()));
             state.nodes.insert(path.clone(), (id, data));
@@ -162,7 +162,7 @@ async fn run_session(ensemble: &ZooKeeper, shared: &SharedSession) {
     let mut session = fresh.clone();
     let mut last_error = String::new();
 
-    let first = diwan_random::random() as usize % ensemble.servers.len().max(1);
+    let first = diwan_core_random::random() as usize % ensemble.servers.len().max(1);
     for server in ensemble.servers.iter().cycle().skip(first) {
         let connected = timeout(REQUEST_TIMEOUT, SessionLink::open(server, &session, shared)).await;
         let error = match connected.unwrap_or_else(|_| Err("no connection in time".to_owned())) {

@@ -65,10 +65,10 @@ impl DubboSettings {
             Some(("zookeeper", _)) => DubboRegistry::zookeeper(self.registry.parse()?, options)?,
             #[cfg(feature = "nacos")]
             Some(("nacos", _)) => {
-                let failed = |error: diwan_nacos_client::NacosError| {
+                let failed = |error: diwan_app_nacos::NacosError| {
                     invalid("dubbo.registry", error.to_string())
                 };
-                let mut nacos: diwan_nacos_client::NacosOptions =
+                let mut nacos: diwan_app_nacos::NacosOptions =
                     self.registry.parse().map_err(failed)?;
                 nacos.login = self
                     .username
@@ -76,7 +76,7 @@ impl DubboSettings {
                     .map(|name| (name, self.password.clone()));
                 application.clone_into(&mut nacos.application);
                 DubboRegistry::nacos(
-                    &diwan_nacos_client::NacosClient::start(nacos).map_err(failed)?,
+                    &diwan_app_nacos::NacosClient::start(nacos).map_err(failed)?,
                     options,
                 )?
             }

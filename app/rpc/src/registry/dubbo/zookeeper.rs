@@ -1,9 +1,9 @@
 //! Dubbo's layout in ZooKeeper (`apache/dubbo:dubbo-registry/dubbo-registry-zookeeper` and
 //! `dubbo-metadata/dubbo-metadata-report-zookeeper`).
 
-use diwan_clock::unix_ms;
-use diwan_net::Workers;
-use diwan_zookeeper::{Buffer, ErrorCode, PathRequest, Request, Response, SetDataRequest};
+use diwan_core_clock::unix_ms;
+use diwan_core_net::Workers;
+use diwan_wire_zookeeper::{Buffer, ErrorCode, PathRequest, Request, Response, SetDataRequest};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value as Json, json};
 

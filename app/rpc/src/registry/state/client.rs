@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use diwan_registry_wire::{ReceivedData, RegisterResponse, Request};
+use diwan_wire_registry::{ReceivedData, RegisterResponse, Request};
 
 use super::super::event::RegistryEvent;
 use super::list::{GuardRule, Instances};

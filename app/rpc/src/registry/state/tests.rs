@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use diwan_registry_wire::{
+use diwan_wire_registry::{
     BaseRegister, DataBox, EventType, ReceivedData, RegisterResponse, Request,
 };
 use proptest::prelude::*;

@@ -1,7 +1,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use diwan_zookeeper::{DecodeError, next_packet};
+use diwan_wire_zookeeper::{DecodeError, next_packet};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 

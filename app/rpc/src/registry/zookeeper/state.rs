@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use diwan_zookeeper::{
+use diwan_wire_zookeeper::{
     Acl, Buffer, ConnectRequest, ConnectResponse, CreateRequest, DeleteRequest, ErrorCode,
     PathRequest, Record, ReplyHeader, Request, Response, ServerPacket, WatcherEvent, write_packet,
 };
@@ -54,7 +54,7 @@ impl Packet {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ConnectionError {
     #[error("{0}")]
-    Undecodable(#[from] diwan_zookeeper::DecodeError),
+    Undecodable(#[from] diwan_wire_zookeeper::DecodeError),
     #[error("received a response to request {came}, expected {awaited:?}")]
     OutOfOrder { came: i32, awaited: Option<i32> },
     #[error("the server did not respond for {0:?}")]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_zookeeper::{
+use diwan_wire_zookeeper::{
     Buffer, ConnectRequest, ConnectResponse, CreateRequest, ErrorCode, Record, ReplyHeader,
     Request, Response, ServerPacket, Stat, WatcherEvent, write_packet,
 };

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
-use diwan_admin::config::ConfigItem;
-use diwan_terminal::{TableCell as _, line_diff, print_text, read_text};
+use diwan_core_terminal::{TableCell as _, line_diff, print_text, read_text};
+use diwan_wire_admin::config::ConfigItem;
 use serde::Serialize;
 use serde_json::json;
 
@@ -103,7 +103,7 @@ fn compare_namespaces(api: Api<'_>, first: &str, second: &str) -> Result<Vec<Con
     let md5s = |namespace| -> Result<BTreeMap<String, String>> {
         let items = namespace_items(api, namespace)?
             .into_iter()
-            .filter(|item| item.group != diwan_config::api::NAMESPACES_GROUP);
+            .filter(|item| item.group != diwan_service_config::api::NAMESPACES_GROUP);
         let md5 =
             |item: ConfigItem| Some((format!("{}/{}", item.group, item.data_id), item.live?.md5));
         Ok(items.filter_map(md5).collect())

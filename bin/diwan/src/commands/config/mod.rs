@@ -9,14 +9,14 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use diwan_admin::config::{
+use diwan_app_admin_client::config::{action_path, item_path as path, qualify_name};
+use diwan_core_terminal::time::format_age;
+use diwan_core_terminal::{TableCell as _, columns, read_exact_text};
+use diwan_wire_admin::config::{
     self, ConfigItem, ConfigItemList, ListenedList, ListenerQuery, PublishRequest, ReleaseAction,
     ReleaseMetadata, WatcherList, WatcherQuery,
 };
-use diwan_admin::{ListQuery, Revision};
-use diwan_admin_client::config::{action_path, item_path as path, qualify_name};
-use diwan_terminal::time::format_age;
-use diwan_terminal::{TableCell as _, columns, read_exact_text};
+use diwan_wire_admin::{ListQuery, Revision};
 use serde_json::json;
 
 use super::{Result, RunCommand};
@@ -392,7 +392,7 @@ fn format_items(list: ConfigItemList) -> String {
 }
 
 fn format_history(item: ConfigItem) -> String {
-    let now_ms = diwan_clock::unix_ms();
+    let now_ms = diwan_core_clock::unix_ms();
     columns!(for release in item.releases().into_values().rev();
         "RELEASE" => release.number, "AGE" => format_age(now_ms.saturating_sub(release.at_ms)),
         "TYPE" => release.about.kind, "BYTES" => release.bytes, "MD5" => release.md5,

@@ -1,12 +1,12 @@
 //! `diwan config namespace` and `diwan config clone`.
 
 use clap::{Args, Subcommand};
-use diwan_admin::namespaces::{
+use diwan_app_admin_client::config::{item_path, qualify_name};
+use diwan_core_terminal::{columns, format_count};
+use diwan_wire_admin::namespaces::{
     CloneItem, CloneItems, ConflictPolicy, NamespaceList, PutNamespace, TransferQuery,
     TransferReport, TransferStatus,
 };
-use diwan_admin_client::config::{item_path, qualify_name};
-use diwan_terminal::{columns, format_count};
 
 use super::transfer::Existing;
 use crate::Result;

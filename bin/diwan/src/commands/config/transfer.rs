@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use diwan_admin::Revision;
-use diwan_config::api::{NAMESPACES_GROUP, export_format};
-use diwan_terminal::{format_count, progress};
+use diwan_core_terminal::{format_count, progress};
+use diwan_service_config::api::{NAMESPACES_GROUP, export_format};
+use diwan_wire_admin::Revision;
 use serde_json::json;
 
 use super::{namespace_items, path};

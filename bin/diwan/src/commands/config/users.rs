@@ -1,9 +1,9 @@
 //! `diwan config user` and `diwan config key`.
 
 use clap::Subcommand;
-use diwan_admin::users::{NewSecret, PutGrant, PutUser, UserList};
-use diwan_admin_client::config::{describe_grants as rights, grant_path as grant};
-use diwan_terminal::{columns, read_password};
+use diwan_app_admin_client::config::{describe_grants as rights, grant_path as grant};
+use diwan_core_terminal::{columns, read_password};
+use diwan_wire_admin::users::{NewSecret, PutGrant, PutUser, UserList};
 
 use crate::Result;
 use crate::api::Api;

@@ -9,10 +9,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_db::{Diagnostic, Proxy, Settings, Severity, StartOptions};
-use diwan_external::Address;
-use diwan_net::ServerTls;
-use diwan_raft::PeerId;
+use diwan_core_net::ServerTls;
+use diwan_proxy_db::{Diagnostic, Proxy, Settings, Severity, StartOptions};
+use diwan_storage_external_runtime::Address;
+use diwan_storage_raft::PeerId;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -84,7 +84,7 @@ fn load_settings(
     path: &Path,
     is_pooled: bool,
 ) -> Result<(Settings, Vec<Diagnostic>), Vec<Diagnostic>> {
-    let (settings, problems) = diwan_db::load_settings(path)?;
+    let (settings, problems) = diwan_proxy_db::load_settings(path)?;
     Ok((
         if is_pooled {
             settings.pooled()
@@ -167,7 +167,7 @@ async fn reload_on_hangup(proxy: Proxy, config: PathBuf, is_pooled: bool, mut ha
 
 async fn serve_proxy(arguments: &Db, settings: Settings) -> Result<(), Error> {
     let with_address = |addr: SocketAddr| move |error: std::io::Error| format!("{addr}: {error}");
-    let listener = diwan_net::listen(arguments.listen, false).and_then(TcpListener::from_std);
+    let listener = diwan_core_net::listen(arguments.listen, false).and_then(TcpListener::from_std);
     let listener = listener.map_err(with_address(arguments.listen))?;
 
     let databases: Vec<String> = settings
@@ -214,8 +214,8 @@ async fn serve_proxy(arguments: &Db, settings: Settings) -> Result<(), Error> {
         let listener = TcpListener::bind(admin)
             .await
             .map_err(with_address(admin))?;
-        let router = diwan_db::admin::router(proxy.clone());
-        tokio::spawn(diwan_http::server::serve(listener, router));
+        let router = diwan_proxy_db::admin::router(proxy.clone());
+        tokio::spawn(diwan_core_http::server::serve(listener, router));
     }
     if let Some(config) = arguments.config.clone() {
         tokio::spawn(reload_on_hangup(

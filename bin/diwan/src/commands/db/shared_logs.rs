@@ -5,12 +5,12 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use diwan_db::{
+use diwan_proxy_db::{
     LogFuture, LogReply, LogRequest, LogStore, NODE_CLASS, SharedLogs, read_reply, write_request,
 };
-use diwan_external::{Address, Client, Failure};
-use diwan_raft::PeerId;
-use diwan_runtime::{CliClient, ServiceError};
+use diwan_storage_external_runtime::{Address, Client, Failure};
+use diwan_storage_raft::PeerId;
+use diwan_storage_runtime::{CliClient, ServiceError};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 

@@ -3,9 +3,9 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use diwan_admin::db::{OpenTransaction, Resolved};
-use diwan_admin_client::Address;
-use diwan_terminal::columns;
+use diwan_app_admin_client::Address;
+use diwan_core_terminal::columns;
+use diwan_wire_admin::db::{OpenTransaction, Resolved};
 
 use crate::options::{Node, with_default};
 

@@ -1,8 +1,8 @@
 //! `diwan job group`: the executor groups of applications.
 
 use clap::Subcommand;
-use diwan_admin::job::{ExecutorGroup, ExecutorGroupList};
-use diwan_terminal::columns;
+use diwan_core_terminal::columns;
+use diwan_wire_admin::job::{ExecutorGroup, ExecutorGroupList};
 
 use crate::Result;
 use crate::api::Api;

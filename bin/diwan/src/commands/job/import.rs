@@ -1,8 +1,8 @@
 //! `diwan job import`: imports the jobs from a dump of XXL-JOB's database.
 
 use clap::Args;
-use diwan_admin::job::JobImportQuery;
-use diwan_terminal::replace_control_chars;
+use diwan_core_terminal::replace_control_chars;
+use diwan_wire_admin::job::JobImportQuery;
 use serde_json::json;
 
 use crate::Result;
@@ -25,7 +25,7 @@ pub(super) struct Import {
 
 impl Import {
     pub(super) fn run(self, node: &Node) -> Result {
-        let import = diwan_migrate::read_xxl_dump(&self.dump, self.zone.as_deref())?;
+        let import = diwan_tool_migrate::read_xxl_dump(&self.dump, self.zone.as_deref())?;
         if self.dry_run {
             import
                 .notes
@@ -40,7 +40,7 @@ impl Import {
             paused: self.paused,
             renumber: true,
         };
-        Ok(crate::block_on(diwan_migrate::import_jobs(
+        Ok(crate::block_on(diwan_tool_migrate::import_jobs(
             &import,
             &query,
             &node.admin,

@@ -11,13 +11,13 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use diwan_admin::job::{
+use diwan_core_terminal::time::{format_duration, format_time, parse_time};
+use diwan_core_terminal::{TableCell as _, columns, format_count};
+use diwan_service_job::{Cron, Schedule};
+use diwan_wire_admin::job::{
     self, AllJobs, AllJobsChanged, ExecutorList, Explanation, JobChanged, JobList, JobSchedule,
     JobSpec, JobTime, Killed, ScriptList, WhyQuery,
 };
-use diwan_scheduler::{Cron, Schedule};
-use diwan_terminal::time::{format_duration, format_time, parse_time};
-use diwan_terminal::{TableCell as _, columns, format_count};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -241,7 +241,7 @@ impl NextDueTimes {
         let cron = self.expression.parse::<Cron>()?;
         let zone = jiff::tz::TimeZone::get(&self.zone)?;
 
-        let after = self.after.unwrap_or_else(diwan_clock::unix_ms);
+        let after = self.after.unwrap_or_else(diwan_core_clock::unix_ms);
         let after = Timestamp::from_millisecond(after.try_into()?)?;
         let times = std::iter::successors(Some(after), |after| cron.next(*after, &zone));
         let times = Vec::from_iter(times.skip(1).take(self.limit).map(|time| time.to_string()));

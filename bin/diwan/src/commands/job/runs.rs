@@ -5,10 +5,12 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use diwan_admin::ListQuery;
-use diwan_admin::job::{self, Run, RunList, RunLog, RunLogQuery, RunQuery, RunState, Triggered};
-use diwan_terminal::time::{format_time, parse_millis};
-use diwan_terminal::{columns, progress};
+use diwan_core_terminal::time::{format_time, parse_millis};
+use diwan_core_terminal::{columns, progress};
+use diwan_wire_admin::ListQuery;
+use diwan_wire_admin::job::{
+    self, Run, RunList, RunLog, RunLogQuery, RunQuery, RunState, Triggered,
+};
 use serde_json::json;
 
 use crate::Result;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, ValueEnum};
-use diwan_admin::job::{Job, JobSchedule, JobScript, JobSpec, JobTime};
-use diwan_terminal::time::{format_time, parse_millis, parse_time};
-use diwan_terminal::{format_count, progress, read_json, read_text};
+use diwan_core_terminal::time::{format_time, parse_millis, parse_time};
+use diwan_core_terminal::{format_count, progress, read_json, read_text};
+use diwan_wire_admin::job::{Job, JobSchedule, JobScript, JobSpec, JobTime};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

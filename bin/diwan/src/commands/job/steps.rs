@@ -1,8 +1,8 @@
 //! `diwan job step`: the steps of a workflow's run.
 
 use clap::{Args, Subcommand};
-use diwan_admin::job::{StepRequest, WorkflowRun};
-use diwan_terminal::{TableCell as _, columns};
+use diwan_core_terminal::{TableCell as _, columns};
+use diwan_wire_admin::job::{StepRequest, WorkflowRun};
 use serde_json::json;
 
 use crate::Result;

@@ -10,10 +10,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use diwan_mesh::Applications;
-use diwan_registry::api::{LocalError, LocalProvider, LocalResult, LocalServices, local_api};
-use diwan_rpc::client::Discovery as _;
-use diwan_rpc::registry::{Announcement, Publication, RegistryClient};
+use diwan_app_rpc::client::Discovery as _;
+use diwan_app_rpc::registry::{Announcement, Publication, RegistryClient};
+use diwan_proxy_mesh::Applications;
+use diwan_service_registry::api::{
+    LocalError, LocalProvider, LocalResult, LocalServices, local_api,
+};
 use tokio::time::timeout;
 
 /// Maximum time that an application waits for the first provider list of a service.
@@ -153,7 +155,8 @@ pub(super) async fn serve_local_api(applications: Applications) {
         took_over,
     } = applications;
     // Share the port, so that a replacement process can bind it during a handover.
-    let listener = diwan_net::listen(address, true).and_then(tokio::net::TcpListener::from_std);
+    let listener =
+        diwan_core_net::listen(address, true).and_then(tokio::net::TcpListener::from_std);
     let listener = match listener {
         Ok(listener) => listener,
         Err(error) if error.kind() == ErrorKind::AddrInUse => {
@@ -173,5 +176,5 @@ pub(super) async fn serve_local_api(applications: Applications) {
         services.republish_saved();
     }
 
-    diwan_http::server::serve(listener, local_api(Arc::new(services))).await;
+    diwan_core_http::server::serve(listener, local_api(Arc::new(services))).await;
 }

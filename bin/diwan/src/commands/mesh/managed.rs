@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use diwan::config::NacosOptions;
-use diwan_mesh::Manager;
+use diwan_proxy_mesh::Manager;
 
 #[derive(Args)]
 pub(super) struct Managed {

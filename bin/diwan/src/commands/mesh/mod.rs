@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use diwan::config::NacosOptions;
-use diwan_mesh::{Diagnostic, Manager, Origin, RouteQuery, check_config_with_notes, why};
+use diwan_proxy_mesh::{Diagnostic, Manager, Origin, RouteQuery, check_config_with_notes, why};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
@@ -146,10 +146,10 @@ enum ConfigSource {
 }
 
 impl ConfigSource {
-    async fn start(&mut self) -> Result<diwan_mesh::Mesh, Vec<Diagnostic>> {
+    async fn start(&mut self) -> Result<diwan_proxy_mesh::Mesh, Vec<Diagnostic>> {
         match self {
             Self::File(file) => {
-                let (mesh, warnings) = diwan_mesh::Mesh::start(&file.to_string_lossy())?;
+                let (mesh, warnings) = diwan_proxy_mesh::Mesh::start(&file.to_string_lossy())?;
                 log_diagnostics(&warnings);
                 Ok(mesh)
             }
@@ -157,7 +157,7 @@ impl ConfigSource {
         }
     }
 
-    async fn follow_changes(&mut self, mesh: &diwan_mesh::Mesh) {
+    async fn follow_changes(&mut self, mesh: &diwan_proxy_mesh::Mesh) {
         match self {
             Self::File(_) => std::future::pending().await,
             Self::Nodes(manager) => manager.follow_published_config(mesh).await,

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use clap::Args;
-use diwan_admin::config::ReleaseList;
-use diwan_admin::proxies::{CONFIG_GROUP, ProxyQuery, ProxyStatus, ProxyStatusList, data_id};
-use diwan_terminal::columns;
+use diwan_core_terminal::columns;
+use diwan_wire_admin::config::ReleaseList;
+use diwan_wire_admin::proxies::{CONFIG_GROUP, ProxyQuery, ProxyStatus, ProxyStatusList, data_id};
 
 use crate::options::{Filter, Node};
 

@@ -1,9 +1,9 @@
 //! `diwan metrics query`.
 
 use clap::Args;
-use diwan_admin::metrics::{MetricsQuery, QueryResult, ResultSeries};
-use diwan_terminal::time::{parse_millis, parse_time};
-use diwan_terminal::{CHART_COLUMNS, columns, render_chart, replace_control_chars};
+use diwan_core_terminal::time::{parse_millis, parse_time};
+use diwan_core_terminal::{CHART_COLUMNS, columns, render_chart, replace_control_chars};
+use diwan_wire_admin::metrics::{MetricsQuery, QueryResult, ResultSeries};
 
 use crate::api::Api;
 use crate::commands::Result;

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use diwan_admin::alerts::{ReceiverKind, ReceiverList, ReceiverSettings, TestResult};
-use diwan_terminal::time::{format_time, parse_millis};
-use diwan_terminal::{columns, read_text};
+use diwan_core_terminal::time::{format_time, parse_millis};
+use diwan_core_terminal::{columns, read_text};
+use diwan_wire_admin::alerts::{ReceiverKind, ReceiverList, ReceiverSettings, TestResult};
 use serde_json::json;
 
 use crate::api::Api;

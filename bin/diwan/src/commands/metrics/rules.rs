@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use diwan_admin::alerts::{AlertList, RuleFile, RuleKind, RuleList, RuleStatus};
-use diwan_terminal::time::format_time;
-use diwan_terminal::{columns, format_count, read_text};
+use diwan_core_terminal::time::format_time;
+use diwan_core_terminal::{columns, format_count, read_text};
+use diwan_wire_admin::alerts::{AlertList, RuleFile, RuleKind, RuleList, RuleStatus};
 use serde_json::json;
 
 use crate::api::Api;
@@ -54,7 +54,7 @@ pub(super) enum Command {
 /// Reads and validates a rule file. Returns its text and the number of its rules.
 fn read_rule_file(file: &Path) -> Result<(String, usize)> {
     let text = read_text(file)?;
-    let count = diwan_metrics_service::rules::check_rule_file(&text)
+    let count = diwan_service_metrics::rules::check_rule_file(&text)
         .map_err(|error| format!("{}: {error}", file.display()))?;
     Ok((text, count))
 }

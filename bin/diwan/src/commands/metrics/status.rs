@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use diwan_admin::metrics::{MetricsStatus, NodeMetricsStatus};
-use diwan_terminal::{columns, replace_control_chars};
+use diwan_core_terminal::{columns, replace_control_chars};
+use diwan_wire_admin::metrics::{MetricsStatus, NodeMetricsStatus};
 
 /// Adds up a table of counts over all nodes, and returns those above zero, the largest first.
 fn sum_counts(

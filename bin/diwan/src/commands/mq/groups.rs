@@ -1,13 +1,13 @@
 //! `diwan mq group`, `diwan mq reset` and `diwan mq dlq`.
 
 use clap::{Args, Subcommand};
-use diwan_admin::ListQuery;
-use diwan_admin::mq::{
+use diwan_core_terminal::time::parse_time;
+use diwan_core_terminal::{ask_confirmation, columns, format_count};
+use diwan_wire_admin::ListQuery;
+use diwan_wire_admin::mq::{
     ConsumerGroupDetails, ConsumerGroupList, DeadLetterList, DeadLetterSelection,
     DeadLettersRemoved, DelayedList, NewOffsets, PutGroup, ResetOffsets,
 };
-use diwan_terminal::time::parse_time;
-use diwan_terminal::{ask_confirmation, columns, format_count};
 
 use super::messages::format_message;
 use crate::Result;
@@ -115,9 +115,9 @@ impl Reset {
         } = self;
         let path = ["groups", &group, "reset"];
         let reset = ResetOffsets {
-                topic,
-                from_ms: from,
-            };
+            topic,
+            from_ms: from,
+        };
 
         let summary = |verb: &str, list: &NewOffsets| {
             let topic = &reset.topic;

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_admin::mq::{
+use diwan_core_terminal::time::{format_time, parse_millis, parse_time};
+use diwan_core_terminal::{TableCell as _, columns, read_exact_text};
+use diwan_wire_admin::mq::{
     self, HalfMessageList, HalfMessageQuery, Message, SendMessage, SentMessage, TailQuery,
 };
-use diwan_terminal::time::{format_time, parse_millis, parse_time};
-use diwan_terminal::{TableCell as _, columns, read_exact_text};
 
 use crate::Result;
 use crate::api::Api;

@@ -8,8 +8,8 @@ mod topics;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use diwan_admin::users::{NewSecret, PutMessageKey, UserList};
-use diwan_terminal::columns;
+use diwan_core_terminal::columns;
+use diwan_wire_admin::users::{NewSecret, PutMessageKey, UserList};
 
 use self::groups::{DeadLetters, Group, GroupName};
 use self::messages::Transaction;

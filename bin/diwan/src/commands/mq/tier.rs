@@ -1,7 +1,7 @@
 //! `diwan mq tier`: manages the objects in object storage.
 
 use clap::Subcommand;
-use diwan_admin::mq::{AdoptObjects, AdoptedObjects};
+use diwan_wire_admin::mq::{AdoptObjects, AdoptedObjects};
 
 use crate::Result;
 use crate::api::Api;
@@ -26,7 +26,7 @@ impl Tier {
         } else {
             "If the original cluster still runs, it can lose its tiered messages. Continue?"
         };
-        if !diwan_terminal::ask_confirmation(question)? {
+        if !diwan_core_terminal::ask_confirmation(question)? {
             return Err("nothing was adopted".into());
         }
 

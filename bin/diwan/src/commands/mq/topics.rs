@@ -1,8 +1,8 @@
 //! `diwan mq topic`.
 
 use clap::{Args, Subcommand};
-use diwan_admin::mq::{PutTopic, TopicDetails, TopicList, TopicSettings};
-use diwan_terminal::columns;
+use diwan_core_terminal::columns;
+use diwan_wire_admin::mq::{PutTopic, TopicDetails, TopicList, TopicSettings};
 use serde_json::Value;
 
 use crate::Result;

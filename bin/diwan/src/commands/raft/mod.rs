@@ -8,14 +8,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_admin::logs::RaftGroup;
-use diwan_admin_client::Address;
+use diwan_app_admin_client::Address;
+use diwan_core_terminal::time::parse_millis;
+use diwan_core_terminal::{columns, format_table};
 use diwan_node::raft_client::{Members, RaftClient};
 use diwan_node::raft_operation::{MemberResponse, Operation, RESET_WARNING};
-use diwan_raft::PeerId;
-use diwan_runtime::CliClient;
-use diwan_terminal::time::parse_millis;
-use diwan_terminal::{columns, format_table};
+use diwan_storage_raft::PeerId;
+use diwan_storage_runtime::CliClient;
+use diwan_wire_admin::logs::RaftGroup;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! `diwan raft status`.
 
-use diwan_admin::logs::RaftGroup;
-use diwan_terminal::columns;
+use diwan_core_terminal::columns;
+use diwan_wire_admin::logs::RaftGroup;
 
 /// Formats a group as several of its members see it.
 pub(super) fn format_status(group: &str, views: &[RaftGroup]) -> String {

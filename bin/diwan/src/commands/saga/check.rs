@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use diwan_saga::check::{Finding, Severity, Source, check_with};
-use diwan_saga::failure::Superclasses;
-use diwan_terminal::format_count;
+use diwan_core_terminal::format_count;
+use diwan_service_saga::check::{Finding, Severity, Source, check_with};
+use diwan_service_saga::failure::Superclasses;
 use serde_json::{Value, json};
 
 #[derive(Args)]
@@ -38,7 +38,10 @@ pub(super) fn check_definitions(arguments: &CheckArguments) -> crate::Result<Exi
         }
     }
 
-    let types = arguments.types.as_deref().map(diwan_generic::read_types);
+    let types = arguments
+        .types
+        .as_deref()
+        .map(diwan_app_generic::read_types);
     let superclasses = match types.transpose() {
         Ok(types) => Superclasses::new(types.unwrap_or_default().superclasses()),
         Err(error) => {
@@ -106,7 +109,7 @@ fn format_findings(findings: &[Finding], files: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use diwan_saga::check::check;
+    use diwan_service_saga::check::check;
 
     use super::*;
 

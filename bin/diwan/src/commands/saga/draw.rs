@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use diwan_saga::draw;
-use diwan_saga::lang::load_named;
+use diwan_service_saga::draw;
+use diwan_service_saga::lang::load_named;
 
 #[derive(Args)]
 pub(crate) struct DrawArguments {

@@ -96,7 +96,7 @@ impl RunCommand for Saga {
 /// Reads a saga definition. It stops after the size limit, because the loader rejects the rest.
 fn read_definition(file: &str) -> Result<String> {
     use std::io::Read as _;
-    let limit = diwan_saga::lang::MACHINE_BYTES_MAX as u64 + 1;
+    let limit = diwan_service_saga::lang::MACHINE_BYTES_MAX as u64 + 1;
     let opened = std::fs::File::open(file).map(|opened| opened.take(limit));
     Ok(opened
         .and_then(std::io::read_to_string)

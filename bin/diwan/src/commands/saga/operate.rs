@@ -1,8 +1,8 @@
 //! The `diwan saga` commands that send requests to a node.
 
 use clap::{Args, Subcommand};
-use diwan_admin::saga::{MachineList, SagaDetails, SagaList, SagaQuery, TenantQuery};
-use diwan_terminal::{TableCell as _, columns};
+use diwan_core_terminal::{TableCell as _, columns};
+use diwan_wire_admin::saga::{MachineList, SagaDetails, SagaList, SagaQuery, TenantQuery};
 use serde_json::Value;
 
 use crate::Result;
@@ -79,7 +79,7 @@ impl Definition {
             Self::Put(Put { file, tenant }) => {
                 let text = super::read_definition(&file)?;
                 // Loading it here gives errors the name of the file.
-                let name = diwan_saga::lang::load_named(Some(&file), &text)?.name;
+                let name = diwan_service_saga::lang::load_named(Some(&file), &text)?.name;
                 let query = TenantQuery {
                     tenant: tenant.unwrap_or_default(),
                 };

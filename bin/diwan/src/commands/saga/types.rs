@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use diwan_java::Types;
+use diwan_wire_java::Types;
 
 #[derive(Args)]
 pub(crate) struct TypesArguments {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_http::Method;
+use diwan_core_http::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::sleep;

@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use diwan::trace::{Options, Tracer};
-use diwan_http::Method;
+use diwan_core_http::Method;
 use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

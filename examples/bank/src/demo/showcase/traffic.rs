@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use diwan::guard::{Call, Guard};
-use diwan_http::Method;
+use diwan_core_http::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::sleep;

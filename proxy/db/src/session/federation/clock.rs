@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use diwan_mysql::ServerError;
+use diwan_wire_mysql::ServerError;
 
 use super::LogicalStatement;
 use super::scratch::RowLiterals;

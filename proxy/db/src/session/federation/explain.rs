@@ -1,7 +1,7 @@
 //! `EXPLAIN` of a federated query, which lists its steps without running them.
 
-use diwan_mysql::OkPacket;
-use diwan_sharding::{Action, Format, FragmentRows, Plan};
+use diwan_proxy_sharding::{Action, Format, FragmentRows, Plan};
+use diwan_wire_mysql::OkPacket;
 
 use super::{LogicalStatement, SUBQUERIES_MAX};
 use crate::session::client::ResponseEnd;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_mysql::ServerError;
-use diwan_sharding::{CatalogRead, CatalogRows, Federation, FragmentRows, JoinKeys, Part};
+use diwan_proxy_sharding::{CatalogRead, CatalogRows, Federation, FragmentRows, JoinKeys, Part};
+use diwan_wire_mysql::ServerError;
 
 use super::{FederationError, LogicalStatement, ScratchConnection};
 use crate::backend::Variables;

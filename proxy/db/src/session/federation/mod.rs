@@ -1,4 +1,4 @@
-//! Execution of the queries that the shards cannot answer independently. `diwan-sharding` plans
+//! Execution of the queries that the shards cannot answer independently. `diwan-proxy-sharding` plans
 //! them and describes the design.
 //!
 //! Fragments are read on the session's own connections, so they see its uncommitted changes. The
@@ -14,10 +14,10 @@ mod writes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use diwan_mysql::{OkPacket, Parameter, ServerError};
-use diwan_sharding::{
+use diwan_proxy_sharding::{
     Action, Federation, Format, FragmentRows, Plan, Rejection, Schema, Subquery, Value, Written,
 };
+use diwan_wire_mysql::{OkPacket, Parameter, ServerError};
 
 use super::client::ResponseEnd;
 use super::cursor::Cursor;

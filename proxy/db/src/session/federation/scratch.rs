@@ -1,10 +1,10 @@
 //! The connection that holds the temporary tables of a federated query.
 
 use bytes::Bytes;
-use diwan_mysql::{ColumnType, MalformedPacket, Parameter, ServerError, read_binary_row};
-use diwan_sharding::{
+use diwan_proxy_sharding::{
     Column, Federation, Fragment, FragmentRows, Part, Value, is_invalid_date, json_expression,
 };
+use diwan_wire_mysql::{ColumnType, MalformedPacket, Parameter, ServerError, read_binary_row};
 
 use super::FederationError;
 use crate::FederationBudget;
@@ -487,7 +487,7 @@ impl ScratchConnection {
         let sql = format!("{query} LIMIT {}", KEYS_MAX + 1).into_bytes();
         let statement = self.backend.prepare(&sql).await?;
         self.backend
-            .send(&diwan_mysql::ExecuteRequest::write(statement.id, &[]))
+            .send(&diwan_wire_mysql::ExecuteRequest::write(statement.id, &[]))
             .await?;
 
         let ResponseStart::Columns(definitions) = self.backend.read_response_start().await? else {

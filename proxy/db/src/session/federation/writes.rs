@@ -1,8 +1,8 @@
 //! Execution of the writes that need a read first: those with a subquery across shards, with LIMIT,
 //! or with a shard key that depends on the current time.
 
-use diwan_mysql::{OkPacket, Parameter, ServerError};
-use diwan_sharding::{Format, LimitedWrite, Plan, Rejection, Subquery, WriteStep, Written};
+use diwan_proxy_sharding::{Format, LimitedWrite, Plan, Rejection, Subquery, WriteStep, Written};
+use diwan_wire_mysql::{OkPacket, Parameter, ServerError};
 
 use super::scratch::RowLiterals;
 use super::{LogicalStatement, SUBQUERIES_MAX, substitute_rows};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use diwan_external_protocol::VALUE_BYTES_MAX;
+use diwan_storage_external_protocol::VALUE_BYTES_MAX;
 
 use crate::xa::TransactionId;
 

@@ -4,9 +4,11 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_db_decisions::RESTORED_TERMS;
-use diwan_external_protocol::{Config, Failure, Leadership, Log, Outcome, Rejection, Reply, Step};
-use diwan_random::random;
+use diwan_core_random::random;
+use diwan_service_db_decisions::RESTORED_TERMS;
+use diwan_storage_external_protocol::{
+    Config, Failure, Leadership, Log, Outcome, Rejection, Reply, Step,
+};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -335,12 +337,12 @@ impl LogDriver {
 
 #[cfg(test)]
 mod tests {
-    use diwan_log::LogTime;
+    use diwan_storage_log::LogTime;
 
     use super::super::{LogFuture, LogStore};
     use super::*;
     use crate::xa::{Decisions, Participant, Resolution};
-    use diwan_db_decisions::{NodeLogs, read_reply, write_request};
+    use diwan_service_db_decisions::{NodeLogs, read_reply, write_request};
 
     struct NodeStore(NodeLogs);
 
@@ -349,7 +351,7 @@ mod tests {
         let epoch = 1;
         let time = LogTime(0);
         let version = 1;
-        logs.machine().apply(diwan_log::Command {
+        logs.machine().apply(diwan_storage_log::Command {
             index,
             epoch,
             time,
@@ -370,7 +372,7 @@ mod tests {
         fn call<'a>(
             &'a self,
             log: &'a str,
-            request: diwan_external_protocol::Request,
+            request: diwan_storage_external_protocol::Request,
         ) -> LogFuture<'a, Reply> {
             let data = write_request(log, &request);
             let reply = if NodeLogs::is_change(&data) {
@@ -387,7 +389,7 @@ mod tests {
         let former = logs.status().pop().and_then(|log| log.owner);
         let former = former.map(|owner| {
             owner
-                .parse::<diwan_external_protocol::Owner>()
+                .parse::<diwan_storage_external_protocol::Owner>()
                 .unwrap()
                 .name
         });

@@ -4,12 +4,12 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use diwan_external_protocol::{Failure, Reply, Request};
+use diwan_storage_external_protocol::{Failure, Reply, Request};
 
 /// Future returned by a log store operation.
 pub type LogFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + Send + 'a>>;
 
-/// A store of named logs that executes `diwan_external_protocol::Request`s.
+/// A store of named logs that executes `diwan_storage_external_protocol::Request`s.
 pub trait LogStore: Send + Sync + 'static {
     /// Creates the log if it does not exist.
     fn open<'a>(&'a self, log: &'a str) -> LogFuture<'a, ()>;

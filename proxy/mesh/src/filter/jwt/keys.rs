@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use diwan_jwt::KeySet;
+use diwan_core_jwt::KeySet;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 

@@ -1,6 +1,6 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use diwan_jwt::VerifyError;
+use diwan_core_jwt::VerifyError;
 use jsonwebtoken::errors::ErrorKind;
 use serde_json::Value as Json;
 

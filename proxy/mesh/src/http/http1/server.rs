@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use diwan_net::{CloseReason, Instruction, Socket};
+use diwan_core_net::{CloseReason, Instruction, Socket};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::ParseError;

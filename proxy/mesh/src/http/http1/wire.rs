@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::BytesMut;
-use diwan_net::{CloseReason, Socket};
+use diwan_core_net::{CloseReason, Socket};
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 
 use super::framing::Framing;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use bytes::Bytes;
-use diwan_http2::Receiver;
+use diwan_core_http2::Receiver;
 use h2::Reason;
 use h2::client::{Builder, SendRequest};
 use h2::ext::Protocol;

@@ -7,9 +7,9 @@ use std::task::Poll;
 
 use base64::Engine as _;
 use bytes::Bytes;
-use diwan_http2::Receiver;
-use diwan_net::{CloseReason, Instruction, Socket};
-use diwan_random::random;
+use diwan_core_http2::Receiver;
+use diwan_core_net::{CloseReason, Instruction, Socket};
+use diwan_core_random::random;
 use h2::ext::Protocol;
 use h2::server::{Builder, SendResponse};
 use h2::{Reason, RecvStream};

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use diwan_http2::Receiver;
+use diwan_core_http2::Receiver;
 use h2::{Reason, SendStream};
 use hyper::header::{COOKIE, HeaderMap, HeaderName, HeaderValue};
 

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use axum::Json;
-use diwan_admin::ApiError;
-use diwan_admin::config::{
+use diwan_core_auth::Principal;
+use diwan_wire_admin::ApiError;
+use diwan_wire_admin::config::{
     GrayProgress, ListenedItem, ListenedList, ListenerQuery, UnreachableNode, Watcher, WatcherList,
     WatcherQuery,
 };
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_auth::Principal;
+use diwan_wire_admin::server::{ApiRequest, Reply};
 
 use super::{key_from_path, parse_audience};
 use crate::api::Configuration;

@@ -1,10 +1,10 @@
 //! The admin API for namespaces.
 
 use axum::Json;
-use diwan_admin::namespaces::{Namespace, NamespaceList, PutNamespace};
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_admin::{ApiError, ErrorCode, Reason, Revision, SortField};
-use diwan_auth::{ItemKind, Items, Principal};
+use diwan_core_auth::{ItemKind, Items, Principal};
+use diwan_wire_admin::namespaces::{Namespace, NamespaceList, PutNamespace};
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::{ApiError, ErrorCode, Reason, Revision, SortField};
 
 use crate::api::namespaces::{NAMESPACES_GROUP, NamespaceDescription, publish_json_command};
 use crate::api::{ChangeError, Configuration};

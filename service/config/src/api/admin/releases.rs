@@ -1,10 +1,10 @@
 //! The history of a configuration, including the releases in this node's archive.
 
 use axum::Json;
-use diwan_admin::ApiError;
-use diwan_admin::config::{self as api, ReleaseList};
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_auth::{Principal, Readable};
+use diwan_core_auth::{Principal, Readable};
+use diwan_wire_admin::ApiError;
+use diwan_wire_admin::config::{self as api, ReleaseList};
+use diwan_wire_admin::server::{ApiRequest, Reply};
 
 use super::{DEFAULT_LIMIT, describe_release, key_from_path};
 use crate::api::Configuration;

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use axum::Json;
 use axum::http::header;
 use axum::response::IntoResponse;
-use diwan_admin::namespaces::{
+use diwan_core_auth::{ItemKind, Items, Principal};
+use diwan_core_net::admission::CLIENT_MEMORY;
+use diwan_wire_admin::namespaces::{
     CloneItems, ConflictPolicy, ExportQuery, TransferEntry, TransferQuery, TransferReport,
     TransferStatus,
 };
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_admin::{ApiError, ErrorCode};
-use diwan_auth::{ItemKind, Items, Principal};
-use diwan_net::admission::CLIENT_MEMORY;
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::{ApiError, ErrorCode};
 
 use super::{describe_live, resolve_author};
 use crate::api::export_format::{self, NOT_UTF8, UPLOAD_BYTES_MAX};

@@ -12,10 +12,10 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::{get, post};
-use diwan_auth::{
+use diwan_core_auth::{
     Permission, Principal, Role, Scope, UserChange, UserStore as _, Users, random_token,
 };
-use diwan_nacos::{Code, Failure};
+use diwan_wire_nacos::{Code, Failure};
 use serde::Serialize;
 
 use super::call::{Error, OpenApiCall, Reply, envelope_response, rejection_response};

@@ -13,8 +13,8 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use diwan_auth::{Denied, ItemKind, Items, Principal, Readable};
-use diwan_nacos::{Code, Failure, Parameters};
+use diwan_core_auth::{Denied, ItemKind, Items, Principal, Readable};
+use diwan_wire_nacos::{Code, Failure, Parameters};
 use serde::Serialize;
 
 use super::FILE_BYTES_MAX;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use axum::Router;
 use axum::routing::get;
-use diwan_auth::Role;
+use diwan_core_auth::Role;
 use serde_json::{Map, Value};
 
 use super::call::{ApiVersion, Error, OpenApiCall, PARAMETER_MISSING, Reply};

@@ -12,7 +12,7 @@ use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use diwan_auth::Role;
+use diwan_core_auth::Role;
 use serde::Serialize;
 
 use super::call::{ApiVersion, Error, OpenApiCall, Reply, SERVER_ERROR, envelope_response};

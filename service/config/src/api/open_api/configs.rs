@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use axum::http::HeaderName;
 use axum::response::IntoResponse as _;
-use diwan_auth::Readable;
-use diwan_nacos::Code;
+use diwan_core_auth::Readable;
+use diwan_wire_nacos::Code;
 use serde::Serialize;
 
 use super::call::{ApiVersion, Error, NOT_FOUND, OpenApiCall, Reply, envelope_response};

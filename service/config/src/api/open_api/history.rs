@@ -5,9 +5,9 @@
 
 use axum::Router;
 use axum::routing::get;
-use diwan_auth::Readable;
-use diwan_calendar::DateTime;
-use diwan_nacos::{Code, Failure};
+use diwan_core_auth::Readable;
+use diwan_wire_calendar::DateTime;
+use diwan_wire_nacos::{Code, Failure};
 use serde::Serialize;
 
 use super::call::{ApiVersion, Error, OpenApiCall, Reply};

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use axum::Router;
 use axum::response::IntoResponse as _;
 use axum::routing::{get, post};
-use diwan_auth::Role;
+use diwan_core_auth::Role;
 use serde::Serialize;
 use serde_json::json;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::response::IntoResponse as _;
 use axum::routing::{get, post, put};
-use diwan_auth::Role;
+use diwan_core_auth::Role;
 
 use super::call::{ApiVersion, OpenApiCall, Reply, SERVER_ERROR, envelope_response};
 use crate::api::SharedConfiguration;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use axum::Router;
 use axum::routing::{get, post};
-use diwan_auth::{ItemKind, Items, random_bytes};
+use diwan_core_auth::{ItemKind, Items, random_bytes};
 use serde::Serialize;
 
 use super::call::{ApiVersion, Error, ErrorKind, OpenApiCall, Reply, stored_namespace};

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use axum::response::IntoResponse as _;
-use diwan_nacos::{Code, Failure, ListeningError, read_listening, write_changed};
+use diwan_wire_nacos::{Code, Failure, ListeningError, read_listening, write_changed};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::time::{Instant, timeout_at};
 

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use diwan_auth::{ItemKind, Items, matches_wildcard};
+use diwan_core_auth::{ItemKind, Items, matches_wildcard};
 
 use super::call::{ApiVersion, Error, OpenApiCall, Reply};
 use super::model::ReleaseDetails;

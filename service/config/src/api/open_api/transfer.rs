@@ -11,9 +11,9 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
-use diwan_auth::{ItemKind, Items};
-use diwan_nacos::{Code, Failure, uploaded_file};
-use diwan_net::admission::CLIENT_MEMORY;
+use diwan_core_auth::{ItemKind, Items};
+use diwan_core_net::admission::CLIENT_MEMORY;
+use diwan_wire_nacos::{Code, Failure, uploaded_file};
 use serde::{Deserialize, Serialize};
 
 use super::call::{Error, ErrorKind, OpenApiCall, Reply, envelope_response, stored_namespace};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_admin::alerts::ReceiverKind;
+use diwan_wire_admin::alerts::ReceiverKind;
 use serde_json::{Value, json};
 
 use crate::rules::report::format_timestamp;

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use diwan_admin::alerts::{ReceiverKind, ReceiverSettings};
-use diwan_role::{Alarm, Notifier, Task};
-use diwan_service_host::SubmitError;
+use diwan_service_role::{Alarm, Notifier, Task};
+use diwan_storage_service_host::SubmitError;
+use diwan_wire_admin::alerts::{ReceiverKind, ReceiverSettings};
 use tokio::time::{sleep, timeout};
 
 use super::leader::{Leader, RETRY_INTERVAL};

@@ -7,10 +7,10 @@ use std::time::Duration;
 use axum::http::{Method, StatusCode, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use diwan_admin::alerts::{ReceiverKind, ReceiverSettings};
-use diwan_http::client::{Client, Limits};
-use diwan_promql::{METRIC_NAME, Matcher, Query};
-use diwan_spool::Endpoint;
+use diwan_core_http::client::{Client, Limits};
+use diwan_core_promql::{METRIC_NAME, Matcher, Query};
+use diwan_storage_spool::Endpoint;
+use diwan_wire_admin::alerts::{ReceiverKind, ReceiverSettings};
 use ring::hmac;
 use serde_json::{Value, json};
 
@@ -207,7 +207,7 @@ impl Receiver {
             .await
         {
             Ok(response) => self.interpret_response(response.status(), response.body()),
-            Err(diwan_http::client::Error::TooLarge(_)) => {
+            Err(diwan_core_http::client::Error::TooLarge(_)) => {
                 Err(SendError::Rejected("the response exceeds 1 MiB".to_owned()))
             }
             Err(error) => Err(SendError::Unavailable(self.redact(&error.to_string()))),

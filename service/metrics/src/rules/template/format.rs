@@ -13,7 +13,7 @@ pub(in crate::rules) fn format_exponential(value: f64, precision: Option<usize>)
     );
     match text.split_once('e') {
         Some((mantissa, exponent)) => format!("{mantissa}e{:+03}", exponent.parse().unwrap_or(0)),
-        None => diwan_promql::format_value(value),
+        None => diwan_core_promql::format_value(value),
     }
 }
 

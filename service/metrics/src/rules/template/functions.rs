@@ -209,7 +209,7 @@ pub(super) fn call_function(
         }
         ("externalURL" | "pathPrefix", []) => "".into(),
         ("now", []) => Float(environment.time_ms as f64 / 1e3),
-        ("parseDuration", [Text(text)]) => match diwan_promql::parse_duration_ms(text) {
+        ("parseDuration", [Text(text)]) => match diwan_core_promql::parse_duration_ms(text) {
             Some(ms) => Float(ms as f64 / 1e3),
             None => return template_error(format_args!("`{text:.100}` is not a duration")),
         },

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::sync::Arc;
 
-use diwan_promql::Labels;
+use diwan_core_promql::Labels;
 
 pub(super) use format::format_exponential;
 use parse::{BlockKind, PREDEFINED_VARIABLES, Pipeline, TemplateNode, Term};

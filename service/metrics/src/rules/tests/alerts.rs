@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use diwan_admin::alerts::ReceiverSettings;
-use diwan_log::LogTime;
-use diwan_promql::Labels;
-use diwan_service_host::{Context, Output, Service as _, State};
+use diwan_core_promql::Labels;
+use diwan_storage_log::LogTime;
+use diwan_storage_service_host::{Context, Output, Service as _, State};
+use diwan_wire_admin::alerts::ReceiverSettings;
 
 use crate::rules::RuleError;
 use crate::rules::alerting::{GRACE_MS, PAIRS_BYTES_MAX, TrackedAlerts, instantiate_alerts};

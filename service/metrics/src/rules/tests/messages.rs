@@ -1,8 +1,10 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use diwan_admin::alerts::ReceiverKind::{self, Alertmanager, DingTalk, Feishu, WeCom, Webhook};
-use diwan_admin::alerts::ReceiverSettings;
+use diwan_wire_admin::alerts::ReceiverKind::{
+    self, Alertmanager, DingTalk, Feishu, WeCom, Webhook,
+};
+use diwan_wire_admin::alerts::ReceiverSettings;
 use serde_json::json;
 
 use crate::rules::notify::message::{TEXT_BYTES_MAX, chat_text, split_into_messages};

@@ -1,4 +1,4 @@
-use diwan_promql::Labels;
+use diwan_core_promql::Labels;
 
 use crate::rules::template::{Template, TemplateEnvironment, TemplateError, VectorElement};
 

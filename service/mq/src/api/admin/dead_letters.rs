@@ -1,11 +1,11 @@
 //! The admin API for dead letters.
 
 use axum::Json;
-use diwan_admin::ApiError;
-use diwan_admin::mq::{DeadLetterList, DeadLetterSelection, DeadLettersRemoved};
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_rocketmq::{OffsetId, key};
-use diwan_service_host::Service as _;
+use diwan_storage_service_host::Service as _;
+use diwan_wire_admin::ApiError;
+use diwan_wire_admin::mq::{DeadLetterList, DeadLetterSelection, DeadLettersRemoved};
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_rocketmq::{OffsetId, key};
 
 use super::messages::{MESSAGES_PER_LOG_MAX, describe_message, paging_parameters, parse_offset_id};
 use crate::api::MessageLog;

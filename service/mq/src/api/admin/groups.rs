@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
-use diwan_admin::mq::{
+use diwan_wire_admin::mq::{
     ConsumerClient, ConsumerGroup, ConsumerGroupDetails, ConsumerGroupList, ConsumerGroupSettings,
     GroupQuery, NewOffsets, PutGroup, QueueOffset, QueueProgress, ResetOffsets,
 };
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_admin::{ApiError, Empty, SortOrder};
-use diwan_rocketmq::check_group;
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::{ApiError, Empty, SortOrder};
+use diwan_wire_rocketmq::check_group;
 
 use super::dead_letters::count_dead_letters;
 use super::list_from_all_logs;
@@ -72,10 +72,10 @@ pub(super) async fn list_groups(
 ) -> Reply<ConsumerGroupList> {
     let query = call.list_query()?;
     let GroupQuery {
-            topic,
-            behind,
-            sort,
-        } = call.query()?;
+        topic,
+        behind,
+        sort,
+    } = call.query()?;
     let order = SortOrder::parse(&sort, &SORT_FIELDS)?;
     let topic_filter = topic.as_deref().map(Name::from);
 

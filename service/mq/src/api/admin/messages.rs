@@ -2,13 +2,13 @@
 
 use axum::Json;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use diwan_admin::mq::{
+use diwan_wire_admin::mq::{
     BodyQuery, DelayedList, DelayedMessage, Delivery, HalfMessage, HalfMessageList,
     HalfMessageQuery, Message, SendMessage, SentMessage, Tail, TailQuery,
 };
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_admin::{ApiError, ListQuery};
-use diwan_rocketmq::{OffsetId, Properties, check_topic, key};
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::{ApiError, ListQuery};
+use diwan_wire_rocketmq::{OffsetId, Properties, check_topic, key};
 
 use crate::api::message::{BODY_BYTES_MAX, ProducedMessage};
 use crate::api::{DeliveredMessage, MessageLog, offsets, produce};
@@ -429,8 +429,9 @@ pub(super) async fn list_delayed_messages(
     messages: MessageLog,
     call: ApiRequest,
 ) -> Reply<DelayedList> {
-    let query = call.list_query()?
-            .with_limit_bounds(100, MESSAGES_PER_LOG_MAX);
+    let query = call
+        .list_query()?
+        .with_limit_bounds(100, MESSAGES_PER_LOG_MAX);
     let logs = messages.all_logs();
     super::list_from_all_logs(&messages, move |states| {
         let delayed_entries = logs

@@ -6,9 +6,9 @@ use std::io;
 use std::ops::Range;
 
 use axum::Json;
-use diwan_admin::mq::{BodyQuery, Message, MessageList, MessageQuery};
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_admin::{ApiError, Period};
+use diwan_wire_admin::mq::{BodyQuery, Message, MessageList, MessageQuery};
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::{ApiError, Period};
 
 use super::messages::{MESSAGES_PER_LOG_MAX, describe_message};
 use crate::api::{MessageLog, offsets, produce};

@@ -1,9 +1,9 @@
 //! The admin route that transfers the ownership of the objects in the tier.
 
 use axum::Json;
-use diwan_admin::mq::{AdoptObjects, AdoptedObjects};
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_admin::{ApiError, ErrorCode};
+use diwan_wire_admin::mq::{AdoptObjects, AdoptedObjects};
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::{ApiError, ErrorCode};
 
 use crate::api::MessageLog;
 

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_rocketmq::name_server::Queues;
+use diwan_wire_rocketmq::name_server::Queues;
 
 use super::MASTER_ID;
 use super::connection::{NameServerConnection, NameServerError};

@@ -3,9 +3,9 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use diwan_rocketmq::codes::{request, response};
-use diwan_rocketmq::name_server::{BodyError, read_brokers};
-use diwan_rocketmq::{Broker, Command, Decoded, FrameError, Route, decode};
+use diwan_wire_rocketmq::codes::{request, response};
+use diwan_wire_rocketmq::name_server::{BodyError, read_brokers};
+use diwan_wire_rocketmq::{Broker, Command, Decoded, FrameError, Route, decode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::error::Elapsed;

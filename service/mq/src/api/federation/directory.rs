@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use diwan_rocketmq::name_server::{Queues, TopicTable};
-use diwan_rocketmq::{Broker, Route};
+use diwan_wire_rocketmq::name_server::{Queues, TopicTable};
+use diwan_wire_rocketmq::{Broker, Route};
 
 use super::MASTER_ID;
 use crate::api::clients::ClientLink;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use diwan_rocketmq::name_server::Queues;
+use diwan_wire_rocketmq::name_server::Queues;
 use tokio::time::{Instant, sleep};
 
 use super::COMMON_TOPIC;

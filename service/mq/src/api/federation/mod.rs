@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use diwan_auth::AllowList;
+use diwan_core_auth::AllowList;
 use tokio::task::JoinHandle;
 
 use super::MessageLog;

@@ -12,9 +12,9 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use diwan_rocketmq::name_server::{DataVersion, MEMBERS_FIELD, Queues, TopicTable, code};
-use diwan_rocketmq::{Command, body_crc};
-use diwan_role::Availability;
+use diwan_service_role::Availability;
+use diwan_wire_rocketmq::name_server::{DataVersion, MEMBERS_FIELD, Queues, TopicTable, code};
+use diwan_wire_rocketmq::{Command, body_crc};
 use tokio::time::{Instant, sleep};
 
 use super::automatic_topics::AutomaticTopics;

@@ -6,7 +6,7 @@ mod sql;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use diwan_rocketmq::{Properties, key};
+use diwan_wire_rocketmq::{Properties, key};
 
 use super::MessageLog;
 use super::deliver::DeliveredMessage;

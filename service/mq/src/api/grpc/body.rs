@@ -9,8 +9,8 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
-use diwan_net::admission::{CLIENT_MEMORY, GrpcMessage, GrpcReader};
-use diwan_rocketmq::proto::{Code, StatusResponse};
+use diwan_core_net::admission::{CLIENT_MEMORY, GrpcMessage, GrpcReader};
+use diwan_wire_rocketmq::proto::{Code, StatusResponse};
 use http::{HeaderMap, HeaderValue};
 use hyper::body::{Body, Frame, Incoming};
 use prost::Message;
@@ -165,7 +165,7 @@ impl RequestReader {
             let reason = "compressed gRPC messages are not supported";
             return Err((UNIMPLEMENTED, reason.to_owned()));
         }
-        if let Err(error) = diwan_limits::check_protobuf(&message.bytes, &MESSAGE_BODY) {
+        if let Err(error) = diwan_wire_limits::check_protobuf(&message.bytes, &MESSAGE_BODY) {
             CLIENT_MEMORY.count_too_large();
             return Err((RESOURCE_EXHAUSTED, error.to_string()));
         }

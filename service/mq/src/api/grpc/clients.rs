@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use diwan_auth::{QueueKey, Right};
-use diwan_rocketmq::proto::{Code, Status};
+use diwan_core_auth::{QueueKey, Right};
+use diwan_wire_rocketmq::proto::{Code, Status};
 use http::HeaderMap;
 use jiff::Timestamp;
 

@@ -3,9 +3,9 @@
 
 use std::time::Duration as StdDuration;
 
-use diwan_auth::Right;
-use diwan_rocketmq::check_group;
-use diwan_rocketmq::proto::{
+use diwan_core_auth::Right;
+use diwan_wire_rocketmq::check_group;
+use diwan_wire_rocketmq::proto::{
     AckMessageRequest, AckMessageResponse, AckMessageResultEntry, ChangeInvisibleDurationRequest,
     ChangeInvisibleDurationResponse, Code, Duration, FilterExpression, FilterType,
     ForwardMessageToDeadLetterQueueRequest, ReceiveMessageRequest, ReceiveMessageResponse,
@@ -108,7 +108,7 @@ async fn pop_messages(
     messages: &MessageLog,
     client: &GrpcCaller,
     request: ReceiveMessageRequest,
-) -> Result<Vec<diwan_rocketmq::proto::Message>, Status> {
+) -> Result<Vec<diwan_wire_rocketmq::proto::Message>, Status> {
     let queue = request.message_queue.unwrap_or_default();
     let topic = namespace::resolve_topic(messages, queue.topic.as_ref()).await;
     let filter = parse_filter(messages, request.filter_expression.as_ref())?;

@@ -1,11 +1,11 @@
 //! Conversion between stored messages and the protobuf messages of the gRPC protocol.
 
 use bytes::Bytes;
-use diwan_rocketmq::proto::{
+use diwan_wire_rocketmq::proto::{
     Code, DeadLetterQueue, Digest, DigestType, Encoding, Message, MessageType, Status,
     SystemProperties, Timestamp,
 };
-use diwan_rocketmq::{Compression, OffsetId, Properties, check_topic, key, sys_flag};
+use diwan_wire_rocketmq::{Compression, OffsetId, Properties, check_topic, key, sys_flag};
 
 use super::clients::GrpcCaller;
 use super::{build_status, namespace};

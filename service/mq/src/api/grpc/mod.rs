@@ -16,8 +16,8 @@ mod telemetry;
 
 use std::sync::Arc;
 
-use diwan_auth::Right;
-use diwan_rocketmq::proto::{
+use diwan_core_auth::Right;
+use diwan_wire_rocketmq::proto::{
     Code, HeartbeatRequest, NotifyClientTerminationRequest, Resource, Status, StatusResponse,
 };
 use prost::Message;
@@ -35,7 +35,7 @@ pub(super) use telemetry::{request_reconnection, send_transaction_check};
 const RENEWED_INVISIBLE_MS: u64 = 60_000;
 
 /// Returns the gRPC protocol handler for a listener.
-pub(super) fn grpc_protocol(messages: MessageLog) -> Arc<dyn diwan_net::Protocol> {
+pub(super) fn grpc_protocol(messages: MessageLog) -> Arc<dyn diwan_core_net::Protocol> {
     Arc::new(serve::GrpcProtocol(messages))
 }
 

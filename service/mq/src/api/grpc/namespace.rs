@@ -5,7 +5,7 @@
 //! exists, and the plain names otherwise. Clients always receive the name that they sent, because
 //! they add their namespace to it again.
 
-use diwan_rocketmq::proto::Resource;
+use diwan_wire_rocketmq::proto::Resource;
 
 use crate::api::MessageLog;
 use crate::state::Name;

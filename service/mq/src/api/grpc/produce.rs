@@ -1,8 +1,8 @@
 //! The gRPC producer methods: sending messages, ending transactions and recalling delayed messages.
 
-use diwan_auth::Right;
-use diwan_rocketmq::key;
-use diwan_rocketmq::proto::{
+use diwan_core_auth::Right;
+use diwan_wire_rocketmq::key;
+use diwan_wire_rocketmq::proto::{
     Code, EndTransactionRequest, Message, RecallMessageRequest, RecallMessageResponse,
     SendMessageRequest, SendMessageResponse, SendResultEntry, Status, StatusResponse,
     TransactionResolution,

@@ -6,10 +6,10 @@
 
 use std::net::IpAddr;
 
-use diwan_auth::Right;
-use diwan_rocketmq::Route;
-use diwan_rocketmq::name_server::Queues;
-use diwan_rocketmq::proto::{
+use diwan_core_auth::Right;
+use diwan_wire_rocketmq::Route;
+use diwan_wire_rocketmq::name_server::Queues;
+use diwan_wire_rocketmq::proto::{
     Address, AddressScheme, Assignment, Broker, Code, Endpoints, MessageQueue, MessageType,
     Permission, QueryAssignmentRequest, QueryAssignmentResponse, QueryRouteRequest,
     QueryRouteResponse, Resource, Status,

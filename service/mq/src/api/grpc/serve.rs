@@ -5,11 +5,11 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use diwan_net::{
+use diwan_core_net::{
     CloseReason, Connection, HandOver, Protocol, ProtocolWorker, Recognition, Serving, Session,
     Socket,
 };
-use diwan_rocketmq::proto::{SERVICE, StatusResponse};
+use diwan_wire_rocketmq::proto::{SERVICE, StatusResponse};
 use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;

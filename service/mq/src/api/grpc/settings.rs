@@ -1,6 +1,6 @@
 //! The settings that the server sends to gRPC clients.
 
-use diwan_rocketmq::proto::{
+use diwan_wire_rocketmq::proto::{
     Backoff, CustomizedBackoff, Duration, ExponentialBackoff, Metric, PubSub, RetryPolicy, Settings,
 };
 

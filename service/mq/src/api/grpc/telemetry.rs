@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use diwan_rocketmq::proto::{
+use diwan_wire_rocketmq::proto::{
     Code, PubSub, ReconnectEndpointsCommand, RecoverOrphanedTransactionCommand, Settings, Status,
     Telemetry, TelemetryCommand,
 };
-use diwan_rocketmq::{check_group, proto, sys_flag};
+use diwan_wire_rocketmq::{check_group, proto, sys_flag};
 use prost::Message as _;
 
 use super::body::{INVALID_ARGUMENT, RequestReader, Responder};

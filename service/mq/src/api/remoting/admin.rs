@@ -12,7 +12,7 @@ mod settings;
 
 use std::collections::BTreeSet;
 
-use diwan_rocketmq::codes::{request as code, response};
+use diwan_wire_rocketmq::codes::{request as code, response};
 use serde::Serialize;
 
 use super::request::{HandlerResult, Reply, Request};

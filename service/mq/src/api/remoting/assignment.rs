@@ -5,8 +5,8 @@
 //! apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/QueryAssignmentProcessor.java,
 //! apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/body/{QueryAssignmentRequestBody,SetMessageRequestModeRequestBody}.java
 
-use diwan_rocketmq::codes::response;
-use diwan_rocketmq::{Route, assigned_queues, check_group};
+use diwan_wire_rocketmq::codes::response;
+use diwan_wire_rocketmq::{Route, assigned_queues, check_group};
 use serde_json::{Value, json};
 
 use super::request::{HandlerResult, Reply, Request, invalid_parameter, json_text};

@@ -3,8 +3,8 @@
 //! Source:
 //! apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/AckMessageProcessor.java
 
-use diwan_rocketmq::batch_ack::{self, Ack};
-use diwan_rocketmq::codes::response;
+use diwan_wire_rocketmq::batch_ack::{self, Ack};
+use diwan_wire_rocketmq::codes::response;
 
 use super::request::{HandlerResult, Reply, Request, invalid_parameter};
 use crate::api::MessageLog;

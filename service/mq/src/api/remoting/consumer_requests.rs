@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_rocketmq::codes::{request as code, response};
-use diwan_rocketmq::{Command as Frame, OffsetId, json};
+use diwan_wire_rocketmq::codes::{request as code, response};
+use diwan_wire_rocketmq::{Command as Frame, OffsetId, json};
 use serde_json::{Value, json};
 
 use super::request::{HandlerResult, Reply, Request, invalid_parameter};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_rocketmq::codes::{request as code, response};
-use diwan_rocketmq::{Command as Frame, check_group};
+use diwan_wire_rocketmq::codes::{request as code, response};
+use diwan_wire_rocketmq::{Command as Frame, check_group};
 use serde_json::{Value, json};
 
 use super::claim;

@@ -24,8 +24,8 @@ mod transaction;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use diwan_net::{Connection, Protocol, ProtocolWorker, Recognition, Session};
-use diwan_rocketmq::codes::request as code;
+use diwan_core_net::{Connection, Protocol, ProtocolWorker, Recognition, Session};
+use diwan_wire_rocketmq::codes::request as code;
 
 use super::MessageLog;
 use super::command_batcher::CommandBatcher;

@@ -8,9 +8,9 @@ mod registration;
 
 use std::collections::BTreeSet;
 
-use diwan_rocketmq::Broker;
-use diwan_rocketmq::codes::{request as common, response};
-use diwan_rocketmq::name_server::{NodeSummary, code, is_system_topic, write_brokers};
+use diwan_wire_rocketmq::Broker;
+use diwan_wire_rocketmq::codes::{request as common, response};
+use diwan_wire_rocketmq::name_server::{NodeSummary, code, is_system_topic, write_brokers};
 use serde_json::json;
 
 use super::request::{HandlerResult, Reply, Request};

@@ -1,7 +1,7 @@
 //! Remoting requests for queue bounds and consumer offsets.
 
-use diwan_rocketmq::codes::response;
-use diwan_rocketmq::queue_key;
+use diwan_wire_rocketmq::codes::response;
+use diwan_wire_rocketmq::queue_key;
 use serde_json::Value;
 
 use super::consumer_requests;

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use diwan_rocketmq::codes::response;
+use diwan_wire_rocketmq::codes::response;
 
 use super::request::{HandlerResult, Reply, Request};
 use crate::api::{ChangeError, MessageLog};

@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use diwan_rocketmq::codes::response;
-use diwan_rocketmq::key;
+use diwan_wire_rocketmq::codes::response;
+use diwan_wire_rocketmq::key;
 use tokio::time::Instant;
 
 use super::request::{HandlerResult, Reply, Request, invalid_parameter};

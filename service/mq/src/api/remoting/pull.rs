@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_rocketmq::codes::response;
+use diwan_wire_rocketmq::codes::response;
 use tokio::time::{Instant, timeout_at};
 
 use super::request::{HandlerResult, Reply, Request};

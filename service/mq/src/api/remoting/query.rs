@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::io;
 use std::ops::RangeInclusive;
 
-use diwan_auth::Right;
-use diwan_rocketmq::codes::response;
-use diwan_rocketmq::{key, sys_flag};
+use diwan_core_auth::Right;
+use diwan_wire_rocketmq::codes::response;
+use diwan_wire_rocketmq::{key, sys_flag};
 
 use super::request::{HandlerResult, Reply, Request, invalid_parameter};
 use super::rights;

@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use bytes::Bytes;
-use diwan_rocketmq::codes::response;
-use diwan_rocketmq::{Command, Fields, check_group, json};
+use diwan_wire_rocketmq::codes::response;
+use diwan_wire_rocketmq::{Command, Fields, check_group, json};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

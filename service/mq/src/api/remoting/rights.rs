@@ -3,9 +3,9 @@
 //! Source:
 //! apache/rocketmq:auth/src/main/java/org/apache/rocketmq/auth/authorization/builder/DefaultAuthorizationContextBuilder.java
 
-use diwan_auth::{QueueKey, Right};
-use diwan_rocketmq::batch_ack;
-use diwan_rocketmq::codes::{request as code, response};
+use diwan_core_auth::{QueueKey, Right};
+use diwan_wire_rocketmq::batch_ack;
+use diwan_wire_rocketmq::codes::{request as code, response};
 use serde_json::Value;
 
 use super::request::{Reply, Request, json_text};
@@ -225,7 +225,7 @@ fn summarize_names(request: &Request, list: &str, name: &str) -> String {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test")]
-    use diwan_rocketmq::Command;
+    use diwan_wire_rocketmq::Command;
 
     use super::*;
 

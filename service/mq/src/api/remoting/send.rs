@@ -2,8 +2,10 @@
 
 use std::fmt::Write as _;
 
-use diwan_rocketmq::codes::{request as code, response};
-use diwan_rocketmq::{OffsetId, Properties, check_topic, key, split_batch as read_batch, sys_flag};
+use diwan_wire_rocketmq::codes::{request as code, response};
+use diwan_wire_rocketmq::{
+    OffsetId, Properties, check_topic, key, split_batch as read_batch, sys_flag,
+};
 
 use super::request::{HandlerResult, Reply, Request, invalid_parameter};
 use super::session::ClientConnection;
@@ -258,7 +260,7 @@ pub(super) fn forward_reply(peer: &ClientConnection, request: &Request) -> Handl
 
     let now = peer.messages.now_ms();
     properties.set("PUSH_REPLY_TIME", now.to_string());
-    let mut command = diwan_rocketmq::Command::request(code::PUSH_REPLY_MESSAGE_TO_CLIENT, 0);
+    let mut command = diwan_wire_rocketmq::Command::request(code::PUSH_REPLY_MESSAGE_TO_CLIENT, 0);
     let host = peer.messages.store_host();
     for (name, value) in [
         ("producerGroup", String::new()),

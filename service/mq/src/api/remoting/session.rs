@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::Context;
 
 use bytes::Bytes;
-use diwan_net::{CloseReason, Connection, Received, Session, Stats};
-use diwan_rocketmq::codes::response;
-use diwan_rocketmq::{Command, Decoded, decode};
+use diwan_core_net::{CloseReason, Connection, Received, Session, Stats};
+use diwan_wire_rocketmq::codes::response;
+use diwan_wire_rocketmq::{Command, Decoded, decode};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

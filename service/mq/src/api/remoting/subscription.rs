@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use diwan_rocketmq::codes::response;
+use diwan_wire_rocketmq::codes::response;
 use tokio::time::{Instant, sleep};
 
 use super::request::{Reply, Request};

@@ -1,9 +1,9 @@
 //! Remoting requests that end or resume a transaction, send a message back for a retry, or recall a
 //! delayed message.
 
-use diwan_auth::Right;
-use diwan_rocketmq::codes::response;
-use diwan_rocketmq::{OffsetId, Properties, key, sys_flag};
+use diwan_core_auth::Right;
+use diwan_wire_rocketmq::codes::response;
+use diwan_wire_rocketmq::{OffsetId, Properties, key, sys_flag};
 
 use super::request::{HandlerResult, Reply, Request, invalid_parameter};
 use super::rights;

@@ -99,8 +99,8 @@ mod tests {
 
     #[test]
     fn sealing_converges_and_leaves_less_than_one_segment_unsealed() {
-        for seed in diwan_sim::seed_range(0..200) {
-            let mut random = diwan_sim::Random::new(seed);
+        for seed in diwan_sim_cluster::seed_range(0..200) {
+            let mut random = diwan_sim_cluster::Random::new(seed);
             let mut sealed = 0;
             let mut newest = random.below(2_000);
             let mut points = vec![0];

@@ -4,7 +4,7 @@ use std::io;
 use std::slice;
 use std::time::Duration;
 
-use diwan_role::Epoch;
+use diwan_service_role::Epoch;
 use tokio::time::{Instant, timeout};
 
 use super::{RETRY_INTERVAL, run_blocking};

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
-use diwan_admin::catalog::{
+use diwan_core_auth::{Principal, Readable};
+use diwan_wire_admin::catalog::{
     self as api, Catalog, CatalogQuery, CatalogService, EditEndpoint, EndpointList, EndpointQuery,
 };
-use diwan_admin::proxies::STATUS_GROUP;
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_admin::{ApiError, Empty, SortOrder};
-use diwan_auth::{Principal, Readable};
-use diwan_nacos::Instance;
+use diwan_wire_admin::proxies::STATUS_GROUP;
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::{ApiError, Empty, SortOrder};
+use diwan_wire_nacos::Instance;
 
 use super::edits::InstanceEdit;
 use super::identity::Endpoint;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use diwan_nacos::Instance;
+use diwan_wire_nacos::Instance;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 use super::identity::Endpoint;

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use diwan_auth::Writable;
-use diwan_registry_wire::Version;
+use diwan_core_auth::Writable;
+use diwan_wire_registry::Version;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 //! Source: alibaba/nacos:api/src/main/java/com/alibaba/nacos/api/model/v2/ErrorCode.java
 
 use axum::http::StatusCode;
-use diwan_auth::Denied;
-use diwan_nacos::{Code, Failure};
+use diwan_core_auth::Denied;
+use diwan_wire_nacos::{Code, Failure};
 
 /// The number and standard message of an error in versions 2 and 3 of the HTTP API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

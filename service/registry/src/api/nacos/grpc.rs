@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 use std::time::Duration;
 
-use diwan_auth::{Principal, Readable, Writable};
-use diwan_nacos::{
+use diwan_core_auth::{Principal, Readable, Writable};
+use diwan_service_role::NacosPeer;
+use diwan_wire_nacos::{
     Failure, Instance, InstanceRequest, Payload, Request, push_payload, response_payload,
 };
-use diwan_role::NacosPeer;
 use serde_json::json;
 
 use super::clients::{ClientKind, ClientView};

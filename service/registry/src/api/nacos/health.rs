@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use axum::http::{HeaderName, HeaderValue, Request, StatusCode, Uri};
 use bytes::Bytes;
-use diwan_http::client::{self, Client, Origin};
+use diwan_core_http::client::{self, Client, Origin};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -97,7 +97,7 @@ impl Checker {
         let invalid = |error: &dyn std::fmt::Display| {
             ApiError::invalid(format!("Param 'healthChecker' is illegal: {error:.200}"))
         };
-        diwan_limits::check_json(text.as_bytes()).map_err(|error| invalid(&error))?;
+        diwan_wire_limits::check_json(text.as_bytes()).map_err(|error| invalid(&error))?;
         let checker = serde_json::from_str(text).map_err(|error| invalid(&error))?;
         if let Self::Http(http) = &checker {
             http.build_request()

@@ -4,7 +4,7 @@
 //! instance's address together with its `ephemeral` flag, whatever the cluster
 //! (`core/InstanceOperatorClientImpl.java`). Each kind of client therefore has its own IDs.
 
-use diwan_nacos::{Instance, Timeouts};
+use diwan_wire_nacos::{Instance, Timeouts};
 use serde::{Deserialize, Serialize};
 
 use super::error::{ApiError, INVALID_INSTANCE};

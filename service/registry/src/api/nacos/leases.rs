@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use diwan_auth::Writable;
-use diwan_nacos::{Instance, Timeouts};
+use diwan_core_auth::Writable;
+use diwan_wire_nacos::{Instance, Timeouts};
 
 use super::clients::ClientView;
 use super::error::ApiError;

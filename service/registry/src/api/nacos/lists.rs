@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use diwan_auth::Readable;
-use diwan_nacos::{Instance, ServiceInfo, Timeouts};
+use diwan_core_auth::Readable;
+use diwan_wire_nacos::{Instance, ServiceInfo, Timeouts};
 
 use super::RegistryContext;
 use super::identity::{Endpoint, RegistrationKind};

@@ -4,10 +4,10 @@
 //! use it to reach other addresses.
 
 use bytes::Bytes;
-use diwan_admin::catalog::{CallQuery, CallResult};
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_admin::{ApiError, Reason};
-use diwan_role::Task;
+use diwan_service_role::Task;
+use diwan_wire_admin::catalog::{CallQuery, CallResult};
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::{ApiError, Reason};
 
 use super::names::NacosName;
 use super::{RegistryHttp, data};
@@ -20,7 +20,7 @@ pub struct MethodRequest {
     pub unique_id: String,
     /// The method's name, optionally with its parameter types.
     pub method: String,
-    /// The JSON of a [`diwan_admin::catalog::CallMethod`], whose numbers must not be rounded.
+    /// The JSON of a [`diwan_wire_admin::catalog::CallMethod`], whose numbers must not be rounded.
     pub body: Bytes,
 }
 

@@ -32,7 +32,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use diwan_registry_wire::DataBox;
+use diwan_wire_registry::DataBox;
 use tokio::time::Instant;
 
 use super::bolt::DEFAULT_CELL;
@@ -179,7 +179,7 @@ impl RegistryContext {
         let subscription = Subscription {
             service,
             id: subscription_id(),
-            scope: diwan_registry_wire::Scope::Global,
+            scope: diwan_wire_registry::Scope::Global,
             cell: DEFAULT_CELL.to_owned(),
         };
         let subscribed =

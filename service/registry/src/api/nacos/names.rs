@@ -3,8 +3,8 @@
 //! Source:
 //! sofastack/sofa-rpc:registry/registry-nacos/src/main/java/com/alipay/sofa/rpc/registry/nacos/NacosRegistryHelper.java
 
-use diwan_auth::{ItemKind, Items, Principal, Readable, Resource, Scope, Writable};
-use diwan_nacos::grouped_name;
+use diwan_core_auth::{ItemKind, Items, Principal, Readable, Resource, Scope, Writable};
+use diwan_wire_nacos::grouped_name;
 use serde::{Deserialize, Serialize};
 
 use super::error::ApiError;

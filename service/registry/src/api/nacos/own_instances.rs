@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use diwan_nacos::Instance;
-use diwan_role::{Availability, OwnInstance};
+use diwan_service_role::{Availability, OwnInstance};
+use diwan_wire_nacos::Instance;
 use tokio::sync::watch;
 
 use super::identity::RegistrationKind;

@@ -1,10 +1,12 @@
 //! Lists the network proxies that report their status as instances.
 
 use axum::Json;
-use diwan_admin::proxies::{ProxyQuery, ProxyStatus, ProxyStatusList, STATUS_GROUP, STATUS_KEY};
-use diwan_admin::server::{ApiRequest, Reply};
-use diwan_auth::Principal;
-use diwan_nacos::Instance;
+use diwan_core_auth::Principal;
+use diwan_wire_admin::proxies::{
+    ProxyQuery, ProxyStatus, ProxyStatusList, STATUS_GROUP, STATUS_KEY,
+};
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_nacos::Instance;
 
 use super::RegistryHttp;
 use super::names::{NacosName, normalize_namespace};

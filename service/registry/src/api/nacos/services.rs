@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use diwan_auth::Writable;
-use diwan_nacos::Instance;
+use diwan_core_auth::Writable;
+use diwan_wire_nacos::Instance;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -5,7 +5,7 @@
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use diwan_nacos::Timeouts;
+use diwan_wire_nacos::Timeouts;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
-use diwan_auth::Readable;
+use diwan_core_auth::Readable;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use diwan_document::Node;
+use diwan_core_document::Node;
 
 use super::matching::matches_glob;
 use super::{Parameters, RuleError, flag_at, items_at, scalar_text, text_at};
@@ -215,7 +215,7 @@ impl ConditionRule {
 
 fn choose_by_weight<'t>(targets: &[&'t (Expression, u32)]) -> Option<&'t Expression> {
     let total = targets.iter().map(|(_, weight)| u64::from(*weight)).sum();
-    let mut point = diwan_random::random().checked_rem(total)?;
+    let mut point = diwan_core_random::random().checked_rem(total)?;
 
     for (target, weight) in targets {
         match point.checked_sub((*weight).into()) {

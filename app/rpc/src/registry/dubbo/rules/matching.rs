@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use diwan_document::Node;
+use diwan_core_document::Node;
 use ipnet::IpNet;
 use regex_lite::Regex;
 

@@ -12,7 +12,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use diwan_document::{Node, Value};
+use diwan_core_document::{Node, Value};
 
 use super::store::{Parameters, Record};
 use crate::client::{Candidates, RoutedCall};
@@ -61,7 +61,7 @@ impl Rule {
             return Err(RuleError { line: 1, problem });
         }
 
-        let root = diwan_document::parse(text, true).map_err(|malformed| RuleError {
+        let root = diwan_core_document::parse(text, true).map_err(|malformed| RuleError {
             line: malformed.line,
             problem: malformed.problem,
         })?;

@@ -1,7 +1,7 @@
 //! Override rules, which change the parameters of providers
 //! (`apache/dubbo:dubbo-cluster/.../configurator/{AbstractConfigurator,parser/ConfigParser}.java`).
 
-use diwan_document::{Node, Value};
+use diwan_core_document::{Node, Value};
 
 use super::matching::{ANY_HOST, ParameterMatch, StringMatch, matches_address, matches_glob};
 use super::tags::{FORCE_TAG, TAG};

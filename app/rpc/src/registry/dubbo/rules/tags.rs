@@ -1,7 +1,7 @@
 //! Routing by tags, which a provider has from its own settings or from a rule
 //! (`apache/dubbo:dubbo-cluster/.../router/tag/TagStateRouter.java`).
 
-use diwan_document::Node;
+use diwan_core_document::Node;
 
 use super::matching::{ParameterMatch, matches_address};
 use super::{Parameters, RuleError, flag_at, items_at, text_at, texts_at};

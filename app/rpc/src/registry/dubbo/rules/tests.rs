@@ -1,4 +1,4 @@
-use diwan_hessian::Encoder;
+use diwan_wire_hessian::Encoder;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

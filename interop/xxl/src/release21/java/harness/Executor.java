@@ -10,7 +10,7 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
 
-/** The executor of XXL-JOB 2.1, which uses Hessian, with the handlers of interop/check-xxl. */
+/** The executor of XXL-JOB 2.1, which uses Hessian, with the handlers of interop/check-job. */
 public final class Executor {
     private interface Body {
         void run(String params) throws Exception;

@@ -4,7 +4,7 @@
 //! Sources:
 //! apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/body/{UserInfo,AclInfo}.java
 
-use diwan_rocketmq::codes::request as code;
+use diwan_wire_rocketmq::codes::request as code;
 use serde::Serialize;
 
 use crate::api::MessageLog;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use diwan_rocketmq::codes::response;
+use diwan_wire_rocketmq::codes::response;
 use serde::Serialize;
 
 use super::topic_not_found;

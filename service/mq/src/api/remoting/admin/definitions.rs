@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use diwan_rocketmq::codes::response;
-use diwan_rocketmq::{check_group, check_topic};
+use diwan_wire_rocketmq::codes::response;
+use diwan_wire_rocketmq::{check_group, check_topic};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use diwan_rocketmq::codes::response;
+use diwan_wire_rocketmq::codes::response;
 use serde::Serialize;
 
 use crate::api::MessageLog;

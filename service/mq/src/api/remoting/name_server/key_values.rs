@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use diwan_rocketmq::codes::response;
-use diwan_rocketmq::name_server::ORDER_NAMESPACE;
+use diwan_wire_rocketmq::codes::response;
+use diwan_wire_rocketmq::name_server::ORDER_NAMESPACE;
 use serde_json::json;
 
 use crate::api::MessageLog;

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use diwan_auth::Right;
-use diwan_rocketmq::body_crc;
-use diwan_rocketmq::codes::response;
-use diwan_rocketmq::name_server::{MEMBERS_FIELD, Queues, TopicTable, code, read_body};
+use diwan_core_auth::Right;
+use diwan_wire_rocketmq::body_crc;
+use diwan_wire_rocketmq::codes::response;
+use diwan_wire_rocketmq::name_server::{MEMBERS_FIELD, Queues, TopicTable, code, read_body};
 use serde::Deserialize;
 use serde_json::json;
 

@@ -9,9 +9,9 @@ use axum::extract::{ConnectInfo, FromRequest, FromRequestParts as _, RawPathPara
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
-use diwan_auth::{Principal, Readable, Writable};
-use diwan_nacos::{Parameters, read_metadata};
-use diwan_role::Task;
+use diwan_core_auth::{Principal, Readable, Writable};
+use diwan_service_role::Task;
+use diwan_wire_nacos::{Parameters, read_metadata};
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use diwan_auth::{ItemKind, Items, Principal, Role};
-use diwan_nacos::Instance;
-use diwan_role::RegisteredInstance;
+use diwan_core_auth::{ItemKind, Items, Principal, Role};
+use diwan_service_role::RegisteredInstance;
+use diwan_wire_nacos::Instance;
 use serde_json::{Map, Value, json};
 
 use super::call::{ApiVersion, HandlerResult, NamingCall, data_reply};

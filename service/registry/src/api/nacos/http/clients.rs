@@ -1,6 +1,6 @@
 //! Requests that describe clients, publishers and subscribers.
 
-use diwan_auth::Role;
+use diwan_core_auth::Role;
 use serde_json::{Value, json};
 
 use super::call::{ApiVersion, HandlerResult, NamingCall, data_reply};

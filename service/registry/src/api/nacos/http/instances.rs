@@ -1,8 +1,8 @@
 //! Requests that register, renew, edit and look up instances.
 
 use axum::http::Method;
-use diwan_auth::Readable;
-use diwan_nacos::{Instance, read_beat, read_instances};
+use diwan_core_auth::Readable;
+use diwan_wire_nacos::{Instance, read_beat, read_instances};
 use serde_json::{Value, json};
 
 use super::call::{

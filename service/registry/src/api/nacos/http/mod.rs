@@ -16,7 +16,7 @@ use self::call::versioned_handler;
 use super::RegistryHttp;
 
 impl RegistryHttp {
-    /// Returns Nacos' naming API. Each request needs its caller's [`diwan_auth::Principal`] as an
+    /// Returns Nacos' naming API. Each request needs its caller's [`diwan_core_auth::Principal`] as an
     /// extension.
     pub fn nacos_router(self) -> Router {
         let routes = instance_routes().merge(service_routes());

@@ -1,6 +1,6 @@
 //! Requests for the status and the switches of the naming service.
 
-use diwan_auth::Role;
+use diwan_core_auth::Role;
 use serde_json::json;
 
 use super::call::{HandlerResult, NamingCall, data_reply};

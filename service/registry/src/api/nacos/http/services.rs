@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use axum::http::Method;
-use diwan_auth::Readable;
-use diwan_nacos::Instance;
+use diwan_core_auth::Readable;
+use diwan_wire_nacos::Instance;
 use serde_json::{Value, json};
 
 use super::call::{ApiVersion, HandlerResult, NamingCall, ReplyBody, data_reply};
@@ -139,7 +139,7 @@ impl NamingCall {
 
     fn service_settings(&self, is_ephemeral: bool) -> Result<ServiceSettings, ApiError> {
         let selector = self.get("selector");
-        diwan_limits::check_json(selector.as_bytes())
+        diwan_wire_limits::check_json(selector.as_bytes())
             .map_err(|error| ApiError::invalid(format!("Param 'selector' is illegal: {error}")))?;
 
         if !selector.is_empty() {

@@ -1,0 +1,3 @@
+//! Re-exports `diwan-storage-runtime` under its released name.
+
+pub use diwan_storage_runtime::*;

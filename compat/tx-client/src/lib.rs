@@ -1,0 +1,3 @@
+//! Re-exports `diwan-app-tx` under its released name.
+
+pub use diwan_app_tx::*;

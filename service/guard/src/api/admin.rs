@@ -1,0 +1,387 @@
+//! The admin API for rules, limits and guarded resources.
+
+use std::collections::BTreeMap;
+
+use axum::response::Response;
+use axum::{Json, Router};
+use diwan_wire_admin::quota::{
+    FlowSettings, GuardedQuery, NamespaceLimits, NamespaceRules, PutRules, PutRulesQuery,
+    QuotaPeer, QuotaStatus, RecordedCalls, RecordedResource, RollbackRules, RuleMetrics, RuleSet,
+    SentinelApplication, StartRecording, WrittenRules,
+};
+use diwan_wire_admin::server::{ApiRequest, Handlers, Reply, with_total};
+use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, Reason, Revision};
+use diwan_wire_sentinel::rules::plain_list;
+use serde_json::Value;
+
+use super::{
+    ChangeError, Leadership, Quota, SUBMIT_TIMEOUT, admin_lists, lock_ignoring_poison, now_ms,
+    try_rules,
+};
+use crate::state::{Command, Namespace, Quotas, Rejection, RuleText, StoredRuleKind};
+
+impl Quota {
+    /// Returns the routes below `/quota/v1/`.
+    pub fn admin_routes(self) -> Router {
+        let api = Handlers(self);
+        Router::new()
+            .route("/quota/v1/status", api.get(get_status))
+            .route("/quota/v1/rules", api.get(list_rules))
+            .route(
+                "/quota/v1/rules/{namespace}",
+                api.get(get_rules).merge(api.put(put_rules)),
+            )
+            .route(
+                "/quota/v1/rules/{namespace}/rollback",
+                api.post(roll_back_rules),
+            )
+            .route("/quota/v1/check", api.post(try_rules::check_rules))
+            .route("/quota/v1/replay", api.post(try_rules::replay_calls))
+            .route("/quota/v1/guarded", api.get(list_guarded_resources))
+            .route("/quota/v1/applications", api.get(list_applications))
+            .route("/quota/v1/resources", api.get(admin_lists::list_resources))
+            .route("/quota/v1/machines", api.get(admin_lists::list_machines))
+            .route("/quota/v1/rule-sets", api.get(admin_lists::list_rule_sets))
+            .route(
+                "/quota/v1/recordings",
+                api.get(fetch_recorded_calls)
+                    .merge(api.post(start_recording)),
+            )
+    }
+}
+
+impl From<ChangeError> for ApiError {
+    fn from(error: ChangeError) -> Self {
+        let code = match error {
+            ChangeError::Refused(Rejection::NotFound) => ErrorCode::NotFound,
+            ChangeError::Refused(_) => ErrorCode::Conflict,
+            ChangeError::Log(_) => ErrorCode::Unavailable,
+        };
+        let response = Self::new(code, &error);
+        match error {
+            ChangeError::Refused(Rejection::Changed(_)) => {
+                response.with_reason(Reason::EditConflict, &[])
+            }
+            _ => response,
+        }
+    }
+}
+
+async fn get_status(quota: Quota, _: ApiRequest) -> Reply<QuotaStatus> {
+    let leadership = quota.inner.leadership.borrow().clone();
+    let is_granting = match leadership {
+        Leadership::Here(epoch) => quota.decide_as_leader(epoch, &[]).await.is_some(),
+        _ => false,
+    };
+
+    let now_ms = now_ms();
+    let leader = match &leadership {
+        Leadership::Nobody => None,
+        Leadership::Here(_) => Some(quota.inner.node.clone()),
+        Leadership::There(node, _) => Some(node.clone()),
+    };
+
+    let namespaces: Vec<String> = quota.namespace_configs().into_keys().collect();
+    let metrics = quota.leader_rule_metrics(&namespaces).await;
+    let limits = namespaces.into_iter().zip(metrics).map(|(name, metrics)| {
+        let limits = NamespaceLimits {
+            clients: quota.cluster_client_count(&name),
+            resources: add_limits_to_metrics(
+                &quota,
+                serde_json::from_value(metrics).unwrap_or_default(),
+            ),
+        };
+        (name, limits)
+    });
+    let limits = limits.collect();
+
+    let peers = lock_ignoring_poison(&quota.inner.peers).clone();
+    let nodes = peers.into_iter().map(|(node, peer)| QuotaPeer {
+        node,
+        lives: peer.is_alive(now_ms),
+        tokens: peer.token_address,
+        clients: peer.clients.into_iter().collect(),
+    });
+
+    let leases = quota.cluster_leases().await.into_iter();
+    let totals = quota.totals();
+    Ok(Json(QuotaStatus {
+        node: quota.inner.node.clone(),
+        leader,
+        grants: is_granting,
+        tokens: quota.inner.advertise.clone(),
+        limits,
+        nodes: nodes.collect(),
+        leases: leases.flat_map(serde_json::from_value).collect(),
+        granted: totals.granted,
+        blocked: totals.blocked,
+        undecided: totals.undecided,
+        moved: totals.redirected,
+        problems: quota.current_ruleset().problems.clone(),
+    }))
+}
+
+type MetricsByResource = BTreeMap<String, Vec<RuleMetrics>>;
+
+/// Adds each rule's limit to its metrics.
+fn add_limits_to_metrics(quota: &Quota, mut resources: MetricsByResource) -> MetricsByResource {
+    let rules = quota.current_ruleset();
+    for metrics in resources.values_mut().flatten() {
+        let candidates = [StoredRuleKind::Flow, StoredRuleKind::Param]
+            .map(|kind| rules.rules.get(&(kind, metrics.flow_id)));
+        let mut candidates = candidates.into_iter().flatten();
+        if let Some((rule, _)) = candidates.find(|(rule, _)| rule.resource == metrics.resource_name)
+        {
+            metrics.limit = Some(rule.count);
+            metrics.per_client = Some(rule.is_per_client);
+            metrics.data_id = rules.data_ids.get(&(rule.kind, rule.flow_id)).cloned();
+        }
+    }
+    resources
+}
+
+fn describe_namespace(namespace: Namespace) -> NamespaceRules<RuleText> {
+    let by_name = |rules: BTreeMap<StoredRuleKind, Vec<RuleText>>| -> RuleSet<RuleText> {
+        let rules = rules.into_iter();
+        rules
+            .map(|(kind, rules)| (kind.name().to_owned(), rules))
+            .collect()
+    };
+
+    let earlier = namespace.earlier.into_iter();
+    NamespaceRules {
+        rules: by_name(namespace.rules),
+        config: FlowSettings {
+            exceed_count: namespace.config.exceed_count,
+            max_occupy_ratio: namespace.config.max_occupy_ratio,
+            interval_ms: namespace.config.interval_ms,
+            sample_count: namespace.config.sample_count,
+            max_allowed_qps: namespace.config.max_allowed_qps,
+        },
+        revision: namespace.revision,
+        changed_ms: namespace.changed_ms,
+        earlier_ms: namespace
+            .earlier_ms
+            .iter()
+            .map(|(revision, ms)| (revision.to_string(), *ms))
+            .collect(),
+        earlier: earlier
+            .map(|(revision, rules)| (revision, by_name(rules)))
+            .collect(),
+    }
+}
+
+pub(super) fn find_rules(quota: &Quota, name: &str) -> Option<NamespaceRules<RuleText>> {
+    quota
+        .with_rules(|quotas| quotas.namespaces().get(name).cloned())
+        .map(|namespace| describe_namespace(std::sync::Arc::unwrap_or_clone(namespace)))
+}
+
+async fn list_rules(quota: Quota, call: ApiRequest) -> Result<Response, ApiError> {
+    let query = call.list_query()?;
+    let mut names: Vec<String> =
+        quota.with_rules(|quotas| quotas.namespaces().keys().cloned().collect());
+    names.retain(|name| query.matches(name));
+    let page = query.page(names);
+    let rules_by_namespace = page
+        .items
+        .iter()
+        .filter_map(|name| Some((name, find_rules(&quota, name)?)));
+    Ok(with_total(
+        rules_by_namespace.collect::<BTreeMap<_, _>>(),
+        page.total,
+    ))
+}
+
+async fn get_rules(quota: Quota, call: ApiRequest) -> Reply<NamespaceRules<RuleText>> {
+    let namespace = call.path_parameter("namespace");
+    let not_found = || {
+        ApiError::not_found(format!("namespace {namespace} has no rules"))
+            .with_missing_object("application", namespace)
+    };
+    find_rules(&quota, namespace)
+        .map(Json)
+        .ok_or_else(not_found)
+}
+
+/// Parses a body that must be an object. serde would also read a struct from an array.
+fn parse_json_object<T: serde::de::DeserializeOwned>(call: &ApiRequest) -> Result<T, ApiError> {
+    if !call.body.trim_ascii_start().starts_with(b"{") {
+        return Err(ApiError::invalid("the body must be a JSON object"));
+    }
+    serde_json::from_value(call.json()?).map_err(ApiError::invalid)
+}
+
+/// Fails unless all nodes can apply [`Command::RulesIf`].
+async fn require_upgrade(quota: &Quota) -> Result<(), ApiError> {
+    if !quota.with_rules(Quotas::is_upgraded) {
+        // The state machine learns the log's version only when it applies a command.
+        quota.submit_change(Command::Tick).await?;
+        quota.host.read_barrier(SUBMIT_TIMEOUT).await;
+    }
+    quota
+        .with_rules(Quotas::is_upgraded)
+        .then_some(())
+        .ok_or_else(ApiError::not_upgraded)
+}
+
+/// Replaces a namespace's rules. All rules are validated before any is changed.
+async fn put_rules(quota: Quota, call: ApiRequest) -> Reply<WrittenRules> {
+    let request = parse_json_object::<PutRules>(&call)?;
+    let namespace = call.path_parameter("namespace");
+    let PutRulesQuery {
+        expected_revision,
+        strict,
+    } = call.query()?;
+
+    if let Some(local) = request.local.as_ref().filter(|_| strict) {
+        try_rules::validate_local_rules(&call, local)?;
+    }
+
+    let ignored = request.unknown.keys();
+    let ignored = ignored.map(|key| format!("the key {key:?} is ignored: expected flow or param"));
+    let mut changes = Vec::new();
+    let mut warnings = Vec::from_iter(ignored);
+
+    for (kind, rules) in [
+        (StoredRuleKind::Flow, request.flow),
+        (StoredRuleKind::Param, request.param),
+    ] {
+        let Some(rules) = plain_list(&rules) else {
+            continue;
+        };
+        // Compare with the latest flow IDs. Without a leader, the change fails later.
+        let _ = quota.host.read_barrier(SUBMIT_TIMEOUT).await;
+        changes.push((
+            kind,
+            quota.validate_cluster_rules(namespace, kind, rules, &mut warnings)?,
+        ));
+    }
+    changes.extend(
+        request
+            .local
+            .map(|local| (StoredRuleKind::Local, vec![(&local).into()])),
+    );
+
+    if changes.is_empty() {
+        return Err(ApiError::invalid(
+            "the request contains no rules: provide flow, param or local",
+        ));
+    }
+
+    if let Some(revision) = expected_revision {
+        require_upgrade(&quota).await?;
+        let command = Command::RulesIf {
+            namespace: namespace.to_owned(),
+            revision,
+            rules: changes.into_iter().collect(),
+        };
+        let revision = quota.submit_change(command).await?;
+        return Ok(Json(WrittenRules { revision, warnings }));
+    }
+
+    // Without an expected revision, each kind is a separate command, which older nodes can also
+    // apply.
+    let mut revision = 0;
+    for (kind, rules) in changes {
+        let command = Command::Rules {
+            namespace: namespace.to_owned(),
+            kind,
+            rules,
+        };
+        revision = quota.submit_change(command).await?;
+    }
+    Ok(Json(WrittenRules { revision, warnings }))
+}
+
+async fn roll_back_rules(quota: Quota, call: ApiRequest) -> Reply<Revision> {
+    // For compatibility with earlier releases, a body without a valid revision selects the previous
+    // revision.
+    let RollbackRules { revision } = parse_json_object(&call).unwrap_or_default();
+    let command = Command::Rollback {
+        namespace: call.path_parameter("namespace").to_owned(),
+        revision,
+    };
+    let revision = quota.submit_change(command).await?;
+    Ok(Json(Revision { revision }))
+}
+
+/// Lists [`diwan_wire_admin::quota::GuardedResource`] values as the processes have reported them.
+async fn list_guarded_resources(quota: Quota, call: ApiRequest) -> Result<Response, ApiError> {
+    fn identifying_names(report: &Value) -> [&str; 3] {
+        ["app", "program", "resource"].map(|key| report[key].as_str().unwrap_or_default())
+    }
+
+    let query = call.list_query()?;
+    let filter = call.query::<GuardedQuery>()?;
+    let mut resources = quota.guarded_resources(filter.app.as_deref()).await;
+    resources.retain(|report| {
+        let mut breakers = report["breakers"].as_array().into_iter().flatten();
+        filter
+            .resource
+            .as_ref()
+            .is_none_or(|resource| report["resource"] == *resource)
+            && (!filter.open || breakers.any(|state| state == "open" || state == "half-open"))
+    });
+
+    resources.retain(|report| {
+        identifying_names(report)
+            .iter()
+            .any(|name| query.matches(name))
+    });
+    resources.sort_by(|report, other_report| {
+        identifying_names(report).cmp(&identifying_names(other_report))
+    });
+
+    let page = query.page(resources);
+    Ok(with_total(page.items, page.total))
+}
+
+async fn start_recording(quota: Quota, call: ApiRequest) -> Reply<RecordedResource> {
+    let StartRecording { resource, seconds } = call.json()?;
+    let result = quota.start_recording(&resource, seconds).await;
+    result.map_err(|error| ApiError::new(ErrorCode::TooManyRequests, error))?;
+    Ok(Json(RecordedResource { resource }))
+}
+
+async fn fetch_recorded_calls(quota: Quota, call: ApiRequest) -> Reply<Vec<RecordedCalls>> {
+    let RecordedResource { resource } = call.query()?;
+    let recordings = quota.take_recorded_calls(&resource).await.into_iter();
+    Ok(Json(recordings.flat_map(serde_json::from_value).collect()))
+}
+
+async fn list_applications(quota: Quota, call: ApiRequest) -> Result<Response, ApiError> {
+    let query = call.list_query()?;
+    let page = query.page(matching_applications(&quota, &query).await);
+    Ok(with_total(page.items, page.total))
+}
+
+/// Returns the registered processes that match `query`, sorted by address.
+pub(super) async fn matching_applications(
+    quota: &Quota,
+    query: &ListQuery,
+) -> Vec<SentinelApplication> {
+    let now_ms = now_ms();
+    let mut applications = quota.inner.applications.list_live();
+    applications.retain(|(application, _)| {
+        query.matches(&application.app) || query.matches(&application.ip.to_string())
+    });
+    applications.sort_unstable_by_key(|(application, _)| (application.ip, application.port));
+
+    let mut deliveries = quota.delivery_statuses().await;
+    let applications = applications.into_iter().map(|(application, seen_ms)| {
+        let delivery = deliveries
+            .remove(&application.address())
+            .unwrap_or_default();
+        SentinelApplication {
+            app: application.app,
+            ip: application.ip,
+            port: application.port,
+            version: application.version,
+            silent_ms: now_ms.saturating_sub(seen_ms),
+            rules_revision: delivery.revision,
+            rules_error: delivery.error,
+        }
+    });
+    applications.collect()
+}

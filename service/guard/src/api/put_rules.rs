@@ -1,0 +1,94 @@
+//! Validation of the cluster rules that an operator submits.
+
+use std::collections::HashSet;
+
+use diwan_wire_admin::{ApiError, ErrorCode, Reason};
+use diwan_wire_sentinel::rules::{
+    duplicate_flow_ids, find_rule_errors, unknown_fields, without_dashboard_fields,
+};
+use serde_json::Value as Json;
+
+use super::Quota;
+use super::try_rules::invalid_rule_error;
+use crate::state::{ClusterRule, RuleText, StoredRuleKind};
+
+impl Quota {
+    /// Validates a namespace's new list of cluster rules, and returns it in its stored form.
+    /// Appends a warning for each unknown field and for each rule of the store that it overrides.
+    pub(super) fn validate_cluster_rules(
+        &self,
+        namespace: &str,
+        kind: StoredRuleKind,
+        list: &[Json],
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<RuleText>, ApiError> {
+        let list: Vec<Json> = list.iter().map(without_dashboard_fields).collect();
+        let unknown = unknown_fields(kind.sentinel_kind(), &list);
+
+        let rules = list.iter().enumerate();
+        let rules = rules.map(|(index, rule)| ClusterRule::parse(kind, index, rule));
+        let rules = rules.collect::<Result<Vec<_>, _>>().and_then(|rules| {
+            let errors = find_rule_errors(kind.sentinel_kind(), &list).into_iter();
+            let mut errors = errors.chain(duplicate_flow_ids(kind.sentinel_kind(), &list));
+            errors.next().map_or(Ok(rules), Err)
+        });
+
+        let rules = rules.map_err(|error| {
+            // A misspelt name often explains a missing field.
+            let hint = unknown.iter().find(|warning| warning.index == error.index);
+            let hint = hint
+                .map(|warning| format!("; {}", warning.why))
+                .unwrap_or_default();
+            invalid_rule_error(&error, format!("{error}{hint}"))
+        })?;
+
+        let flow_ids: HashSet<i64> = rules.iter().map(|rule| rule.flow_id).collect();
+        self.reject_flow_ids_of_other_namespaces(namespace, kind, &flow_ids)?;
+
+        warnings.extend(unknown.iter().map(ToString::to_string));
+        for (data_id, entry) in self.inner.rules.store_rules().0 {
+            let overridden = entry.rules.iter().map(|(rule, _)| rule);
+            let overridden =
+                overridden.filter(|rule| rule.kind == kind && flow_ids.contains(&rule.flow_id));
+            warnings.extend(overridden.map(|ClusterRule { flow_id, .. }| {
+                format!("flowId {flow_id} overrides a rule in the configuration {data_id}")
+            }));
+        }
+
+        Ok(list.iter().map(RuleText::from).collect())
+    }
+
+    /// A token request has only a flow ID, so an ID can belong to only one namespace.
+    fn reject_flow_ids_of_other_namespaces(
+        &self,
+        namespace: &str,
+        kind: StoredRuleKind,
+        flow_ids: &HashSet<i64>,
+    ) -> Result<(), ApiError> {
+        let conflict = self.with_rules(|quotas| {
+            let mut others = quotas
+                .namespaces()
+                .iter()
+                .filter(|entry| entry.0 != namespace);
+            others.find_map(|(name, other)| {
+                let mut rules = ClusterRule::parse_list(kind, other.rules.get(&kind)?)
+                    .0
+                    .into_iter();
+                let rule = rules.find(|rule| flow_ids.contains(&rule.flow_id))?;
+                Some((name.clone(), rule.flow_id))
+            })
+        });
+
+        conflict.map_or(Ok(()), |(owner, flow_id)| {
+            let message = format!(
+                "flowId {flow_id} belongs to a {} rule of namespace {owner}: choose an ID that no \
+                 other application uses",
+                kind.name()
+            );
+            Err(ApiError::new(ErrorCode::Conflict, message).with_reason(
+                Reason::FlowIdInUse,
+                &[("flow_id", &flow_id), ("owner", &owner)],
+            ))
+        })
+    }
+}

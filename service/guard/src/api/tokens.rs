@@ -1,0 +1,204 @@
+//! Client connections of the token server.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use diwan_core_net::admission::CLIENT_CONNECTIONS;
+use diwan_core_net::{ClientStream, Listener};
+use diwan_wire_sentinel::{
+    Body, FRAME_BYTES_MAX, Status, read_request, write_pong, write_token_response,
+};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::{Quota, lock_ignoring_poison};
+use crate::share::{TokenDemand, TokenKind};
+
+const CONNECTIONS_MAX: usize = 20_000;
+/// Maximum number of bytes per socket read.
+const READ_BYTES_MAX: usize = 32 << 10;
+/// Idle timeout of a client connection. Sentinel has the same default.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+/// Timeout for writing responses to a client.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) async fn accept_token_clients(quota: Quota, listener: Listener) {
+    let connection_slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    loop {
+        let Ok(slot) = connection_slots.clone().acquire_owned().await else {
+            return;
+        };
+
+        let incoming = listener.accept(&CLIENT_CONNECTIONS).await;
+        let quota = quota.clone();
+        tokio::spawn(async move {
+            let Some((stream, _)) = incoming.negotiate().await else {
+                return;
+            };
+
+            let mut client = TokenClient {
+                quota,
+                namespace: None,
+            };
+            if let Err(error) = client.run(stream).await {
+                tracing::debug!(%error, "token client connection failed");
+            }
+            drop(slot);
+        });
+    }
+}
+
+/// A response that is waiting to be written. Responses are written in request order.
+enum PendingResponse {
+    Pong(i32, i32),
+    /// A response that carries the next token decision.
+    Grant(i32, u8),
+    BadRequest(i32, u8),
+}
+
+struct TokenClient {
+    quota: Quota,
+    /// Namespace that the client announced in its ping.
+    namespace: Option<String>,
+}
+
+impl TokenClient {
+    async fn run(&mut self, mut stream: ClientStream) -> std::io::Result<()> {
+        let mut buffer = Vec::new();
+        let mut out = Vec::new();
+        loop {
+            buffer.reserve(READ_BYTES_MAX);
+            let mut limited_stream = (&mut stream).take(READ_BYTES_MAX as u64);
+            let read_bytes = timeout(IDLE_TIMEOUT, limited_stream.read_buf(&mut buffer)).await??;
+            if read_bytes == 0 {
+                return Ok(());
+            }
+
+            let consumed = self.handle_requests(&buffer, &mut out).await?;
+            buffer.drain(..consumed);
+
+            // A buffer that has grown for a large frame is released.
+            if buffer.is_empty() && buffer.capacity() > 2 * READ_BYTES_MAX {
+                buffer = Vec::new();
+            }
+
+            timeout(WRITE_TIMEOUT, stream.write_all(&out)).await??;
+            out.clear();
+        }
+    }
+
+    /// Handles all complete requests in `bytes` and appends the responses to `out`. Returns the
+    /// number of bytes consumed.
+    async fn handle_requests(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> std::io::Result<usize> {
+        let mut consumed = 0;
+        let mut demands = Vec::new();
+        let mut responses = Vec::new();
+        loop {
+            let (request, length) = match read_request(&bytes[consumed..]) {
+                Ok(Some(request)) => request,
+                Ok(None) => break,
+                Err(error) => {
+                    lock_ignoring_poison(&self.quota.inner.totals).malformed += 1;
+                    return Err(std::io::Error::other(error));
+                }
+            };
+
+            consumed += length;
+            let id = request.id;
+            let kind = request.kind;
+            let mut add_demand = |flow_id, count, tokens| {
+                demands.push(TokenDemand {
+                    flow_id,
+                    count,
+                    tokens,
+                    wish: 0,
+                });
+                PendingResponse::Grant(id, kind)
+            };
+
+            responses.push(match request.body {
+                Body::Ping { namespace } => {
+                    PendingResponse::Pong(id, self.join_namespace(namespace))
+                }
+                Body::Flow {
+                    flow_id,
+                    count,
+                    has_priority,
+                } => add_demand(flow_id, count, TokenKind::Flow { has_priority }),
+                Body::Param {
+                    flow_id,
+                    count,
+                    values,
+                } => {
+                    let values = values.into_iter().map(<[u8]>::to_vec).collect();
+                    add_demand(flow_id, count, TokenKind::Param(values))
+                }
+                // Sentinel also sends no response to an unknown request type. The client times out.
+                Body::Unknown => continue,
+                Body::Malformed => PendingResponse::BadRequest(id, kind),
+            });
+        }
+
+        debug_assert!(bytes.len() - consumed <= FRAME_BYTES_MAX + 2);
+
+        // All token requests of one read are decided together, so a follower contacts the leader
+        // once.
+        let grants = if demands.is_empty() {
+            Vec::new()
+        } else {
+            self.quota.decide(demands).await
+        };
+
+        let mut grants = grants.into_iter();
+        for response in responses {
+            match response {
+                PendingResponse::Pong(id, clients) => write_pong(out, id, clients),
+                PendingResponse::BadRequest(id, kind) => {
+                    write_token_response(out, (id, kind), Status::BadRequest, 0, 0);
+                }
+                PendingResponse::Grant(id, kind) => {
+                    if let Some(grant) = grants.next() {
+                        let remaining = grant.remaining;
+                        let wait_ms = grant.wait_ms;
+                        write_token_response(out, (id, kind), grant.status, remaining, wait_ms);
+                    }
+                }
+            }
+        }
+
+        Ok(consumed)
+    }
+
+    /// Registers the client in a namespace and returns that namespace's client count.
+    fn join_namespace(&mut self, namespace: &str) -> i32 {
+        if self.namespace.as_deref() != Some(namespace) {
+            self.leave_namespace();
+            let mut clients = lock_ignoring_poison(&self.quota.inner.clients);
+            *clients.entry(namespace.to_owned()).or_default() += 1;
+            drop(clients);
+            self.namespace = Some(namespace.to_owned());
+            self.quota.inner.confirmation_requested.notify_one();
+        }
+        i32::try_from(self.quota.cluster_client_count(namespace)).unwrap_or(i32::MAX)
+    }
+
+    fn leave_namespace(&mut self) {
+        let Some(namespace) = self.namespace.take() else {
+            return;
+        };
+        let mut clients = lock_ignoring_poison(&self.quota.inner.clients);
+        if let Some(count) = clients.get_mut(&namespace) {
+            *count -= 1;
+            if *count == 0 {
+                clients.remove(&namespace);
+            }
+        }
+    }
+}
+
+impl Drop for TokenClient {
+    fn drop(&mut self) {
+        self.leave_namespace();
+    }
+}

@@ -1,0 +1,515 @@
+//! The admin API for jobs, runs and executors.
+
+mod all_jobs;
+mod check;
+mod groups;
+mod import;
+mod list;
+mod runs;
+mod workflows;
+
+use std::sync::Arc;
+
+use axum::response::{IntoResponse as _, Response};
+use axum::{Json, Router};
+use diwan_wire_admin::job::{
+    self as api, DueTimes, Explanation, JobChanged, JobSchedule, JobScript, JobSpec, JobTime,
+    PutJobQuery, ScriptList, Trigger, WhyQuery,
+};
+use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::{ApiError, Empty, ErrorCode, Reason};
+use serde_json::Value;
+
+use super::{ChangeError, Jobs, SUBMIT_TIMEOUT};
+use crate::schedule::{Schedule, ScheduleError, Timing};
+use crate::state::{Command, Job, Rejection, STATES_KEPT, Scheduler, ScriptVersion, Spec};
+use check::{SPEC_BYTES_MAX, check_addresses, check_new_emails, parse_spec};
+pub(super) use check::{check_group, check_job, upcoming_due_times};
+pub(super) use groups::all_groups;
+pub(super) use runs::{describe_run, find_run, kill_run, read_log, scan_runs};
+use runs::{kill_job, wait_for_result};
+
+/// The number of upcoming due times in a job's description.
+const UPCOMING_DUE_TIMES: usize = 5;
+/// The body limit of the admin routes. It leaves space for a client that escapes every character.
+pub const ADMIN_BODY_BYTES_MAX: usize = 7 * SPEC_BYTES_MAX;
+/// The keys of a job's description that `PUT` ignores.
+const READ_ONLY_KEYS: [&str; 14] = [
+    "name",
+    "id",
+    "version",
+    "next",
+    "open",
+    "runs",
+    "missed",
+    "scripts",
+    "last_run",
+    "recent",
+    "stopped",
+    "created",
+    "script_changed",
+    "phase",
+];
+
+impl Jobs {
+    /// Returns the routes below `/job/v1/`.
+    pub fn admin_router(self) -> Router {
+        let api = Handlers(self);
+        let job = api
+            .get(get_job)
+            .merge(api.put(put_job))
+            .merge(api.delete(remove_job));
+
+        Router::new()
+            .route("/job/v1/jobs", api.get(list::list_jobs))
+            .route("/job/v1/jobs/{name}", job)
+            .route("/job/v1/jobs/{name}/why", api.get(explain_due_time))
+            .route("/job/v1/jobs/{name}/scripts", api.get(list_scripts))
+            .route(
+                "/job/v1/jobs/{name}/versions",
+                api.get(workflows::list_workflow_versions),
+            )
+            .route("/job/v1/jobs/{name}/{action}", api.post(act_on_job))
+            .route(
+                "/job/v1/all/{action}",
+                api.post(all_jobs::pause_or_resume_all),
+            )
+            .route("/job/v1/runs", api.get(runs::list_runs))
+            .route("/job/v1/runs/{id}", api.get(runs::get_run))
+            .route("/job/v1/runs/{id}/log", api.get(runs::get_run_log))
+            .route("/job/v1/runs/{id}/kill", api.post(runs::kill_single_run))
+            .route("/job/v1/schedule", api.get(get_due_times))
+            .route(
+                "/job/v1/runs/{id}/steps",
+                api.get(workflows::get_workflow_run),
+            )
+            .route(
+                "/job/v1/runs/{id}/steps/{step}/{action}",
+                api.post(workflows::act_on_step),
+            )
+            .route(
+                "/job/v1/runs/{id}/resume",
+                api.post(workflows::resume_workflow_run),
+            )
+            .route("/job/v1/dump", api.post(import::read_dump))
+            .route("/job/v1/import", api.post(import::import_jobs))
+            .route("/job/v1/executors", api.get(groups::list_executors))
+            .route("/job/v1/groups", api.get(groups::list_groups))
+            .route(
+                "/job/v1/groups/{app}",
+                api.put(groups::put_group)
+                    .merge(api.delete(groups::remove_group)),
+            )
+    }
+}
+
+impl From<ChangeError> for ApiError {
+    fn from(error: ChangeError) -> Self {
+        let code = match &error {
+            ChangeError::Refused(Rejection::NoJob(_) | Rejection::NoRun(_)) => ErrorCode::NotFound,
+            ChangeError::Refused(Rejection::InvalidStepJob(..)) => ErrorCode::InvalidRequest,
+            ChangeError::Refused(_) => ErrorCode::Conflict,
+            ChangeError::Invalid(_) | ChangeError::Schedule(_) => ErrorCode::InvalidRequest,
+            ChangeError::Log(_) => ErrorCode::Unavailable,
+        };
+
+        let response = Self::new(code, &error);
+        match error {
+            ChangeError::Refused(Rejection::NoJob(name)) => {
+                response.with_missing_object("job", name)
+            }
+            ChangeError::Refused(Rejection::Cycle(name)) => {
+                response.with_reason(Reason::JobCycle, &[("name", &name)])
+            }
+            ChangeError::Refused(Rejection::Changed(_)) => {
+                response.with_reason(Reason::EditConflict, &[])
+            }
+            ChangeError::Schedule(ScheduleError::Cron(reason)) => {
+                response.with_reason(Reason::InvalidCron, &[("detail", &reason)])
+            }
+            ChangeError::Schedule(ScheduleError::Zone(zone)) => {
+                response.with_reason(Reason::UnknownTimeZone, &[("zone", &zone)])
+            }
+            ChangeError::Schedule(reason) => response.with_reason(
+                Reason::InvalidField,
+                &[("field", &"schedule"), ("detail", &reason)],
+            ),
+            _ => response,
+        }
+    }
+}
+
+/// Fails unless all nodes can apply the commands of log version 3.
+pub(super) async fn require_upgrade(jobs: &Jobs) -> Result<(), ApiError> {
+    require_version(jobs, Scheduler::has_version_3).await
+}
+
+/// Fails unless the log has the version that `has_version` checks.
+pub(super) async fn require_version(
+    jobs: &Jobs,
+    has_version: fn(&Scheduler) -> bool,
+) -> Result<(), ApiError> {
+    if !jobs.with_state(has_version) {
+        // The state machine learns the log's version only when it applies a command.
+        jobs.submit_change(Command::Tick).await?;
+        jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
+    }
+    jobs.with_state(has_version)
+        .then_some(())
+        .ok_or_else(ApiError::not_upgraded)
+}
+
+fn describe_spec(spec: Spec) -> JobSpec {
+    JobSpec {
+        app: spec.app,
+        handler: spec.handler,
+        params: spec.params,
+        schedule: JobSchedule {
+            cron: spec.schedule.cron,
+            zone: spec.schedule.zone,
+            every_ms: spec.schedule.every_ms,
+            delay_ms: spec.schedule.delay_ms,
+            at: spec.schedule.at.map(JobTime::Millis),
+        },
+        misfire: spec.misfire,
+        route: spec.route,
+        block: spec.block,
+        timeout_ms: spec.timeout_ms,
+        retries: spec.retries,
+        retry_ms: spec.retry_ms,
+        on_unknown: spec.on_unknown,
+        children: spec.children,
+        alarm: spec.alarm,
+        alarm_emails: spec.alarm_emails,
+        description: spec.description,
+        author: spec.author,
+        steps: spec.steps.to_vec(),
+        script: spec.script.map(|script| JobScript {
+            kind: script.kind,
+            source: script.source,
+        }),
+    }
+}
+
+fn describe_script(version: &ScriptVersion, with_source: bool) -> api::ScriptVersion {
+    api::ScriptVersion {
+        changed: version.changed_ms,
+        kind: version.script.kind.clone(),
+        source: with_source.then(|| version.script.source.clone()),
+    }
+}
+
+/// Describes a job. With `reads_archive`, it can block on the disk to read the last run.
+fn describe_job(jobs: &Jobs, job: &Job, reads_archive: bool) -> api::Job {
+    let spec = job.spec();
+    let timing = spec.schedule.timing().unwrap_or(Timing::OnDemand);
+    let mut next: Vec<u64> = job.planned.iter().take(UPCOMING_DUE_TIMES).collect();
+    while !job.is_paused
+        && next.len() < UPCOMING_DUE_TIMES
+        && let Some(due) = timing.next(next.last().copied().unwrap_or(job.decided_until_ms))
+    {
+        next.push(due);
+    }
+
+    let scripts = job.scripts();
+    let (recent, last_run, past) = jobs.with_state(|scheduler| {
+        let newest = || scheduler.runs_of(job.id, 0).rev();
+        let past = scheduler.archived_summaries().summary(job.id);
+        let states = newest()
+            .map(|run| run.state)
+            .chain(past.states())
+            .take(STATES_KEPT)
+            .collect();
+        (
+            states,
+            newest().find(|run| run.state.has_result()).cloned(),
+            past,
+        )
+    });
+
+    let last_run = last_run.or_else(|| {
+        let id = past
+            .last_result()
+            .filter(|_| reads_archive)?
+            .run
+            .to_string();
+        let record = jobs.archive()?.get(&id).ok()??;
+        serde_json::from_slice(&record.value).ok().map(Arc::new)
+    });
+
+    api::Job {
+        recent,
+        last_run: last_run.as_deref().map(describe_run),
+        spec: describe_spec(Arc::unwrap_or_clone(spec)),
+        name: job.name().to_owned(),
+        id: job.id,
+        version: job.version,
+        paused: job.is_paused,
+        stopped: job.is_stopped(),
+        // A node without log version 4 would reject this key in a `PUT`.
+        xxl_rules: job.has_xxl_rules() && jobs.with_state(Scheduler::has_version_4),
+        next,
+        open: job.open,
+        runs: job.runs,
+        missed: job.missed(),
+        scripts: scripts
+            .iter()
+            .rev()
+            .map(|version| describe_script(version, false))
+            .collect(),
+    }
+}
+
+fn find_job(jobs: &Jobs, name: &str) -> Result<Job, ChangeError> {
+    let job = jobs.with_state(|scheduler| scheduler.job(name).cloned());
+    Ok(job.ok_or_else(|| Rejection::NoJob(name.to_owned()))?)
+}
+
+async fn get_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
+    let job = find_job(&jobs, call.path_parameter("name"))?;
+    let described = tokio::task::spawn_blocking(move || describe_job(&jobs, &job, true)).await;
+    described.map(Json).map_err(ApiError::internal)
+}
+
+/// Lists the scripts of a job, the newest first.
+async fn list_scripts(jobs: Jobs, call: ApiRequest) -> Reply<ScriptList> {
+    let query = call.list_query()?;
+    let job = find_job(&jobs, call.path_parameter("name"))?;
+    let versions = job.scripts();
+    let matches = versions
+        .iter()
+        .rev()
+        .filter(|version| query.matches(&version.script.source));
+
+    let page = query.page(
+        matches
+            .map(|version| describe_script(version, true))
+            .collect(),
+    );
+    Ok(Json(ScriptList {
+        scripts: page.items,
+        more: page.more,
+        total: page.total,
+    }))
+}
+
+async fn get_due_times(jobs: Jobs, call: ApiRequest) -> Reply<DueTimes> {
+    let JobSchedule {
+        cron,
+        zone,
+        every_ms,
+        delay_ms,
+        at,
+    } = call.query()?;
+
+    // Every value of a query is a string.
+    let at = at.map(|at| match at {
+        JobTime::Millis(ms) => Value::from(ms),
+        JobTime::Text(text) => text.parse::<u64>().map_or(text.into(), Value::from),
+    });
+    let once = serde_json::from_value(serde_json::json!({ "at": at }));
+    let once = once.map_err(|error| ApiError::invalid_field("at", error))?;
+
+    let schedule = Schedule {
+        cron,
+        zone,
+        every_ms,
+        delay_ms,
+        ..once
+    };
+
+    Ok(Json(DueTimes {
+        next: upcoming_due_times(&schedule, jobs.host.state().wall_ms(), UPCOMING_DUE_TIMES)?,
+    }))
+}
+
+/// Removes a boolean that is not part of the definition from the body of a `PUT`.
+fn take_flag(job: &mut Value, key: &str) -> Result<Option<bool>, ApiError> {
+    match job.as_object_mut().and_then(|job| job.remove(key)) {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::Bool(flag)) => Ok(Some(flag)),
+        Some(_) => Err(ApiError::invalid(format!("{key}: must be true or false"))),
+    }
+}
+
+/// Accepts a [`JobSpec`], or an [`api::Job`] as `GET` returns it.
+async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
+    let name = call.path_parameter("name");
+    let mut job: Value = call.json_or_default()?;
+
+    if let Value::Object(job) = &mut job {
+        if job.get("name").is_some_and(|body_name| body_name != name) {
+            return Err(ApiError::invalid(format!(
+                "name: must match the name in the path, {name:?}"
+            )));
+        }
+        job.retain(|key, _| !READ_ONLY_KEYS.contains(&key.as_str()));
+    }
+
+    let paused = take_flag(&mut job, "paused")?;
+    let xxl_rules = take_flag(&mut job, "xxl_rules")?;
+    let spec = parse_spec(job)?;
+
+    check_job(name, &spec)?;
+    let stored = jobs.with_state(|scheduler| scheduler.job(name).cloned());
+    match &stored {
+        Some(job) if job.has_xxl_rules() && xxl_rules == Some(false) => {
+            return Err(ApiError::invalid_field(
+                "xxl_rules",
+                "cannot be unset; delete the job and create it again",
+            ));
+        }
+        Some(job) => check_new_emails(&spec.alarm_emails, &job.spec().alarm_emails)?,
+        // A copy keeps any text that XXL-JOB's API has accepted as an address.
+        None if xxl_rules == Some(true) => {}
+        None => check_new_emails(&spec.alarm_emails, &[])?,
+    }
+
+    // A job whose schedule has expired can still be edited.
+    let is_same_schedule = stored.is_some_and(|job| job.schedule() == spec.schedule);
+    if !is_same_schedule {
+        upcoming_due_times(&spec.schedule, jobs.host.state().wall_ms(), 1)?;
+    }
+    if spec.needs_version_3() {
+        require_upgrade(&jobs).await?;
+    }
+
+    let spec = Box::new(spec);
+    let PutJobQuery { expected_version } = call.query()?;
+    let command = if xxl_rules == Some(true) {
+        require_version(&jobs, Scheduler::has_version_4).await?;
+        Command::PutWithXxlRules {
+            name: name.to_owned(),
+            spec,
+            paused,
+            version: expected_version,
+        }
+    } else if let Some(version) = expected_version {
+        require_upgrade(&jobs).await?;
+        Command::PutIf {
+            name: name.to_owned(),
+            spec,
+            paused,
+            version,
+        }
+    } else {
+        Command::Put {
+            name: name.to_owned(),
+            spec,
+            paused,
+        }
+    };
+
+    match jobs.submit_change(command).await {
+        Err(ChangeError::Refused(Rejection::Changed(_))) if expected_version == Some(0) => {
+            return Err(ApiError::already_exists("job", name));
+        }
+        result => result?,
+    };
+
+    jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
+    get_job(jobs, call).await
+}
+
+async fn remove_job(jobs: Jobs, call: ApiRequest) -> Reply<Empty> {
+    jobs.submit_change(Command::Remove(call.path_parameter("name").to_owned()))
+        .await?;
+    Ok(Json(Empty {}))
+}
+
+async fn act_on_job(jobs: Jobs, call: ApiRequest) -> Result<Response, ApiError> {
+    let request: Trigger = call.json_or_default()?;
+    let name = call.path_parameter("name").to_owned();
+    let changed = |done| Json(JobChanged { done }).into_response();
+
+    Ok(match (call.path_parameter("action"), request.from) {
+        ("resume", Some(from_ms)) => {
+            all_jobs::check_resume_time(&jobs, from_ms).await?;
+            changed(
+                jobs.submit_change(Command::ResumeFrom { name, from_ms })
+                    .await?,
+            )
+        }
+        (_, Some(_)) => return Err(ApiError::invalid_field("from", "applies only to resume")),
+        ("pause", _) => changed(jobs.submit_change(Command::Pause(name)).await?),
+        ("resume", _) => changed(jobs.submit_change(Command::Resume(name)).await?),
+        ("trigger", _) => {
+            let wait_ms = request.wait_ms;
+            let id = trigger_run(&jobs, name, request).await?;
+            Json(wait_for_result(&jobs, id, wait_ms).await).into_response()
+        }
+        ("kill", _) => Json(kill_job(&jobs, name).await?).into_response(),
+        (action, _) => {
+            let message = format!("unknown action {action:?}: use pause, resume, trigger or kill");
+            return Err(ApiError::invalid(message));
+        }
+    })
+}
+
+/// Starts a run, and returns its ID.
+pub(super) async fn trigger_run(
+    jobs: &Jobs,
+    name: String,
+    request: Trigger,
+) -> Result<u64, ApiError> {
+    let Trigger {
+        params,
+        request_id,
+        addresses,
+        ..
+    } = request;
+
+    if addresses.is_empty() {
+        return Ok(jobs
+            .submit_change(Command::Trigger {
+                name,
+                params,
+                request_id,
+            })
+            .await?);
+    }
+
+    check_addresses("addresses", &addresses)?;
+    if find_job(jobs, &name).is_ok_and(|job| job.is_workflow()) {
+        return Err(ApiError::invalid_field(
+            "addresses",
+            "a workflow has no executors of its own",
+        ));
+    }
+
+    require_upgrade(jobs).await?;
+    Ok(jobs
+        .submit_change(Command::TriggerAt {
+            name,
+            params,
+            request_id,
+            addresses,
+        })
+        .await?)
+}
+
+async fn explain_due_time(jobs: Jobs, call: ApiRequest) -> Reply<Explanation> {
+    let WhyQuery { time } = call.query()?;
+    jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
+    Ok(Json(
+        super::explain::explain_due_time(&jobs, call.path_parameter("name"), time).await?,
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_and_the_documented_definition_have_the_same_json() {
+        let spec: Spec = serde_json::from_str(
+            r#"{"app": "a", "handler": "h", "alarm": "http://a", "children": ["b"],
+                "alarm_emails": ["a@b"], "description": "d", "author": "e", "steps": [{"name": "s"}],
+                "script": {"type": "GLUE_SHELL", "source": "true"},
+                "schedule": {"cron": "c", "zone": "z", "every_ms": 1, "delay_ms": 2, "at": 3}}"#,
+        )
+        .unwrap();
+        let stored = serde_json::to_value(&spec).unwrap();
+        assert_eq!(serde_json::to_value(describe_spec(spec)).unwrap(), stored);
+    }
+}

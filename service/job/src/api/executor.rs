@@ -1,0 +1,591 @@
+//! HTTP client for XXL-JOB executors.
+//!
+//! Source: xuxueli/xxl-job:xxl-job-core/src/main/java/com/xxl/job/core/openapi/ExecutorBiz.java
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use diwan_core_http::header::{HeaderName, HeaderValue};
+use diwan_core_http::{Request, StatusCode};
+use diwan_wire_xxl::rpc;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::http::{CallError, Endpoint, HttpClient};
+use super::xxl_admin::TOKEN_HEADER;
+use crate::state::{Block, RunDispatch};
+
+/// XXL-JOB 3.5 rejects a request without the executor's application in this header.
+const APP_HEADER: HeaderName = HeaderName::from_static("xxl-job-appname");
+/// The number of headers in the request for a run. Reserving them avoids two reallocations.
+const HEADER_CAPACITY: usize = 10;
+/// The cache of executors is emptied at this size.
+const PEERS_MAX: usize = 10_000;
+/// Maximum size of a response with a page of a run's log, which is larger than other responses.
+const LOG_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 256 << 10;
+/// Part of a Java executor's response to an unknown path. XXL-JOB 3.5 renamed `/run` to `/trigger`.
+///
+/// Source: xuxueli/xxl-job:xxl-job-core/src/main/java/com/xxl/job/core/server/EmbedServer.java
+const UNKNOWN_PATH_MARKER: &str = "uri-mapping(";
+/// Parts of the responses to `/log` for an unknown run: from Java (2.x, 3.x), Python, and Go
+/// without a log handler.
+const UNKNOWN_LOG_MARKERS: [&str; 4] = ["logFile not", "No such logid", "LogHandler", "not found"];
+
+/// Response from an executor.
+pub(super) struct ExecutorResponse {
+    /// Result code. 200 means success.
+    pub(super) code: i64,
+    pub(super) message: String,
+    pub(super) content: Value,
+}
+
+/// Client for executors. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct ExecutorClient(Arc<ClientState>);
+
+struct ClientState {
+    token: String,
+    invalid_responses: AtomicU64,
+    client: HttpClient,
+    /// The executors by address.
+    peers: Mutex<HashMap<String, Arc<Peer>>>,
+}
+
+/// The protocol of an executor. A registration does not reveal it, so it is learned from the
+/// response to a request in the wrong protocol, which no executor acts on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Protocol {
+    /// XXL-JOB 2.1.
+    Hessian,
+    /// XXL-JOB 2.2 to 3.4, and the executors for other languages.
+    Run,
+    /// XXL-JOB 3.5.
+    Trigger,
+}
+
+struct Peer {
+    endpoint: Result<Endpoint, String>,
+    protocol: Mutex<Protocol>,
+}
+
+/// One executor of an application.
+pub(super) struct ExecutorHandle<'a> {
+    caller: &'a ClientState,
+    app: &'a str,
+    pub(super) address: &'a str,
+    peer: Arc<Peer>,
+}
+
+/// Returns the W3C `traceparent` header for a run, so that all its work is in one trace.
+pub fn traceparent(job: u64, run: u64) -> String {
+    // `format!` writes the leading zeros one at a time, which is measurable for each run.
+    let mut header = String::with_capacity(55);
+    for (prefix, number) in [("00-", job), ("", run), ("-", run)] {
+        let digit =
+            |index: u32| char::from(b"0123456789abcdef"[(number >> (4 * index)) as usize & 15]);
+        header.push_str(prefix);
+        header.extend((0..16).rev().map(digit));
+    }
+    header + "-01"
+}
+
+/// Returns the ID of a run's trace.
+pub(super) fn trace_id(job: u64, run: u64) -> String {
+    format!("{job:016x}{run:016x}")
+}
+
+impl ExecutorClient {
+    pub(super) fn new(token: &str, client: HttpClient) -> Self {
+        Self(Arc::new(ClientState {
+            token: token.to_owned(),
+            invalid_responses: AtomicU64::new(0),
+            client,
+            peers: Mutex::default(),
+        }))
+    }
+
+    /// Returns the executors' access token, or an empty string.
+    pub(super) fn token(&self) -> &str {
+        &self.0.token
+    }
+
+    pub(super) fn invalid_responses(&self) -> u64 {
+        self.0.invalid_responses.load(Relaxed)
+    }
+
+    pub(super) fn failed_handshakes(&self) -> u64 {
+        self.0.client.failed_handshakes.load(Relaxed)
+    }
+
+    /// Posts JSON to a URL that is not an executor, such as a webhook.
+    pub(super) async fn post(&self, url: &str, body: &Value) -> Result<(), CallError> {
+        let endpoint = Endpoint::new(url).map_err(CallError::NotSent)?;
+        let path = match &*endpoint.path {
+            "" => "/",
+            path => path,
+        };
+
+        let request = Request::post(path);
+        let body = body.to_string().into();
+        let (status, _) = self
+            .0
+            .client
+            .exchange(&endpoint, request, body, LOG_BYTES_MAX)
+            .await?;
+
+        if status.is_success() {
+            Ok(())
+        } else {
+            // The URL can contain a token, so it must not reach the log.
+            Err(CallError::NoAnswer(format!("HTTP {status}")))
+        }
+    }
+
+    pub(super) fn executor<'a>(&'a self, app: &'a str, address: &'a str) -> ExecutorHandle<'a> {
+        let mut peers = self.0.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peer = peers.get(address).cloned().unwrap_or_else(|| {
+            if peers.len() >= PEERS_MAX {
+                peers.clear();
+            }
+            let peer = Arc::new(Peer {
+                endpoint: Endpoint::new(address),
+                protocol: Mutex::new(Protocol::Run),
+            });
+            peers.insert(address.to_owned(), peer.clone());
+            peer
+        });
+
+        ExecutorHandle {
+            caller: &self.0,
+            app,
+            address,
+            peer,
+        }
+    }
+}
+
+impl ExecutorHandle<'_> {
+    /// Sends a request in the executor's protocol. `run` is the ID of the job and of the run that
+    /// the request starts.
+    async fn call(
+        &self,
+        method: &str,
+        run: Option<(u64, u64)>,
+        body: &impl Serialize,
+    ) -> Result<ExecutorResponse, CallError> {
+        let peer_protocol = || {
+            self.peer
+                .protocol
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+
+        let mut protocol = *peer_protocol();
+        let mut changes = 0;
+        loop {
+            let (status, body) = self.exchange(protocol, method, run, body).await?;
+            if run.is_some() && protocol != Protocol::Hessian && is_success(&body) {
+                return Ok(ExecutorResponse {
+                    code: 200,
+                    message: String::new(),
+                    content: Value::Null,
+                });
+            }
+
+            let json = serde_json::from_slice::<Value>(&body).ok();
+            let hessian = json.is_none().then(|| rpc::read_response(&body)).flatten();
+            let reply = hessian
+                .as_ref()
+                .or(json.as_ref())
+                .and_then(parse_executor_response);
+            let has_no_path = run.is_some()
+                && reply.as_ref().is_some_and(|response| {
+                    response.code != 200 && response.message.contains(UNKNOWN_PATH_MARKER)
+                });
+
+            // The response reveals the executor's protocol. The request is repeated if it used
+            // another one.
+            let actual = match protocol {
+                _ if hessian.is_some() => Protocol::Hessian,
+                Protocol::Run if has_no_path => Protocol::Trigger,
+                Protocol::Trigger if !has_no_path => Protocol::Trigger,
+                _ => Protocol::Run,
+            };
+            if actual != protocol && changes < 2 {
+                (protocol, changes) = (actual, changes + 1);
+                *peer_protocol() = actual;
+                continue;
+            }
+
+            return reply.ok_or_else(|| {
+                self.caller.invalid_responses.fetch_add(1, Relaxed);
+                let message = format!(
+                    "{}: HTTP {status} with a body that is not an executor response",
+                    self.address
+                );
+                if status.is_client_error() {
+                    CallError::NotSent(message)
+                } else {
+                    CallError::NoAnswer(message)
+                }
+            });
+        }
+    }
+
+    async fn exchange(
+        &self,
+        protocol: Protocol,
+        method: &str,
+        run: Option<(u64, u64)>,
+        body: &impl Serialize,
+    ) -> Result<(StatusCode, bytes::Bytes), CallError> {
+        let endpoint = self
+            .peer
+            .endpoint
+            .as_ref()
+            .map_err(|message| CallError::NotSent(message.clone()))?;
+
+        let token = &*self.caller.token;
+        let (path, body) = match protocol {
+            Protocol::Hessian => (
+                "",
+                rpc::write_request(method, &json!(body), token, diwan_core_clock::unix_ms()),
+            ),
+            Protocol::Trigger if run.is_some() => ("trigger", to_json(body)),
+            _ => (method, to_json(body)),
+        };
+
+        let mut request = Request::post([&endpoint.path, path].join("/"));
+        if let Some(headers) = request.headers_mut() {
+            headers.reserve(HEADER_CAPACITY);
+        }
+        request = request.header(const { HeaderName::from_static(TOKEN_HEADER) }, token);
+        if let Ok(app) = HeaderValue::from_str(self.app) {
+            request = request.header(APP_HEADER, app);
+        }
+
+        if let Some((job, run)) = run {
+            // SOFATracer's HTTP plugins read only Zipkin's B3 headers.
+            let parent = traceparent(job, run);
+            request = request
+                .header(
+                    const { HeaderName::from_static("x-b3-traceid") },
+                    &parent[3..35],
+                )
+                .header(
+                    const { HeaderName::from_static("x-b3-spanid") },
+                    &parent[36..52],
+                )
+                .header(
+                    const { HeaderName::from_static("x-b3-sampled") },
+                    const { HeaderValue::from_static("1") },
+                )
+                .header(const { HeaderName::from_static("traceparent") }, parent);
+        }
+
+        let bytes_max = if method == "log" {
+            LOG_BYTES_MAX
+        } else {
+            RESPONSE_BYTES_MAX
+        };
+        let response = self
+            .caller
+            .client
+            .exchange(endpoint, request, body, bytes_max)
+            .await;
+
+        if let Err(CallError::NoAnswer(_)) = response {
+            self.caller.invalid_responses.fetch_add(1, Relaxed);
+        }
+        response
+    }
+
+    /// Returns whether the executor responds to a heartbeat.
+    pub(super) async fn is_alive(&self) -> bool {
+        let reply = self.call("beat", None, &json!({})).await;
+        reply.is_ok_and(|reply| reply.code == 200)
+    }
+
+    /// Returns whether the executor is running the job or has a run of it queued.
+    pub(super) async fn is_busy(&self, job: i32) -> Result<bool, CallError> {
+        Ok(self
+            .call("idleBeat", None, &json!({ "jobId": job }))
+            .await?
+            .code
+            != 200)
+    }
+
+    /// Requests that the executor kill its runs of a job.
+    pub(super) async fn kill(&self, job: i32) -> Result<ExecutorResponse, CallError> {
+        self.call("kill", None, &json!({ "jobId": job })).await
+    }
+
+    /// Fetches a run's log, starting at line `from`. Lines are numbered from 1.
+    pub(super) async fn fetch_log(
+        &self,
+        run: u64,
+        due_ms: u64,
+        from: u64,
+    ) -> Result<ExecutorResponse, CallError> {
+        let body = json!({
+            "logId": run,
+            // Both spellings are in use.
+            "logDateTim": due_ms,
+            "logDateTime": due_ms,
+            "fromLineNum": from,
+        });
+        self.call("log", None, &body).await
+    }
+
+    /// Returns whether the executor's log shows that it has started a run.
+    pub(super) async fn has_started_run(&self, run: u64, due_ms: u64) -> bool {
+        let Ok(log) = self.fetch_log(run, due_ms, 1).await else {
+            return false;
+        };
+        // The handler's own lines may contain the same words, so only the first line counts.
+        let text = log.content["logContent"]
+            .as_str()
+            .unwrap_or_default()
+            .trim_start();
+        let text = text.lines().next().unwrap_or_default();
+        let first = text.split("<br>").next().unwrap_or_default();
+        log.code == 200
+            && !text.is_empty()
+            && !UNKNOWN_LOG_MARKERS
+                .iter()
+                .any(|marker| first.contains(marker))
+    }
+
+    /// Sends a run to the executor. `block` replaces the job's block strategy.
+    pub(super) async fn send_run(
+        &self,
+        trigger: &RunDispatch,
+        block: Block,
+    ) -> Result<ExecutorResponse, CallError> {
+        let RunDispatch { run, spec, .. } = trigger;
+        let (kind, source) = match &spec.script {
+            None => ("BEAN", ""),
+            Some(script) => (&*script.kind, &*script.source),
+        };
+
+        let request = RunRequest {
+            job_id: run.job,
+            executor_handler: &spec.handler,
+            executor_params: run.params.as_ref().unwrap_or(&spec.params),
+            executor_block_strategy: block,
+            executor_timeout: spec.timeout_ms.div_ceil(1_000),
+            log_id: run.id,
+            log_date_time: run.due_ms,
+            glue_type: kind,
+            glue_source: source,
+            glue_updatetime: trigger.changed_ms,
+            broadcast_index: run.shard,
+            broadcast_total: run.shards,
+        };
+
+        self.call(
+            "run",
+            Some((run.job.unsigned_abs().into(), run.id)),
+            &request,
+        )
+        .await
+    }
+}
+
+/// Returns whether a response has the code 200. Unlike [`parse_executor_response`], it allocates nothing.
+fn is_success(body: &[u8]) -> bool {
+    #[derive(serde::Deserialize)]
+    struct Code {
+        code: i64,
+    }
+    body.starts_with(b"{") && serde_json::from_slice(body).is_ok_and(|Code { code }| code == 200)
+}
+
+fn to_json(body: &impl Serialize) -> Vec<u8> {
+    let mut json = Vec::with_capacity(512);
+    // The requests consist of strings and numbers, which always serialise.
+    let _ = serde_json::to_writer(&mut json, body);
+    json
+}
+
+/// Body of the request that starts a run on an executor.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct RunRequest<'a> {
+    job_id: i32,
+    executor_handler: &'a str,
+    executor_params: &'a str,
+    executor_block_strategy: Block,
+    executor_timeout: u64,
+    log_id: u64,
+    log_date_time: u64,
+    glue_type: &'a str,
+    glue_source: &'a str,
+    glue_updatetime: u64,
+    broadcast_index: u32,
+    broadcast_total: u32,
+}
+
+/// Parses an executor's response. The Go executor rejects a run with a body in the callback format.
+fn parse_executor_response(response: &Value) -> Option<ExecutorResponse> {
+    let response = match response {
+        Value::Array(responses) => responses.first()?,
+        response => response,
+    };
+
+    let first_present = |names: [&str; 2]| {
+        let values = names.map(|name| &response[name]);
+        values.into_iter().find(|value| !value.is_null())
+    };
+
+    Some(ExecutorResponse {
+        code: first_present(["code", "handleCode"])?.as_i64()?,
+        message: first_present(["msg", "handleMsg"])
+            .map_or_else(String::new, super::xxl_admin::result_to_string),
+        content: first_present(["data", "content"])
+            .cloned()
+            .unwrap_or_default(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn responses_of_java_and_go_executors_are_parsed() {
+        let read = |text: &str| {
+            let response = parse_executor_response(&serde_json::from_str(text).unwrap_or_default());
+            response.map(|response| (response.code, response.message, response.content))
+        };
+
+        let expected = |code, message: &str, content| Some((code, message.to_owned(), content));
+        assert_eq!(
+            read(r#"{"code":200,"msg":null}"#),
+            expected(200, "", Value::Null)
+        );
+        assert_eq!(
+            read(r#"{"code":200,"content":7}"#),
+            expected(200, "", json!(7))
+        );
+        assert_eq!(
+            read(r#"{"code":200,"content":null,"data":7}"#),
+            expected(200, "", json!(7))
+        );
+        let go = r#"[{"logId":1,"handleCode":500,"handleMsg":"busy"}]"#;
+        assert_eq!(read(go), expected(500, "busy", Value::Null));
+        assert_eq!(read("[]"), None);
+        assert_eq!(read(r#"{"status":404}"#), None);
+    }
+
+    #[tokio::test]
+    async fn a_run_reaches_executors_of_all_versions() {
+        for (path, paths) in [("/run", 1), ("/trigger", 2)] {
+            let executor = bind_listener().await;
+            let address = format!("http://{}/", executor.local_addr().unwrap());
+
+            let served = tokio::spawn(async move {
+                let mut count = 0;
+                loop {
+                    let (mut stream, _) = executor.accept().await.unwrap();
+                    let mut request = [0; 4_096];
+                    let length = stream.read(&mut request).await.unwrap();
+                    count += 1;
+                    let is_known =
+                        request[..length].starts_with(format!("POST {path} ").as_bytes());
+                    let response = if is_known {
+                        r#"{"code":200}"#
+                    } else {
+                        r#"{"code":500,"msg":"invalid request, uri-mapping(/run) not found."}"#
+                    };
+                    let head = format!(
+                        "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n",
+                        response.len()
+                    );
+                    let response = head + response;
+                    stream.write_all(response.as_bytes()).await.unwrap();
+                    if is_known {
+                        return count;
+                    }
+                }
+            });
+
+            let run = serde_json::json!({
+                "id": 7, "job": 1, "name": "x", "due_ms": 1, "shard": 0, "shards": 1, "attempt": 1,
+                "send_at_ms": 1, "executor": null, "state": "DECIDED", "epoch": 1,
+            });
+            let trigger = RunDispatch {
+                run: serde_json::from_value(run).unwrap(),
+                spec: Arc::default(),
+                changed_ms: 1,
+                is_repeated: false,
+            };
+
+            let caller = ExecutorClient::new("", HttpClient::new(None));
+            let reply = caller
+                .executor("a", &address)
+                .send_run(&trigger, Block::default())
+                .await
+                .unwrap();
+            assert_eq!((reply.code, served.await.unwrap()), (200, paths));
+        }
+    }
+
+    #[tokio::test]
+    async fn hanging_executors_do_not_block_calls_to_other_executors() {
+        const HANGING: usize = 8;
+        let address = |listener: &TcpListener| format!("http://{}", listener.local_addr().unwrap());
+        let caller = ExecutorClient::new("", HttpClient::new(None));
+        let timed_out = Arc::new(AtomicU64::new(0));
+
+        for _ in 0..HANGING {
+            let hanging_listener = bind_listener().await;
+            let hanging = address(&hanging_listener);
+            tokio::spawn(async move {
+                let mut streams = Vec::new();
+                while let Ok(stream) = hanging_listener.accept().await {
+                    streams.push(stream);
+                }
+            });
+
+            for _ in 0..400 {
+                let caller = caller.clone();
+                let hanging = hanging.clone();
+                let timed_out = timed_out.clone();
+                tokio::spawn(async move {
+                    caller.executor("a", &hanging).is_alive().await;
+                    timed_out.fetch_add(1, Relaxed);
+                });
+            }
+        }
+
+        tokio::task::yield_now().await;
+        let working_listener = bind_listener().await;
+        let working = address(&working_listener);
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = working_listener.accept().await {
+                let _ = stream.read(&mut [0; 4_096]).await;
+                let response = b"HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n{\"code\":200}";
+                stream.write_all(response).await.unwrap();
+            }
+        });
+
+        for _ in 0..20 {
+            assert!(caller.executor("a", &working).is_alive().await);
+        }
+
+        // With one queue for all executors, these calls would have waited for a full batch of
+        // timeouts.
+        let timed_out = timed_out.load(Relaxed);
+        assert!(timed_out < 512, "{timed_out}");
+    }
+
+    async fn bind_listener() -> TcpListener {
+        TcpListener::bind("127.0.0.1:0").await.unwrap()
+    }
+}

@@ -1,0 +1,236 @@
+//! Delivery of job alarms by email.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use jiff::Timestamp;
+use lettre::message::Mailbox;
+use lettre::message::header::ContentType;
+use lettre::transport::smtp::authentication::Credentials;
+use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
+use lettre::{Message, SmtpTransport, Transport as _};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+
+use super::alarm::{DELIVERY_ATTEMPTS, FIRST_RETRY_DELAY};
+use crate::state::Alarm;
+
+const SMTP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Each connection needs a thread, and mail servers limit the connections of a client.
+const CONNECTIONS_MAX: usize = 2;
+
+/// The encryption of the connection to the mail server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SmtpTls {
+    /// The connection starts in plaintext and must be upgraded. The default port is 587.
+    Starttls,
+    /// The connection starts with TLS. The default port is 465.
+    Tls,
+    /// The connection is not encrypted. The default port is 25.
+    None,
+}
+
+/// The settings of the mail server.
+pub struct MailSettings<'a> {
+    /// `HOST` or `HOST:PORT`. An empty string disables email.
+    pub server: &'a str,
+    /// The encryption.
+    pub tls: SmtpTls,
+    /// The user name, or an empty string for a server without a login.
+    pub user: &'a str,
+    /// The user's password.
+    pub password: &'a str,
+    /// The sender. The default is `user`.
+    pub from: &'a str,
+    /// A PEM file with the authorities that replace those of the system.
+    pub ca_file: Option<&'a Path>,
+}
+
+/// The reason why the settings of the mail server are invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum MailError {
+    /// The server's port is invalid.
+    #[error("job.smtp_server: {0:?} is not HOST or HOST:PORT")]
+    Server(String),
+    /// The sender is not an email address.
+    #[error("job.smtp_from: {0:?} is not an email address")]
+    Sender(String),
+    /// The file of authorities cannot be read.
+    #[error("job.ca_file: {0}")]
+    Authorities(#[from] std::io::Error),
+    /// TLS cannot be set up.
+    #[error("job.smtp_tls: {0}")]
+    Tls(#[from] lettre::transport::smtp::Error),
+}
+
+struct MailServer {
+    transport: SmtpTransport,
+    from: Mailbox,
+    connections: Semaphore,
+}
+
+/// Sends alarms by email. The default has no mail server. It is cheap to clone.
+#[derive(Clone, Default)]
+pub struct Mailer {
+    server: Option<Arc<MailServer>>,
+    undelivered: Arc<AtomicU64>,
+}
+
+/// Returns whether alarms can be sent to `address`.
+pub(super) fn is_address(address: &str) -> bool {
+    address.parse::<Mailbox>().is_ok()
+}
+
+impl MailSettings<'_> {
+    fn tls_parameters(&self, host: &str) -> Result<TlsParameters, MailError> {
+        let mut parameters = TlsParameters::builder(host.to_owned());
+        if let Some(file) = self.ca_file {
+            let authorities = Certificate::from_pem(&diwan_core_net::read_pem(file)?)?;
+            parameters = parameters
+                .certificate_store(CertificateStore::None)
+                .add_root_certificate(authorities);
+        }
+        Ok(parameters.build()?)
+    }
+}
+
+impl Mailer {
+    /// Creates a mailer. It connects only when it has an alarm to send.
+    ///
+    /// # Errors
+    ///
+    /// See [`MailError`].
+    pub fn new(settings: &MailSettings<'_>) -> Result<Self, MailError> {
+        let server = settings.server;
+        if server.is_empty() {
+            return Ok(Self::default());
+        }
+
+        let (host, port) = match server.rsplit_once(':').filter(|_| !server.ends_with(']')) {
+            Some((host, port)) => (
+                host,
+                Some(
+                    port.parse()
+                        .map_err(|_| MailError::Server(server.to_owned()))?,
+                ),
+            ),
+            None => (server, None),
+        };
+        let host = host.trim_matches(['[', ']']);
+
+        let (tls, default_port) = match settings.tls {
+            SmtpTls::Starttls => (Tls::Required(settings.tls_parameters(host)?), 587),
+            SmtpTls::Tls => (Tls::Wrapper(settings.tls_parameters(host)?), 465),
+            SmtpTls::None => (Tls::None, 25),
+        };
+
+        let mut transport = SmtpTransport::builder_dangerous(host)
+            .port(port.unwrap_or(default_port))
+            .tls(tls)
+            .timeout(Some(SMTP_TIMEOUT));
+        if !settings.user.is_empty() {
+            transport =
+                transport.credentials(Credentials::from((settings.user, settings.password)));
+        }
+
+        let from = if settings.from.is_empty() {
+            settings.user
+        } else {
+            settings.from
+        };
+        let server = MailServer {
+            transport: transport.build(),
+            from: from
+                .parse()
+                .map_err(|_| MailError::Sender(from.to_owned()))?,
+            connections: Semaphore::new(CONNECTIONS_MAX),
+        };
+
+        Ok(Self {
+            server: Some(Arc::new(server)),
+            ..Self::default()
+        })
+    }
+
+    pub(super) fn has_server(&self) -> bool {
+        self.server.is_some()
+    }
+
+    pub(super) fn undelivered_count(&self) -> u64 {
+        self.undelivered.load(Relaxed)
+    }
+
+    /// Sends each recipient a separate message, so that one rejected address does not affect others.
+    pub(super) async fn deliver_alarm(&self, alarm: &Alarm) {
+        let mut pending = Vec::from_iter(&alarm.emails);
+        for attempt in 0..DELIVERY_ATTEMPTS {
+            if attempt > 0 && !pending.is_empty() {
+                sleep(FIRST_RETRY_DELAY * 2_u32.pow(attempt - 1)).await;
+            }
+
+            for to in std::mem::take(&mut pending) {
+                let Err((error, is_permanent)) = self.send(alarm, to).await else {
+                    continue;
+                };
+                tracing::warn!(
+                    job = alarm.job,
+                    alarm = alarm.what,
+                    to,
+                    error,
+                    "cannot deliver a job alarm by email"
+                );
+
+                if is_permanent || attempt + 1 == DELIVERY_ATTEMPTS {
+                    self.undelivered.fetch_add(1, Relaxed);
+                } else {
+                    pending.push(to);
+                }
+            }
+        }
+    }
+
+    /// Returns the reason for a failure, and whether a retry is pointless.
+    async fn send(&self, alarm: &Alarm, to: &str) -> Result<(), (String, bool)> {
+        let permanent = |error: &dyn ToString| (error.to_string(), true);
+        let server = self
+            .server
+            .clone()
+            .ok_or_else(|| permanent(&"job.smtp_server is not set"))?;
+
+        let message = Message::builder()
+            .from(server.from.clone())
+            .to(to.parse().map_err(|error| permanent(&error))?)
+            .subject(format!("Job {}: {}", alarm.job, alarm.what))
+            .message_id(Some(format!(
+                "<{}@{}>",
+                diwan_core_auth::random_token(),
+                server.from.email.domain()
+            )))
+            .header(ContentType::TEXT_PLAIN)
+            .body(alarm_email_body(alarm))
+            .map_err(|error| permanent(&error))?;
+
+        let _connection = server.connections.acquire().await;
+        let sending = server.clone();
+        let sent = tokio::task::spawn_blocking(move || sending.transport.send(&message)).await;
+        let sent = sent.map_err(|error| permanent(&error))?;
+        sent.map(drop)
+            .map_err(|error| (error.to_string(), error.is_permanent()))
+    }
+}
+
+fn alarm_email_body(alarm: &Alarm) -> String {
+    let due = Timestamp::from_millisecond(alarm.due_ms.cast_signed()).unwrap_or_default();
+    let run = alarm
+        .run
+        .map(|run| format!("Run: {run}\n"))
+        .unwrap_or_default();
+    format!(
+        "Job: {}\nAlarm: {}\nDue: {due}\n{run}\n{}\n",
+        alarm.job, alarm.what, alarm.message
+    )
+}

@@ -1,0 +1,232 @@
+//! The scheduler's I/O layer: the admin API, the XXL-JOB admin protocol, and dispatch to executors.
+
+mod accepted;
+mod access;
+mod admin;
+mod alarm;
+mod call_limiter;
+mod callback;
+mod dispatch_queue;
+mod executor;
+mod explain;
+mod http;
+mod mail;
+mod send;
+mod watch;
+mod xxl_admin;
+pub(crate) mod xxl_web;
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use diwan_core_net::{ClientTls, Workers};
+use diwan_service_role::LocalMetrics;
+use diwan_storage_service_host::{Host, Options, SubmitError};
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+
+use crate::schedule::ScheduleError;
+use crate::state::{Command, CommandResult, Effect, Rejection, Scheduler};
+use dispatch_queue::DispatchQueues;
+use executor::ExecutorClient;
+use http::HttpClient;
+use send::RunDispatcher;
+
+pub use self::admin::ADMIN_BODY_BYTES_MAX;
+pub(crate) use access::JobAccess;
+pub use executor::traceparent;
+pub use mail::{MailError, MailSettings, Mailer, SmtpTls};
+pub use xxl_admin::{CALLBACK_BYTES_MAX, TOKEN_HEADER, executor_api_router};
+pub use xxl_web::XxlRelease;
+
+/// Time for which an operator's change waits for a leader.
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(3);
+const ENQUEUE_RETRY_INTERVAL: Duration = Duration::from_millis(20);
+/// Time for which the leader resubmits a plan or a dispatch result to the log.
+const OUTCOME_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
+
+/// Reason why a change failed or has an unknown outcome.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ChangeError {
+    /// The state machine rejected the change.
+    #[error(transparent)]
+    Refused(#[from] Rejection),
+    /// The job definition is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The job's schedule is invalid.
+    #[error(transparent)]
+    Schedule(#[from] ScheduleError),
+    /// The log did not accept the change, or the outcome is unknown.
+    #[error("{0}")]
+    Log(#[from] SubmitError),
+}
+
+/// Handle to the scheduler on this node. Cheap to clone.
+#[derive(Clone)]
+pub struct Jobs {
+    host: Host<Scheduler>,
+    caller: ExecutorClient,
+    mailer: Mailer,
+    rejected_requests: Arc<AtomicU64>,
+    rejected_forms: Arc<AtomicU64>,
+}
+
+impl Jobs {
+    /// Starts the scheduler on the current runtime.
+    ///
+    /// `token`, if not empty, authenticates requests to and from executors. `trust` holds the
+    /// certificate authorities for `https://` addresses, and defaults to those of the system.
+    /// Alarms also go to the receivers of `metrics`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the thread that calls executors cannot be spawned.
+    pub fn start(
+        options: Options<Scheduler>,
+        token: &str,
+        trust: Option<ClientTls>,
+        metrics: Arc<LocalMetrics>,
+        mailer: Mailer,
+    ) -> io::Result<Self> {
+        let caller = ExecutorClient::new(token, HttpClient::new(trust));
+        let executor_client = caller.clone();
+        let queues = DispatchQueues::default();
+
+        let thread = Workers::start("diwan-job", Some(1))?;
+        let watcher = thread.clone();
+
+        let (watched, watched_runs) = mpsc::unbounded_channel();
+        let (accepted, accepted_runs) = mpsc::unbounded_channel();
+        let recorded = watched.clone();
+        let mails = mailer.clone();
+        let sender = OnceLock::new();
+
+        let effects = move |host: &Host<Scheduler>, effect| match effect {
+            Effect::Plan(request) => {
+                let host = host.clone();
+                tokio::spawn(
+                    async move { submit_until_applied(&host, request.compute_plan()).await },
+                );
+            }
+            Effect::Send(trigger) => {
+                let sender = sender.get_or_init(|| {
+                    Arc::new(RunDispatcher {
+                        host: host.clone(),
+                        caller: executor_client.clone(),
+                        accepted: accepted.clone(),
+                        watched: watched.clone(),
+                    })
+                });
+                let sender = sender.clone();
+                let queues = queues.clone();
+                // Queue the run before spawning its task, while effects are still in log order.
+                let mut enqueued = queues.enqueue(&trigger);
+                thread.spawn(0, move || async move {
+                    // After a re-election or a job change, an earlier task may still be handling
+                    // this run.
+                    let guard = loop {
+                        match enqueued {
+                            Some(guard) => break guard,
+                            None => sleep(ENQUEUE_RETRY_INTERVAL).await,
+                        }
+                        enqueued = queues.enqueue(&trigger);
+                    };
+                    sender.dispatch_when_due(trigger, guard).await;
+                });
+            }
+            Effect::Alarm(alarm) => {
+                tokio::spawn(alarm::deliver_alarm(
+                    host.clone(),
+                    executor_client.clone(),
+                    metrics.clone(),
+                    mails.clone(),
+                    *alarm,
+                ));
+            }
+        };
+
+        let host = diwan_storage_service_host::start(options, effects, |()| {});
+        let watching = host.clone();
+        let recording = host.clone();
+        let executor_client = caller.clone();
+        watcher.spawn(0, move || {
+            watch::watch_sent_runs(watching, executor_client, watched_runs)
+        });
+        watcher.spawn(0, move || {
+            accepted::record_accepted_runs(recording, accepted_runs, recorded)
+        });
+
+        Ok(Self {
+            host,
+            caller,
+            mailer,
+            rejected_requests: Arc::default(),
+            rejected_forms: Arc::default(),
+        })
+    }
+
+    /// Submits a change to the leader and returns its result.
+    ///
+    /// # Errors
+    ///
+    /// See [`ChangeError`].
+    pub async fn submit_change(&self, command: Command) -> Result<u64, ChangeError> {
+        Ok(self.host.submit_once(command, SUBMIT_TIMEOUT).await??)
+    }
+
+    /// Reads the scheduler's state. The log is blocked while the closure runs.
+    pub fn with_state<T>(&self, read: impl FnOnce(&Scheduler) -> T) -> T {
+        read(&self.host.state().lock())
+    }
+
+    /// Returns the number of executor registrations and callbacks that this node has rejected since
+    /// startup.
+    pub fn rejected_executor_requests(&self) -> u64 {
+        self.rejected_requests.load(Relaxed)
+    }
+
+    /// Returns the number of calls to executors that timed out or got an invalid response since
+    /// startup.
+    pub fn invalid_responses(&self) -> u64 {
+        self.caller.invalid_responses()
+    }
+
+    /// Returns the number of failed TLS handshakes with `https://` addresses since startup.
+    pub fn failed_handshakes(&self) -> u64 {
+        self.caller.failed_handshakes()
+    }
+
+    /// Returns the number of requests to XXL-JOB's web API that have failed since startup.
+    pub fn rejected_forms(&self) -> u64 {
+        self.rejected_forms.load(Relaxed)
+    }
+
+    /// Returns the number of alarm emails that were not delivered since startup.
+    pub fn undelivered_mails(&self) -> u64 {
+        self.mailer.undelivered_count()
+    }
+
+    /// Returns the archive of old runs.
+    pub fn archive(&self) -> Option<&diwan_storage_archive::Archive> {
+        self.host.state().archive()
+    }
+}
+
+/// Returns the wall time of the last entry, or `u64::MAX` if this node has not applied one yet.
+fn last_entry_ms(host: &Host<Scheduler>) -> u64 {
+    match host.state().now().0 {
+        0 => u64::MAX,
+        _ => host.state().lock().now_ms(),
+    }
+}
+
+/// Submits a command from the leader to the log, retrying until it is applied or times out.
+async fn submit_until_applied(
+    host: &Host<Scheduler>,
+    command: Command,
+) -> Result<CommandResult, SubmitError> {
+    host.submit_repeatedly(command, OUTCOME_TIMEOUT).await
+}

@@ -1,0 +1,379 @@
+//! Dispatch of a run to an executor.
+
+use std::time::Duration;
+
+use diwan_storage_service_host::Host;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+
+use super::accepted::AcceptedRun;
+use super::dispatch_queue::DispatchGuard;
+use super::executor::{ExecutorClient, ExecutorHandle};
+use super::http::CallError;
+use super::submit_until_applied;
+use super::watch::SentRun;
+use crate::state::{
+    Block, Command, LATE_MS, Outcome, Overlap, Route, RunDispatch, RunState, Scheduler,
+};
+
+/// Delay between attempts to find an executor.
+const EXECUTOR_SEARCH_INTERVAL: Duration = Duration::from_millis(200);
+/// Delay before a run is offered to a busy executor again.
+const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Part of the Java executor's response if the run is already in its queue. The response starts
+/// with "repeate" from 2.1.0 to 3.4.0, and with "repeat" since 3.4.1.
+///
+/// Source: xuxueli/xxl-job:xxl-job-core/src/main/java/com/xxl/job/core/thread/JobThread.java
+const ALREADY_QUEUED_MARKER: &str = "trigger job, logId";
+
+/// Returns the delay until a run is sent, in milliseconds. It follows the wall clock, unless that
+/// clock was set back after the run was decided at `decided_ms`.
+fn send_delay_ms(send_at_ms: u64, decided_ms: u64, wall_ms: u64) -> u64 {
+    let longest_ms = send_at_ms.saturating_sub(decided_ms);
+    match send_at_ms.saturating_sub(wall_ms) {
+        wait_ms if wait_ms > longest_ms + LATE_MS => longest_ms,
+        wait_ms => wait_ms,
+    }
+}
+
+/// Sends runs to executors.
+pub(super) struct RunDispatcher {
+    pub(super) host: Host<Scheduler>,
+    pub(super) caller: ExecutorClient,
+    pub(super) accepted: mpsc::UnboundedSender<AcceptedRun>,
+    pub(super) watched: mpsc::UnboundedSender<SentRun>,
+}
+
+/// The result of offering a run to one executor.
+enum OfferResult {
+    /// The executor has the run, or may have it.
+    Accepted,
+    /// The executor did not receive the run, for this reason.
+    Unavailable(String),
+    /// The executor cannot accept the run before it has finished another one.
+    Busy(Outcome),
+    Rejected(Outcome),
+}
+
+impl RunDispatcher {
+    /// Sends a run to an executor after the job's earlier runs, unless one already has it. Then
+    /// passes it to the task that watches for its result.
+    pub(super) async fn dispatch_when_due(&self, trigger: Box<RunDispatch>, guard: DispatchGuard) {
+        if trigger.run.state != RunState::Decided {
+            // The receiver is dropped when the node shuts down.
+            let _ = self.watched.send(SentRun::new(&trigger, guard));
+            return;
+        }
+
+        let state = self.host.state();
+        let run = trigger.run.id;
+        let is_repeated = trigger.is_repeated;
+        let decided_ms = state.lock().now_ms();
+        let wait_ms = send_delay_ms(trigger.run.send_at_ms, decided_ms, state.wall_ms());
+
+        // Free the memory while sleeping, because many runs may be waiting.
+        drop(trigger);
+        if wait_ms > 0 {
+            sleep(Duration::from_millis(wait_ms)).await;
+        }
+        Box::pin(self.dispatch_and_record(run, is_repeated, guard)).await;
+    }
+
+    /// Dispatches a run and records the outcome, unless its job was changed in the meantime.
+    async fn dispatch_and_record(&self, run: u64, is_repeated: bool, guard: DispatchGuard) {
+        let due = Instant::now();
+
+        // If the previous run found no executor, its search time counts toward this run's timeout.
+        let search_start = if guard.wait_for_turn().await {
+            due
+        } else {
+            Instant::now()
+        };
+
+        let Some(current) = self.host.state().lock().pending_dispatch(run) else {
+            return;
+        };
+        if current.run.has_steps() {
+            guard.leave_queue(false);
+            let _ = submit_until_applied(&self.host, Command::Begin(run)).await;
+            return;
+        }
+
+        let trigger = RunDispatch {
+            is_repeated,
+            ..current
+        };
+        let outcome = self.offer_to_executors(&trigger, search_start).await;
+        guard.leave_queue(matches!(
+            outcome,
+            Some(Command::Refused { executor: None, .. })
+        ));
+
+        let watch = SentRun::new(&trigger, guard);
+        match outcome {
+            // If an operator kills the run from now on, the request goes to the right executor.
+            Some(Command::Sent { executor, .. })
+                if trigger.run.executor.as_ref() == Some(&executor)
+                    && self.run_state(run) != Some(RunState::Killed) =>
+            {
+                let _ = self.accepted.send(AcceptedRun {
+                    run,
+                    executor,
+                    watch,
+                });
+                return;
+            }
+            Some(outcome) => Box::pin(self.record_outcome(&trigger, outcome)).await,
+            None => {}
+        }
+
+        let _ = self.watched.send(watch);
+    }
+
+    async fn record_outcome(&self, trigger: &RunDispatch, outcome: Command) {
+        let is_rejected = matches!(
+            submit_until_applied(&self.host, outcome.clone()).await,
+            Ok(Err(_))
+        );
+        if let Command::Sent { run, executor } = outcome
+            && is_rejected
+            && self.run_state(run) == Some(RunState::Killed)
+        {
+            // An operator killed the run while it was being sent.
+            let _ = self
+                .caller
+                .executor(&trigger.spec.app, &executor)
+                .kill(trigger.run.job)
+                .await;
+        }
+    }
+
+    fn run_state(&self, run: u64) -> Option<RunState> {
+        self.host.state().lock().run(run).map(|run| run.state)
+    }
+
+    /// Returns the executors that may receive a run, with the chosen executor first.
+    fn candidate_addresses(&self, RunDispatch { run, spec, .. }: &RunDispatch) -> Vec<String> {
+        // Elsewhere, the block strategy could skip or kill a shard because of this one. Only a
+        // retry moves the shard, because the log then records that before any executor is called.
+        if run.shards > 1 && spec.block != Block::SerialExecution && run.executor.is_some() {
+            return Vec::from_iter(run.executor.clone());
+        }
+
+        let mut addresses = self
+            .host
+            .state()
+            .lock()
+            .candidates(&spec.app, &run.addresses);
+        addresses.sort_by_key(|address| Some(address) != run.executor.as_ref());
+        addresses
+    }
+
+    /// Returns the executor that has started a run which an earlier leader may have sent.
+    async fn find_executor_with_run(&self, trigger: &RunDispatch) -> Option<String> {
+        for address in self.candidate_addresses(trigger) {
+            let executor = self.caller.executor(&trigger.spec.app, &address);
+            if executor
+                .has_started_run(trigger.run.id, trigger.run.due_ms)
+                .await
+            {
+                return Some(address);
+            }
+        }
+        None
+    }
+
+    /// Offers a run to executors and returns the command that records the outcome. Returns `None`
+    /// if the run was resolved in the meantime.
+    async fn offer_to_executors(
+        &self,
+        trigger: &RunDispatch,
+        search_start: Instant,
+    ) -> Option<Command> {
+        let run = trigger.run.id;
+        let app = &trigger.spec.app;
+        let mut deadline = search_start + Duration::from_millis(LATE_MS);
+        let mut was_rejected = false;
+        let mut unavailable = None;
+
+        loop {
+            if trigger.is_repeated
+                && let Some(executor) = Box::pin(self.find_executor_with_run(trigger)).await
+            {
+                return Some(Command::Sent { run, executor });
+            }
+
+            let mut pause = EXECUTOR_SEARCH_INTERVAL;
+            for address in self.candidate_addresses(trigger) {
+                let (overlap, must_wait) = {
+                    let scheduler = self.host.state().lock();
+                    scheduler
+                        .run(run)
+                        .filter(|run| run.state == RunState::Decided)?;
+                    (
+                        scheduler.find_overlap(&trigger.run, &address),
+                        scheduler.waits_for_catch_up(&trigger.run),
+                    )
+                };
+
+                let block = match overlap {
+                    Some(Overlap::OtherShard) => Block::SerialExecution,
+                    _ if must_wait => Block::SerialExecution,
+                    _ => trigger.spec.block,
+                };
+                let route = match trigger.spec.route {
+                    Route::Busyover if must_wait => Route::Failover,
+                    route => route,
+                };
+
+                match offer_run(
+                    &self.caller.executor(app, &address),
+                    trigger,
+                    route,
+                    block,
+                    overlap,
+                )
+                .await
+                {
+                    OfferResult::Accepted => {
+                        return Some(Command::Sent {
+                            run,
+                            executor: address,
+                        });
+                    }
+                    OfferResult::Unavailable(reason) => {
+                        unavailable = Some(reason);
+                        continue;
+                    }
+                    OfferResult::Busy(mut outcome) if block == Block::DiscardLater => {
+                        if let Some(running_run) = self
+                            .host
+                            .state()
+                            .lock()
+                            .blocking_run(&trigger.run, &address)
+                        {
+                            outcome = Outcome::new(
+                                outcome.code,
+                                format!("run {running_run} was still running: {}", outcome.message),
+                            );
+                        }
+                        return Some(Command::Skipped {
+                            run,
+                            executor: address,
+                            outcome,
+                        });
+                    }
+                    OfferResult::Busy(_) => pause = BUSY_RETRY_DELAY,
+                    // The Go and Node.js executors have no queue. One that is idle now may have
+                    // been busy when it rejected the run, so retry once.
+                    OfferResult::Rejected(_)
+                        if block == Block::SerialExecution && !was_rejected => {}
+                    OfferResult::Rejected(outcome) => {
+                        return Some(Command::Refused {
+                            run,
+                            executor: Some(address),
+                            outcome,
+                        });
+                    }
+                }
+
+                was_rejected = true;
+                deadline = Instant::now() + Duration::from_millis(LATE_MS);
+                break;
+            }
+
+            if Instant::now() > deadline {
+                let reason =
+                    unavailable.unwrap_or_else(|| format!("no executor of {app:?} is registered"));
+                return Some(Command::Refused {
+                    run,
+                    executor: None,
+                    outcome: Outcome::new(500, reason),
+                });
+            }
+
+            sleep(pause).await;
+        }
+    }
+}
+
+async fn offer_run(
+    executor: &ExecutorHandle<'_>,
+    trigger: &RunDispatch,
+    route: Route,
+    block: Block,
+    overlap: Option<Overlap>,
+) -> OfferResult {
+    // These calls are boxed, so that the future of an ordinary run stays small.
+    let is_busy = || Box::pin(executor.is_busy(trigger.run.job));
+
+    let is_available = match route {
+        Route::Failover => Box::pin(executor.is_alive()).await,
+        Route::Busyover => is_busy().await == Ok(false),
+        _ => true,
+    };
+    if !is_available {
+        return OfferResult::Unavailable(format!(
+            "executor {} is busy or not responding",
+            executor.address
+        ));
+    }
+
+    if overlap == Some(Overlap::OtherCode)
+        && block != Block::CoverEarly
+        && is_busy().await == Ok(true)
+    {
+        return OfferResult::Busy(Outcome::new(
+            500,
+            "it has an earlier version of the job".to_owned(),
+        ));
+    }
+
+    match executor.send_run(trigger, block).await {
+        Ok(reply) if reply.code == 200 || reply.message.contains(ALREADY_QUEUED_MARKER) => {
+            OfferResult::Accepted
+        }
+        Ok(reply) => {
+            let outcome = Outcome::new(i32::try_from(reply.code).unwrap_or(500), reply.message);
+            if block != Block::CoverEarly && is_busy().await == Ok(true) {
+                OfferResult::Busy(outcome)
+            } else {
+                OfferResult::Rejected(outcome)
+            }
+        }
+        Err(CallError::NotSent(reason)) => OfferResult::Unavailable(reason),
+        // The executor may have started the run, so sending it again could run it twice.
+        Err(CallError::NoAnswer(error)) => {
+            let run = trigger.run.id;
+            tracing::warn!(run, %error, "no valid response from the executor: it may or may not have started the run");
+            OfferResult::Accepted
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn send_delay_is_not_affected_by_clock_jumps() {
+        const HOUR_MS: u64 = 3_600_000;
+        let decided_ms = 100 * HOUR_MS;
+        let due_ms = 100 * HOUR_MS + 200;
+
+        for (send_at_ms, wall_ms, expected_ms) in [
+            // The time spent writing the log is deducted.
+            (due_ms, decided_ms + 7, 193),
+            (due_ms, due_ms + 50, 0),
+            // A small clock correction does not make the run early.
+            (due_ms, decided_ms - 300, 500),
+            // The clock was set back.
+            (due_ms, decided_ms - HOUR_MS, 200),
+            (decided_ms, decided_ms - HOUR_MS, 0),
+            // A retry.
+            (decided_ms + HOUR_MS, decided_ms, HOUR_MS),
+        ] {
+            assert_eq!(send_delay_ms(send_at_ms, decided_ms, wall_ms), expected_ms);
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Watches dispatched runs until they have a result, and detects lost runs. Most runs finish before
+//! their executor is first polled.
+
+use std::time::Duration;
+
+use diwan_core_timer::Wheel;
+use diwan_storage_service_host::Host;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use super::dispatch_queue::DispatchGuard;
+use super::executor::{ExecutorClient, ExecutorHandle};
+use super::{last_entry_ms, submit_until_applied};
+use crate::state::{Command, Outcome, Run, RunDispatch, RunState, Scheduler};
+
+/// Delay before an executor is first polled about a run. It doubles, up to the maximum, while the
+/// run is still active.
+const FIRST_POLL_DELAY: Duration = Duration::from_secs(5);
+const POLL_DELAY_MAX: Duration = Duration::from_secs(40);
+/// Interval at which due polls are started.
+const TICK: Duration = Duration::from_millis(250);
+
+/// A dispatched run that awaits its result.
+pub(super) struct SentRun {
+    run: u64,
+    job: i32,
+    is_repeated: bool,
+    /// The wall time at which the log recorded that an executor has accepted the run.
+    accepted_ms: u64,
+    /// Delay until the executor is polled next.
+    poll_delay: Duration,
+    idle_polls: u8,
+    failed_polls: u8,
+    /// Guard that prevents this node from dispatching the run again.
+    _guard: DispatchGuard,
+}
+
+impl SentRun {
+    pub(super) fn new(trigger: &RunDispatch, guard: DispatchGuard) -> Self {
+        let mut sent = Self {
+            run: trigger.run.id,
+            job: trigger.run.job,
+            is_repeated: trigger.is_repeated,
+            accepted_ms: u64::MAX,
+            poll_delay: FIRST_POLL_DELAY,
+            idle_polls: 0,
+            failed_polls: 0,
+            _guard: guard,
+        };
+        sent.poll_delay = sent.first_poll_delay();
+        sent
+    }
+
+    /// Returns the initial polling delay. It is longer after a leader change, because the Java
+    /// executor resends an undelivered result only after 30 s.
+    fn first_poll_delay(&self) -> Duration {
+        if self.is_repeated {
+            POLL_DELAY_MAX
+        } else {
+            FIRST_POLL_DELAY
+        }
+    }
+}
+
+/// Watches dispatched runs until the channel is closed.
+pub(super) async fn watch_sent_runs(
+    host: Host<Scheduler>,
+    caller: ExecutorClient,
+    mut sent: mpsc::UnboundedReceiver<SentRun>,
+) {
+    let started_at = Instant::now();
+    let tick =
+        |after: Duration| ((started_at.elapsed() + after).as_millis() / TICK.as_millis()) as u64;
+
+    let mut waiting = Wheel::new(0);
+    let mut polls = JoinSet::<Option<SentRun>>::new();
+    let mut timer = interval(TICK);
+    timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
+    loop {
+        tokio::select! {
+            run = sent.recv() => match run {
+                Some(run) => {
+                    let run = SentRun { accepted_ms: last_entry_ms(&host), ..run };
+                    waiting.insert(tick(run.poll_delay), run);
+                }
+                None => return,
+            },
+            Some(run) = polls.join_next() => if let Ok(Some(run)) = run {
+                waiting.insert(tick(run.poll_delay), run);
+            },
+            _ = timer.tick() => {
+                let mut due: Vec<SentRun> = Vec::new();
+                waiting.advance(tick(Duration::ZERO), |run| due.push(run));
+                let is_running = |sent: &SentRun, scheduler: &Scheduler| {
+                    scheduler.run(sent.run).is_some_and(|run| run.state == RunState::Running)
+                };
+                let (running, ended): (Vec<_>, Vec<_>) = {
+                    let scheduler = host.state().lock();
+                    due.into_iter().partition(|sent| is_running(sent, &scheduler))
+                };
+                drop(ended);
+                for run in running {
+                    polls.spawn(poll_executor(host.clone(), caller.clone(), run));
+                }
+            }
+        }
+    }
+}
+
+/// Polls the executor of a run, and returns the run if it must be polled again.
+///
+/// An executor may forget a run or lose its result. The run is marked as lost if the executor is
+/// twice found idle or on later runs, or fails to respond three times. A result that arrives later
+/// is still applied.
+async fn poll_executor(
+    host: Host<Scheduler>,
+    caller: ExecutorClient,
+    mut sent: SentRun,
+) -> Option<SentRun> {
+    let (app, address) = {
+        let scheduler = host.state().lock();
+        let run = scheduler.run(sent.run)?;
+        (scheduler.app_of(run).to_owned(), run.executor.clone()?)
+    };
+
+    let executor = caller.executor(&app, &address);
+    let message = match executor.is_busy(sent.job).await {
+        Ok(false) => {
+            sent.idle_polls += 1;
+            "the executor is idle but reported no result"
+        }
+        Ok(true) if has_moved_on(&host, &executor, &sent).await => {
+            sent.idle_polls += 1;
+            "the executor has started later runs but reported no result for this one"
+        }
+        Ok(true) => {
+            (sent.idle_polls, sent.failed_polls) = (0, 0);
+            sent.poll_delay = (sent.poll_delay * 2).min(POLL_DELAY_MAX);
+            return Some(sent);
+        }
+        Err(_) => {
+            sent.failed_polls += 1;
+            "the executor is not responding and reported no result"
+        }
+    };
+
+    if sent.idle_polls < 2 && sent.failed_polls < 3 {
+        sent.poll_delay = sent.first_poll_delay();
+        return Some(sent);
+    }
+
+    let run = sent.run;
+    let outcome = Outcome {
+        code: 500,
+        message: message.to_owned(),
+    };
+    // The command is rejected if the run has ended in the meantime.
+    let _ = submit_until_applied(&host, Command::Lost { run, outcome }).await;
+    None
+}
+
+/// Returns whether a busy executor has moved on to a later run of the job. It executes runs one at
+/// a time, in order of arrival. The log's end marker cannot be used, because some executors set it
+/// whenever they reach the end of the file.
+async fn has_moved_on(
+    host: &Host<Scheduler>,
+    executor: &ExecutorHandle<'_>,
+    sent: &SentRun,
+) -> bool {
+    let later = host
+        .state()
+        .lock()
+        .find_later_run(sent.run, sent.accepted_ms);
+    match later.as_deref() {
+        None => false,
+        Some(Run {
+            state: RunState::Running,
+            id,
+            due_ms,
+            ..
+        }) => executor.has_started_run(*id, *due_ms).await,
+        Some(_) => true,
+    }
+}

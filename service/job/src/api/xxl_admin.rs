@@ -1,0 +1,202 @@
+//! The XXL-JOB admin API that executors call for registration and result callbacks.
+//!
+//! Source: xuxueli/xxl-job:xxl-job-core/src/main/java/com/xxl/job/core/openapi/AdminBiz.java
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use axum::extract::{DefaultBodyLimit, Path, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::post;
+use axum::{Extension, Json, Router};
+use bytes::Bytes;
+use diwan_core_auth::constant_time_eq;
+use diwan_storage_service_host::{Service as _, SubmitError};
+use diwan_wire_xxl::rpc;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::http::Endpoint;
+use super::{Jobs, XxlRelease, callback};
+use crate::state::{Command, Scheduler};
+
+/// Header that carries the access token, in both directions.
+pub const TOKEN_HEADER: &str = "xxl-job-access-token";
+/// Name of the token header in XXL-JOB 2.1.1 and 2.1.2.
+const TOKEN_OF_2_1: &str = "xxl-rpc-access-token";
+/// Timeout for committing an executor's request. The Python executor waits 10 s and reports a
+/// failure if it is rejected. The Java executor times out after 3 s and retries.
+const CALLBACK_TIMEOUT: Duration = Duration::from_secs(8);
+/// Maximum size of a callback. After an outage, the Java executor sends all buffered results at
+/// once, at up to 50 KB each.
+pub const CALLBACK_BYTES_MAX: usize = 64 << 20;
+const NAME_BYTES_MAX: usize = 255;
+
+/// The context path of XXL-JOB up to 3.4.0. Later releases have none.
+pub(crate) const CONTEXT_PATH: &str = "/xxl-job-admin";
+
+/// The reason why an executor's request has failed.
+enum RequestError {
+    Invalid(String),
+    /// The log is unavailable, so the executor should retry.
+    Log(SubmitError),
+}
+
+/// Returns the routes for executors, with and without XXL-JOB's context path.
+pub fn executor_api_router(jobs: Jobs, release: XxlRelease) -> Router {
+    Router::new()
+        .route("/xxl-job-admin/api/{what}", post(handle_executor_request))
+        .route("/api/{what}", post(handle_executor_request))
+        .route("/xxl-job-admin/api", post(handle_hessian_request))
+        .layer(DefaultBodyLimit::max(CALLBACK_BYTES_MAX))
+        .layer(Extension(release))
+        .with_state(jobs)
+}
+
+async fn handle_executor_request(
+    State(jobs): State<Jobs>,
+    Extension(release): Extension<XxlRelease>,
+    Path(method): Path<String>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
+    let token = headers
+        .get(TOKEN_HEADER)
+        .or_else(|| headers.get(TOKEN_OF_2_1));
+    let token = token.map_or(&b""[..], |token| token.as_bytes());
+
+    let (code, message) = match execute_executor_request(&jobs, &method, token, &body).await {
+        Ok(()) => (200, None),
+        Err(RequestError::Invalid(reason)) => (500, Some(reason)),
+        Err(RequestError::Log(reason)) => {
+            return (StatusCode::SERVICE_UNAVAILABLE, reason.to_string()).into_response();
+        }
+    };
+
+    // Some executors require the HTTP status 200, and read the result from `code`.
+    let envelope = json!({ "code": code, "msg": message, "content": null, "data": null });
+    Json(release.configured_range().trim_envelope(envelope)).into_response()
+}
+
+/// Serves the executors of XXL-JOB 2.1.0.
+async fn handle_hessian_request(State(jobs): State<Jobs>, body: Bytes) -> Response {
+    let Some(request) = rpc::read_request(&body) else {
+        jobs.rejected_requests.fetch_add(1, Relaxed);
+        return (
+            StatusCode::BAD_REQUEST,
+            "the body is not a request of xxl-rpc",
+        )
+            .into_response();
+    };
+
+    let argument = request.argument.to_string();
+    let (code, message) = match execute_executor_request(
+        &jobs,
+        &request.method,
+        request.token.as_bytes(),
+        argument.as_bytes(),
+    )
+    .await
+    {
+        Ok(()) => (200, None),
+        Err(RequestError::Invalid(reason)) => (500, Some(reason)),
+        Err(RequestError::Log(reason)) => (500, Some(reason.to_string())),
+    };
+
+    rpc::write_response(&request.id, code, message.as_deref()).into_response()
+}
+
+async fn execute_executor_request(
+    jobs: &Jobs,
+    method: &str,
+    token: &[u8],
+    body: &[u8],
+) -> Result<(), RequestError> {
+    let expected = jobs.caller.token();
+    if !expected.is_empty() && !constant_time_eq(token, expected) {
+        jobs.rejected_requests.fetch_add(1, Relaxed);
+        return Err(RequestError::Invalid("The access token is wrong.".into()));
+    }
+
+    let submitted = match method {
+        "registry" | "registryRemove" => match parse_registration(body, method == "registry") {
+            Ok(command) => Ok(submit_in_batches(jobs, [command].into_iter()).await),
+            Err(reason) => Err(reason),
+        },
+        "callback" => match callback::parse_callback(body) {
+            Ok(results) => {
+                let commands = results
+                    .into_iter()
+                    .map(|(run, outcome)| Command::Result { run, outcome });
+                Ok(submit_in_batches(jobs, commands).await)
+            }
+            Err(reason) => Err(reason),
+        },
+        _ => Err(format!("unknown API method {method:?}")),
+    };
+
+    let submitted = submitted.map_err(|reason| {
+        tracing::warn!(%method, %reason, "rejected a request from an executor");
+        jobs.rejected_requests.fetch_add(1, Relaxed);
+        RequestError::Invalid(reason)
+    });
+    submitted?.map_err(RequestError::Log)
+}
+
+/// Commits the commands. A stale or duplicate result is acknowledged too, or the executor would
+/// resend it forever.
+async fn submit_in_batches(
+    jobs: &Jobs,
+    mut commands: impl Iterator<Item = Command>,
+) -> Result<(), SubmitError> {
+    loop {
+        let batch = Vec::from_iter(commands.by_ref().take(Scheduler::BATCH_MAX));
+        if batch.is_empty() {
+            return Ok(());
+        }
+        jobs.host
+            .submit_all_repeatedly(batch, CALLBACK_TIMEOUT)
+            .await?;
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Registration {
+    #[serde(alias = "registGroup")]
+    registry_group: String,
+    registry_key: String,
+    registry_value: String,
+}
+
+fn parse_registration(body: &[u8], is_registering: bool) -> Result<Command, String> {
+    let request: Registration = serde_json::from_slice(body).map_err(|error| error.to_string())?;
+    let app = request.registry_key;
+    let address = request.registry_value;
+
+    if request.registry_group != "EXECUTOR" {
+        return Err(format!(
+            "registryGroup: {:?} is not EXECUTOR",
+            request.registry_group
+        ));
+    }
+    if app.is_empty() || app.len().max(address.len()) > NAME_BYTES_MAX {
+        return Err("registryKey and registryValue must have 1 to 255 bytes".into());
+    }
+
+    Endpoint::new(&address).map_err(|reason| format!("registryValue: {reason}"))?;
+    Ok(if is_registering {
+        Command::Register { app, address }
+    } else {
+        Command::Deregister { app, address }
+    })
+}
+
+/// Converts a handler's result, which may be any JSON value, to a string.
+pub(super) fn result_to_string(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}

@@ -1,0 +1,259 @@
+//! The `job` role: the scheduler's settings, port and replicated log.
+
+mod metrics;
+mod spans;
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+use axum::Router;
+use axum::http::request::Parts;
+use diwan_core_auth::Login;
+use diwan_core_http::server::Syntax;
+use diwan_core_metrics::Readings;
+use diwan_core_net::ClientTls;
+use diwan_service_role::settings::ConfigError;
+use diwan_service_role::{
+    Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport,
+    WithoutMajority, role_section,
+};
+use diwan_storage_archive::Status;
+use diwan_storage_service_host::{Options, Service as _};
+use jiff::tz::TimeZone;
+
+use crate::api::{self, JobAccess, Jobs, MailSettings, Mailer, SmtpTls, XxlRelease, xxl_web};
+use crate::state::{Command, Scheduler};
+
+/// Name of the replicated log that holds jobs and runs.
+const GROUP: &str = "job";
+/// Default address. XXL-JOB and Apollo both use port 8080, so requests are routed by path.
+const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
+const PATHS: [&str; 11] = [
+    "/job/v1/",
+    "/xxl-job-admin/",
+    // XXL-JOB has no context path since 3.4.1.
+    "/api/registry",
+    "/api/callback",
+    "/login",
+    "/logout",
+    "/auth/",
+    "/jobinfo/",
+    "/jobcode/",
+    "/jobgroup/",
+    "/joblog/",
+];
+
+const ROUTES: &str = "GET  /job/v1/jobs           scheduled jobs, if this node runs the scheduler; /{name}; PUT creates or replaces one, DELETE removes it
+POST /job/v1/jobs/{name}/{action}     pause, resume, trigger, kill
+GET  /job/v1/jobs/{name}/why      ?time=MS: why the job did or did not run at that time
+GET  /job/v1/jobs/{name}/scripts    the last ten versions of the job's script
+GET  /job/v1/runs           ?job=&state=&after=&limit=&newest=true; /{id}, /{id}/log?from=1
+GET  /job/v1/runs/{id}/steps    the steps of a workflow's run; POST /{step}/{action}: approve, reject, retry, skip
+GET  /job/v1/executors
+GET  /job/v1/groups         executor groups; PUT and DELETE /{app}
+POST /job/v1/import         import the jobs of XXL-JOB; /job/v1/all/{action}: pause, resume
+";
+
+/// The entry for the node's table of roles.
+pub static ROLE: RoleDescriptor = RoleDescriptor {
+    title: "scheduler",
+    off: ("no-job", "Disable the job scheduler"),
+    logs: &[GROUP],
+    secrets: &["access_token", "smtp_password"],
+    strict_defaults: &[("login", true), ("token_manages_jobs", false)],
+    shared_logins: &["login"],
+    ports: &[
+        PortKind::new("job.listen", TlsSupport::Full, &[&["job.access_token"]])
+            .without_majority(WithoutMajority::Close)
+            .on_loopback_unless(&["access_token"]),
+    ],
+    body_rules,
+    after_restore: Some(|wall_ms| Scheduler::encode(&[Command::Restored { wall_ms }])),
+    is_audited,
+    admin_body_bytes_max: api::ADMIN_BODY_BYTES_MAX,
+    routes: ROUTES,
+    shared: &["login", "access_token", "token_manages_jobs"],
+    ..RoleDescriptor::new("job", Config::KEYS, parse_role_config)
+};
+
+/// Returns the body limit of the routes that do not use the default.
+fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
+    match head.uri.path() {
+        "/xxl-job-admin/api/callback" | "/api/callback" => {
+            Some((api::CALLBACK_BYTES_MAX, Syntax::CheckedByRoute))
+        }
+        "/job/v1/import" => Some((api::ADMIN_BODY_BYTES_MAX, Syntax::Json)),
+        // A form can triple the size of a script.
+        path if xxl_web::is_change(path) => Some((api::ADMIN_BODY_BYTES_MAX, Syntax::Detect)),
+        _ => None,
+    }
+}
+
+fn is_audited(method: &axum::http::Method, path: &str) -> bool {
+    // Triggering a run is an application's call, and is not audited.
+    let is_object = path.starts_with("/job/v1/") && path != "/job/v1/dump";
+    !method.is_safe() && is_object && !path.ends_with("/trigger") || xxl_web::is_change(path)
+}
+
+role_section! { job: Config {
+    /// run the job scheduler
+    enabled: bool = true,
+    /// XXL-JOB API for executors
+    listen: SocketAddr = LISTEN,
+    /// shared secret that must match the executors' accessToken
+    access_token: String = String::new(),
+    /// whether the access token may also be used to create, change and run jobs
+    token_manages_jobs: bool = true,
+    /// let the users of `diwan user` manage jobs on the executor port; other callers need the
+    /// access token
+    login: bool = false,
+    /// PEM file of certificate authorities to trust for https:// executors, alarm webhooks and
+    /// the mail server, instead of the system's
+    ca_file: Option<PathBuf> = None,
+    /// time zone of the cron schedules and dates in XXL-JOB's web API, such as Asia/Shanghai; the
+    /// default is that of the host
+    zone: String = String::new(),
+    /// release of XXL-JOB whose keys the responses have, such as 2.5.0; auto infers it from each
+    /// request, and all sends the keys of every release
+    xxl_release: String = "auto".to_owned(),
+    /// mail server for alarms, as HOST or HOST:PORT
+    smtp_server: String = String::new(),
+    /// encryption of the connection to the mail server: starttls, tls or none
+    smtp_tls: SmtpTls = SmtpTls::Starttls,
+    /// user name for the mail server
+    smtp_user: String = String::new(),
+    /// password for the mail server
+    smtp_password: String = String::new(),
+    /// sender of alarm emails; the default is smtp_user
+    smtp_from: String = String::new(),
+} }
+
+fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
+    let table = Config::read(text)?;
+    let listen = table.listen;
+    if !listen.ip().is_loopback() && table.access_token.is_empty() {
+        return Err(ConfigError(format!(
+            "job.listen = {listen}: without a token, any client that can connect could \
+             receive runs and report results; set job.access_token here and on the executors"
+        )));
+    }
+
+    let is_plain = |byte: u8| byte.is_ascii_graphic();
+    if !table.access_token.bytes().all(is_plain) {
+        return Err(ConfigError(
+            "job.access_token: must contain only visible ASCII characters, because it is sent \
+             in an HTTP header"
+                .to_owned(),
+        ));
+    }
+
+    table.time_zone()?;
+    table.release()?;
+    table.mailer()?;
+    Ok(Box::new(table))
+}
+
+impl Role for Config {
+    fn is_enabled(&self) -> bool {
+        self.enabled
+    }
+
+    fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
+        storage.host(GROUP, Scheduler::default(), move |node, options| {
+            self.start(node, options)
+        })
+    }
+}
+
+impl Config {
+    fn time_zone(&self) -> Result<TimeZone, ConfigError> {
+        if self.zone.is_empty() {
+            // A job stores the name of its zone, so the binary's database must have that name.
+            let host_zone = TimeZone::system()
+                .iana_name()
+                .and_then(|name| TimeZone::get(name).ok());
+            return Ok(host_zone.unwrap_or(TimeZone::UTC));
+        }
+        TimeZone::get(&self.zone)
+            .map_err(|_| ConfigError(format!("job.zone: unknown time zone {:?}", self.zone)))
+    }
+
+    fn release(&self) -> Result<XxlRelease, ConfigError> {
+        XxlRelease::parse(&self.xxl_release).ok_or_else(|| {
+            ConfigError(format!(
+                "job.xxl_release: {:?} is not auto, all, or a release from 2.1.0 to 3.4.x",
+                self.xxl_release
+            ))
+        })
+    }
+
+    fn mailer(&self) -> Result<Mailer, ConfigError> {
+        let settings = MailSettings {
+            server: &self.smtp_server,
+            tls: self.smtp_tls,
+            user: &self.smtp_user,
+            password: &self.smtp_password,
+            from: &self.smtp_from,
+            ca_file: self.ca_file.as_deref(),
+        };
+        Mailer::new(&settings).map_err(|error| ConfigError(error.to_string()))
+    }
+
+    async fn start(self, node: Node, options: Options<Scheduler>) -> Result<Jobs, RoleError> {
+        let addr = self.listen;
+        let trust = self.ca_file.as_deref();
+        let trust = trust.map(|file| ClientTls::from_files(file, "localhost", None));
+        let trust = trust.transpose();
+        let trust = trust
+            .map_err(|error| RoleError::Config(ConfigError(format!("job.ca_file: {error}"))))?;
+
+        let jobs = Jobs::start(
+            spans::with_run_tracing(options, node.traces.clone()),
+            &self.access_token,
+            trust,
+            node.metrics.clone(),
+            self.mailer().map_err(RoleError::Config)?,
+        );
+        let jobs = jobs.map_err(RoleError::io("the scheduler's thread"))?;
+
+        let access = JobAccess {
+            users: node.users.clone(),
+            login: Login::for_cluster_users(&node.users, self.login),
+            token: self.access_token.as_str().into(),
+            token_manages_jobs: self.token_manages_jobs,
+        };
+
+        let zone = self.time_zone().map_err(RoleError::Config)?;
+        let release = self.release().map_err(RoleError::Config)?;
+        let web = xxl_web::web_api_router(jobs.clone(), access.clone(), zone, release);
+        let router = api::executor_api_router(jobs.clone(), release)
+            .merge(web)
+            .merge(access.protect_routes(jobs.clone().admin_router()));
+
+        let served = node
+            .ports
+            .serve_under("job.listen", addr, &PATHS, router)
+            .await;
+        let served = served.map(drop);
+        node.ports
+            .served("job scheduler", ("job.listen", addr), served)?;
+
+        tracing::info!(%addr, "job scheduler listening");
+        Ok(jobs)
+    }
+}
+
+impl Running for Jobs {
+    fn routes(&self) -> Router {
+        self.clone().admin_router()
+    }
+
+    fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
+        Box::pin(async { metrics::record_metrics(self, readings) })
+    }
+
+    fn archives(&self) -> Vec<(&'static str, Status)> {
+        let archive = self.archive().map(|archive| (GROUP, archive.status()));
+        archive.into_iter().collect()
+    }
+}

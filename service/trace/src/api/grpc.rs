@@ -1,0 +1,121 @@
+//! OTLP over gRPC. Messages are decoded here so that their decompressed size can be limited.
+//!
+//! Source:
+//! open-telemetry/opentelemetry-proto:opentelemetry/proto/collector/trace/v1/trace_service.proto
+
+use axum::Router;
+use axum::body::{Body, Bytes};
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::post;
+use diwan_core_http::server::decompress;
+use diwan_core_net::admission::{BodyError, CLIENT_MEMORY, GrpcReader};
+use diwan_wire_otlp::{Encoding, RpcStatus};
+use http_body_util::{BodyExt as _, Full};
+use prost::Message;
+use tonic::Status;
+
+use super::ingest::{RETRY_SECONDS, read_spans, trace_export_response};
+use super::{IngestError, IngestProtocol, REQUEST_BYTES_MAX, TraceService};
+
+const TRACES_PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
+const METRICS_PATH: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
+const LOGS_PATH: &str = "/opentelemetry.proto.collector.logs.v1.LogsService/Export";
+const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+
+impl TraceService {
+    /// Returns the routes of OTLP over gRPC. They read their bodies within the memory budget.
+    pub fn otlp_grpc_routes(&self) -> Router {
+        let reason = "this node accepts only the OTLP services for traces, metrics and logs";
+        let unimplemented = async move || Status::unimplemented(reason).into_http::<Body>();
+        Router::new()
+            .route(TRACES_PATH, post(export_traces))
+            .route(METRICS_PATH, post(export_metrics))
+            .route(LOGS_PATH, post(export_logs))
+            .fallback(unimplemented)
+            .with_state(self.clone())
+    }
+}
+
+/// Reads the request's message and passes it to `handle`, while its memory is reserved.
+async fn handle_unary<T: Message>(
+    request: Request,
+    handle: impl AsyncFnOnce(Result<Bytes, IngestError>) -> Result<T, IngestError>,
+) -> Response {
+    let (head, body) = request.into_parts();
+    let mut reader = GrpcReader::new(body, REQUEST_BYTES_MAX, &CLIENT_MEMORY);
+    let malformed = |reason: String| (Err(IngestError::Malformed(reason)), None);
+
+    let (payload, _reservation) = match reader.next().await {
+        Ok(Some(message)) if message.is_compressed => {
+            let encoding = head.headers.get("grpc-encoding");
+            let encoding = encoding.and_then(|name| name.to_str().ok()).unwrap_or("");
+            (
+                decompress(encoding, message.bytes).map_err(IngestError::from),
+                Some(message.reservation),
+            )
+        }
+        Ok(Some(message)) => (Ok(message.bytes), Some(message.reservation)),
+        Ok(None) => malformed("the gRPC request contains no message".to_owned()),
+        Err(error @ BodyError::Incomplete(_)) => malformed(error.to_string()),
+        Err(error) => {
+            let code = i32::from(error.grpc_status()).into();
+            return Status::new(code, error.to_string()).into_http();
+        }
+    };
+
+    match handle(payload).await {
+        Ok(response) => success_response(&response.encode_to_vec()),
+        Err(error) => error_response(&error),
+    }
+}
+
+async fn export_traces(State(observe): State<TraceService>, request: Request) -> Response {
+    let store = async move |message: Result<Bytes, IngestError>| {
+        let batch = message.and_then(|message| read_spans(message, Encoding::Protobuf));
+        observe
+            .ingest_spans(IngestProtocol::OtlpGrpc, batch)
+            .await
+            .map(trace_export_response)
+    };
+    handle_unary(request, store).await
+}
+
+async fn export_metrics(State(observe): State<TraceService>, request: Request) -> Response {
+    handle_unary(request, async move |message: Result<Bytes, IngestError>| {
+        observe.ingest_metrics(message?, Encoding::Protobuf).await
+    })
+    .await
+}
+
+async fn export_logs(State(observe): State<TraceService>, request: Request) -> Response {
+    handle_unary(request, async move |message: Result<Bytes, IngestError>| {
+        observe.ingest_logs(message?, Encoding::Protobuf).await
+    })
+    .await
+}
+
+fn success_response(message: &[u8]) -> Response {
+    let mut framed = vec![0];
+    framed.extend((message.len() as u32).to_be_bytes());
+    framed.extend(message);
+    let mut trailers = HeaderMap::new();
+    trailers.insert(GRPC_STATUS, HeaderValue::from_static("0"));
+    let body = Full::new(Bytes::from(framed)).with_trailers(std::future::ready(Some(Ok(trailers))));
+    (
+        [(header::CONTENT_TYPE, "application/grpc")],
+        Body::new(body),
+    )
+        .into_response()
+}
+
+/// Returns a gRPC error response, which consists of headers only.
+fn error_response(error: &IngestError) -> Response {
+    let mut status = RpcStatus::new(error.status().as_u16(), error);
+    if matches!(error, IngestError::Unavailable(_)) {
+        status = status.with_retry(RETRY_SECONDS);
+    }
+    let details = status.encode_to_vec().into();
+    Status::with_details(status.code.into(), status.message, details).into_http()
+}

@@ -1,0 +1,208 @@
+//! Network APIs: span ingestion over OTLP and Zipkin, Jaeger's query API, the SOFALookout gateway
+//! and the admin API.
+
+mod admin;
+mod forward;
+mod fuzz;
+mod grpc;
+mod ingest;
+mod jaeger;
+mod jaeger_filter;
+mod jaeger_v3;
+mod kept;
+mod lookout;
+mod nodes;
+mod times;
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use diwan_core_http::server::DecompressError;
+use diwan_service_role::{LocalMetrics, SamplesError};
+
+pub use diwan_core_http::server::DECOMPRESSED_BYTES_MAX as REQUEST_BYTES_MAX;
+pub use fuzz::{api_parser_seeds, fuzz_api_parsers};
+pub use nodes::{GAPS_HEADER, NODES_CLASS, PeerNodes, PeerPosition};
+
+use crate::activity::{ActivityTracker, SenderStatistics};
+use crate::store::{Rejections, SpanBatch, SpanStore, StoreError};
+
+/// Ingestion protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IngestProtocol {
+    /// OTLP over gRPC.
+    OtlpGrpc,
+    /// OTLP over HTTP.
+    OtlpHttp,
+    /// Zipkin v2.
+    Zipkin,
+    /// SOFALookout, which carries metrics instead of spans.
+    Lookout,
+}
+
+impl IngestProtocol {
+    /// All protocols, with their names in metrics and in the status.
+    pub const ALL: [(Self, &str); 4] = [
+        (Self::OtlpGrpc, "otlp_grpc"),
+        (Self::OtlpHttp, "otlp_http"),
+        (Self::Zipkin, "zipkin"),
+        (Self::Lookout, "lookout"),
+    ];
+}
+
+/// Counters of received and malformed requests, by protocol.
+#[derive(Debug, Default)]
+pub struct RequestCounters {
+    requests: [AtomicU64; 4],
+    malformed: [AtomicU64; 4],
+}
+
+impl RequestCounters {
+    /// Returns the number of all requests and the number of malformed requests for `protocol`.
+    pub fn counts_for(&self, protocol: IngestProtocol) -> (u64, u64) {
+        let index = protocol as usize;
+        (
+            self.requests[index].load(Relaxed),
+            self.malformed[index].load(Relaxed),
+        )
+    }
+}
+
+/// Handle to the trace service of a node. Cheap to clone.
+#[derive(Clone)]
+pub struct TraceService {
+    store: SpanStore,
+    received: Arc<RequestCounters>,
+    kept: Arc<kept::KeptTraces>,
+    activity: Arc<ActivityTracker>,
+    metrics: Arc<lookout::LookoutMetrics>,
+    /// The store for the metrics that arrive at the OTLP and SOFALookout ports.
+    samples: Arc<LocalMetrics>,
+    forwarders: Option<Arc<forward::Forwarders>>,
+    /// Connection to the other nodes of the cluster.
+    nodes: Option<PeerNodes>,
+    /// Names of the nodes that did not respond to the last request.
+    unresponsive_nodes: Arc<Mutex<BTreeSet<String>>>,
+}
+
+impl TraceService {
+    /// Creates a service that reads from and writes to `store`.
+    pub fn new(store: SpanStore) -> Self {
+        Self {
+            store,
+            received: Arc::default(),
+            kept: Arc::default(),
+            activity: Arc::default(),
+            metrics: Arc::default(),
+            samples: Arc::default(),
+            forwarders: None,
+            nodes: None,
+            unresponsive_nodes: Arc::default(),
+        }
+    }
+
+    /// Passes the metrics that this service receives to the node's metrics store.
+    #[must_use]
+    pub fn with_metrics(self, samples: Arc<LocalMetrics>) -> Self {
+        Self { samples, ..self }
+    }
+
+    /// Returns the span store.
+    pub fn store(&self) -> &SpanStore {
+        &self.store
+    }
+
+    /// Returns the request counters since startup.
+    pub fn request_counters(&self) -> &RequestCounters {
+        &self.received
+    }
+
+    /// Stores a decoded batch, or counts the request as malformed if decoding failed.
+    async fn ingest_spans(
+        &self,
+        protocol: IngestProtocol,
+        decoded: Result<SpanBatch, IngestError>,
+    ) -> Result<Rejections, IngestError> {
+        self.received.requests[protocol as usize].fetch_add(1, Relaxed);
+        match decoded {
+            Ok(mut batch) => {
+                let request =
+                    Some(std::mem::take(&mut batch.request)).filter(|_| !batch.is_empty());
+                let forwarded = self.forwarders.as_ref().zip(request);
+
+                let senders = batch
+                    .calls_by_resource()
+                    .map(|(resource, spans)| SenderStatistics::new(resource, &spans));
+                let senders: Vec<SenderStatistics> = senders.collect();
+
+                let rejections = self.store.add_batch(batch).await?;
+                for statistics in senders {
+                    self.activity.count_sender(&statistics);
+                    self.kept.mark_kept(statistics.failed);
+                }
+
+                if let Some((forwarders, request)) = forwarded {
+                    forward::enqueue_request(&forwarders.traces, request).await;
+                }
+                Ok(rejections)
+            }
+            Err(error) => {
+                self.received.malformed[protocol as usize].fetch_add(1, Relaxed);
+                Err(error)
+            }
+        }
+    }
+
+    /// Runs a store query on the blocking thread pool.
+    async fn query_store<T: Send + 'static>(
+        &self,
+        query: impl FnOnce(&SpanStore) -> T + Send + 'static,
+    ) -> Option<T> {
+        let store = self.store.clone();
+        tokio::task::spawn_blocking(move || query(&store))
+            .await
+            .ok()
+    }
+}
+
+/// Reason why an ingestion request was rejected.
+#[derive(Debug, thiserror::Error)]
+enum IngestError {
+    #[error("{0}")]
+    Malformed(String),
+    #[error("{0}")]
+    TooLarge(String),
+    /// The sender should retry.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error(
+        "this node does not store metrics: set OTEL_METRICS_EXPORTER=none, or send them elsewhere"
+    )]
+    NoMetrics,
+}
+
+impl From<StoreError> for IngestError {
+    fn from(error: StoreError) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
+
+impl From<DecompressError> for IngestError {
+    fn from(error: DecompressError) -> Self {
+        match error {
+            DecompressError::Malformed(reason) => Self::Malformed(reason),
+            DecompressError::TooLarge => Self::TooLarge(error.to_string()),
+        }
+    }
+}
+
+impl From<SamplesError> for IngestError {
+    fn from(error: SamplesError) -> Self {
+        match error {
+            SamplesError::Malformed(reason) => Self::Malformed(reason),
+            SamplesError::TooLarge(reason) => Self::TooLarge(reason),
+            SamplesError::Unavailable(reason) => Self::Unavailable(reason),
+        }
+    }
+}

@@ -1,0 +1,302 @@
+//! The `observe` role: settings and ports for span ingestion and trace queries. The role has no
+//! replicated log. Each node stores the spans that it receives.
+
+mod access;
+mod cors;
+mod metrics;
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::request::Parts;
+use diwan_core_http::server::Syntax;
+use diwan_core_http::server::serve_with_pool;
+use diwan_core_metrics::Readings;
+use diwan_core_net::admission::CLIENT_CONNECTIONS;
+use diwan_service_role::settings::{ConfigError, check_in_range};
+use diwan_service_role::{
+    Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport,
+    role_section, secrets,
+};
+use diwan_storage_spool::Endpoint;
+
+use crate::api::{NODES_CLASS, PeerNodes, TraceService};
+use crate::store::{Retention, SpanStore};
+use access::PortAccess;
+
+const fn loopback_address(port: u16) -> SocketAddr {
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port)
+}
+
+/// Timeout of a query to another node. After it, the result is marked as incomplete.
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval at which the IDs of kept traces are fetched from other nodes.
+const KEPT_IDS_FETCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Default addresses. The ports are those that OpenTelemetry, Zipkin, Jaeger and SOFALookout
+/// clients use by default.
+const OTLP_GRPC: SocketAddr = loopback_address(4317);
+const OTLP_HTTP: SocketAddr = loopback_address(4318);
+const ZIPKIN: SocketAddr = loopback_address(9411);
+const JAEGER: SocketAddr = loopback_address(16686);
+const LOOKOUT: SocketAddr = loopback_address(7200);
+
+const ROUTES: &str = "GET  /observe/v1/status           trace store status of all nodes: spans received, and spans dropped by reason
+GET  /observe/v1/services         calls, errors and latency of each service in the last minute
+GET  /observe/v1/traces           ?service=&operation=&error&slow=1s&since=1h&where=amount>1000&limit=; /{id}: the spans of one trace
+";
+
+/// The entry for the node's table of roles.
+pub static ROLE: RoleDescriptor = RoleDescriptor {
+    title: "trace store",
+    off: ("no-observe", "Disable the trace store"),
+    strict_defaults: &[("login", true)],
+    shared_logins: &["login"],
+    ports: &[
+        PortKind::new("observe.otlp_grpc", TlsSupport::Full, &[WRITE_TOKEN]),
+        PortKind::new("observe.otlp_http", TlsSupport::Full, &[WRITE_TOKEN]),
+        PortKind::new("observe.zipkin", TlsSupport::Full, &[WRITE_TOKEN]),
+        PortKind::new("observe.jaeger", TlsSupport::Full, &[&["observe.login"]]),
+        PortKind::new(
+            "observe.lookout",
+            TlsSupport::Full,
+            &[WRITE_TOKEN, &["observe.login"]],
+        ),
+        PortKind::new(OWN_TRACES, TlsSupport::Loopback, &[]),
+    ],
+    body_rules,
+    routes: ROUTES,
+    shared: &["login", "write_token_file"],
+    ..RoleDescriptor::new("observe", Config::KEYS, read_role)
+};
+
+/// The loopback port to which a node sends its own spans. It has no setting.
+const OWN_TRACES: &str = "observe.own_traces";
+const WRITE_TOKEN: &[&str] = &["observe.write_token_file"];
+
+/// Returns the body limit of the routes that do not use the default.
+fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
+    let syntax = match head.uri.path() {
+        "/v1/traces" | "/v1/logs" | "/v1/metrics" => Syntax::Otlp,
+        "/api/v2/spans" | "/datas" => Syntax::CheckedByRoute,
+        "/diwan/v1/kept" => Syntax::Json,
+        _ => return None,
+    };
+    Some((crate::api::REQUEST_BYTES_MAX, syntax))
+}
+
+role_section! { observe: Config {
+    /// receive, store and serve traces
+    enabled: bool = true,
+    /// OpenTelemetry OTLP over gRPC
+    otlp_grpc: SocketAddr = OTLP_GRPC,
+    /// OpenTelemetry OTLP over HTTP
+    otlp_http: SocketAddr = OTLP_HTTP,
+    /// Zipkin collector API
+    zipkin: SocketAddr = ZIPKIN,
+    /// Jaeger query API
+    jaeger: SocketAddr = JAEGER,
+    /// SOFALookout metrics API and Prometheus export
+    lookout: SocketAddr = LOOKOUT,
+    /// retention time of spans, in hours
+    keep_hours: u64 = 72,
+    /// the oldest spans are deleted when the store exceeds this size
+    bytes_max: u64 = 2 << 30,
+    /// require a login (see `diwan user`) to read traces and metrics
+    login: bool = false,
+    /// file with the bearer token that clients need to send spans and metrics
+    write_token_file: Option<PathBuf> = None,
+    /// origins of the web pages that may send spans; `*` matches any text
+    cors_origins: Vec<String> = vec!["*".to_owned()],
+    /// base URL of an OTLP/HTTP endpoint that receives all spans and logs
+    forward: Option<String> = None,
+    /// size of the disk buffer for `forward`, for spans and for logs each
+    forward_buffer_bytes: u64 = 512 << 20,
+    /// file with the headers that are sent to `forward`, one on each line
+    forward_headers_file: Option<PathBuf> = None,
+} }
+
+fn read_role(text: &str) -> Result<Box<dyn Role>, ConfigError> {
+    let table = Config::read(text)?;
+    check_in_range("observe.keep_hours", table.keep_hours, 1, 24 * 36_500)?;
+    check_in_range("observe.bytes_max", table.bytes_max, 16 << 20, 1 << 50)?;
+    check_in_range(
+        "observe.forward_buffer_bytes",
+        table.forward_buffer_bytes,
+        1 << 20,
+        1 << 50,
+    )?;
+
+    access::write_token(&table)?;
+    table.forward_endpoint()?;
+    Ok(Box::new(table))
+}
+
+impl Role for Config {
+    fn is_enabled(&self) -> bool {
+        self.enabled
+    }
+
+    fn prepare(self: Box<Self>, _: &Storage) -> Result<Prepared, RoleError> {
+        Ok(Prepared::new(Vec::new(), |node| self.start(node)))
+    }
+}
+
+impl Config {
+    fn forward_endpoint(&self) -> Result<Option<Endpoint>, ConfigError> {
+        let headers = self.forward_headers_file.as_deref();
+        let headers = secrets::read_optional_secret_text("observe.forward_headers_file", headers)?;
+        let endpoint = self
+            .forward
+            .as_deref()
+            .map(|url| Endpoint::parse(url, &headers));
+        let endpoint = endpoint
+            .map(|parsed| parsed?.reject_own_port(self.otlp_http))
+            .transpose();
+        endpoint.map_err(|reason| ConfigError(format!("observe.forward: {reason}")))
+    }
+
+    fn enable_forwarding(
+        &self,
+        observe: TraceService,
+        node: &Node,
+    ) -> Result<TraceService, RoleError> {
+        let Some(endpoint) = self.forward_endpoint()? else {
+            return Ok(observe);
+        };
+        let directory = node.data.join("forward");
+        let started = observe.with_forwarding(&directory, self.forward_buffer_bytes, &endpoint);
+        started.map_err(RoleError::io(format!("buffer in {}", directory.display())))
+    }
+
+    async fn start(self, node: Node) -> Result<TraceService, RoleError> {
+        let directory = node.data.join("observe");
+        let retention = Retention {
+            keep: Duration::from_secs(self.keep_hours * 3_600),
+            bytes_max: self.bytes_max,
+        };
+
+        let description = format!("trace store in {}", directory.display());
+        let opening = tokio::task::spawn_blocking(move || SpanStore::open(directory, retention));
+        let store = opening.await.map_err(io::Error::other).flatten();
+        let observe = TraceService::new(store.map_err(RoleError::io(description))?);
+        let observe = observe.with_metrics(node.metrics.clone());
+        let observe = connect_to_peers(self.enable_forwarding(observe, &node)?, &node);
+
+        let access = PortAccess::new(&self, &node)?;
+        let serve_http = |key, addr, router| {
+            node.serve_http(
+                key,
+                addr,
+                cors::with_cors(&self.cors_origins, access.guard(router)),
+            )
+        };
+
+        let ports = [
+            (
+                "observe.otlp_grpc",
+                self.otlp_grpc,
+                serve_grpc(
+                    &node,
+                    self.otlp_grpc,
+                    access.guard(observe.otlp_grpc_routes()),
+                ),
+            ),
+            (
+                "observe.otlp_http",
+                self.otlp_http,
+                serve_http(
+                    "observe.otlp_http",
+                    self.otlp_http,
+                    observe.otlp_http_routes(),
+                )
+                .await,
+            ),
+            (
+                "observe.zipkin",
+                self.zipkin,
+                serve_http("observe.zipkin", self.zipkin, observe.zipkin_routes()).await,
+            ),
+            (
+                "observe.jaeger",
+                self.jaeger,
+                serve_http("observe.jaeger", self.jaeger, observe.jaeger_routes()).await,
+            ),
+            (
+                "observe.lookout",
+                self.lookout,
+                serve_http("observe.lookout", self.lookout, observe.lookout_routes()).await,
+            ),
+        ];
+
+        for (key, addr, result) in ports {
+            node.ports.served("trace store", (key, addr), result)?;
+        }
+
+        if node.ports.requires_tls("observe.otlp_http") {
+            // The node's own exporter has no TLS, so it gets a separate port on loopback.
+            let router = access.guard(observe.otlp_http_routes());
+            let served = node
+                .ports
+                .serve_under(OWN_TRACES, loopback_address(0), &["/"], router);
+            node.traces
+                .connect(served.await.map_err(RoleError::io(OWN_TRACES))?);
+        } else if !node.ports.is_in_use("observe.otlp_http") {
+            node.traces.connect(self.otlp_http);
+        }
+
+        tracing::info!(otlp_grpc = %self.otlp_grpc, otlp_http = %self.otlp_http, zipkin = %self.zipkin, jaeger = %self.jaeger, lookout = %self.lookout, "trace store listening");
+        Ok(observe)
+    }
+}
+
+/// Connects the service to the cluster, so that it queries other nodes and serves their requests.
+fn connect_to_peers(observe: TraceService, node: &Node) -> TraceService {
+    let observe = observe.with_peers(PeerNodes {
+        others: node.watch_other_nodes(),
+        caller: node.cluster.caller(NODES_CLASS, CALL_TIMEOUT),
+    });
+
+    let fetcher = observe.clone();
+    tokio::spawn(async move {
+        let mut positions = HashMap::new();
+        loop {
+            tokio::time::sleep(KEPT_IDS_FETCH_INTERVAL).await;
+            fetcher.fetch_kept_ids_from_peers(&mut positions).await;
+        }
+    });
+
+    let peer_handler = observe.clone();
+    node.serve_nodes(NODES_CLASS, move |request| {
+        let peer_handler = peer_handler.clone();
+        async move { peer_handler.handle_peer_request(&request).await }
+    });
+
+    observe
+}
+
+fn serve_grpc(node: &Node, addr: SocketAddr, router: Router) -> io::Result<()> {
+    let listener = node.ports.listen("observe.otlp_grpc", addr)?;
+    let router =
+        diwan_service_role::reject_while_suspended(node.ports.policy("observe.otlp_grpc"), router);
+    tokio::spawn(serve_with_pool(&CLIENT_CONNECTIONS, listener, router));
+    Ok(())
+}
+
+impl Running for TraceService {
+    fn routes(&self) -> Router {
+        self.admin_routes()
+    }
+
+    fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
+        Box::pin(async { metrics::collect_readings(self, readings) })
+    }
+
+    fn stop(&self) -> Task<'_, ()> {
+        Box::pin(async { self.store().stop() })
+    }
+}
