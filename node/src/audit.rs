@@ -10,7 +10,7 @@ use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use axum::body::{Body, to_bytes};
 use axum::extract::{ConnectInfo, Request, State};
@@ -24,6 +24,7 @@ use diwan_wire_admin::ListQuery;
 use diwan_wire_admin::node::{AuditEntry, AuditLog};
 use diwan_wire_nacos::Parameters;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 
 use super::local_user::connection_owner_name;
 
@@ -93,10 +94,6 @@ struct AuditFileState {
     lines: u64,
 }
 
-fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Audit {
     /// Creates a handle for the admin API, which listens on `listener`.
     pub(crate) fn new(data: &std::path::Path, listener: SocketAddr, clock: NodeClock) -> Self {
@@ -127,12 +124,12 @@ impl Audit {
             return Ok(());
         }
 
-        let mut synced = lock_ignoring_poison(&self.synced);
+        let mut synced = self.synced.lock();
         if *synced < line {
             // Group commit: one sync also covers the lines that other threads have appended
             // meanwhile.
             let (file, lines) = {
-                let written = lock_ignoring_poison(&self.file);
+                let written = self.file.lock();
                 let file = written.file.as_ref().map(|(file, _)| file.clone());
                 (file, written.lines)
             };
@@ -145,7 +142,7 @@ impl Audit {
 
     /// Appends a line, rotating the file if it is full. Returns the line's sequence number.
     fn append(&self, line: &str) -> io::Result<u64> {
-        let mut written = lock_ignoring_poison(&self.file);
+        let mut written = self.file.lock();
         let path = self.directory.join("changes.jsonl");
         if let Some((old, _)) = written.file.take_if(|(_, bytes)| *bytes >= FILE_BYTES_MAX) {
             old.sync_data()?;
@@ -532,7 +529,7 @@ mod tests {
                     for what in 0..20 {
                         let entry = change_entry(format!("{who}/{what}"));
                         audit.write(&entry, true).unwrap();
-                        assert!(*lock_ignoring_poison(&audit.synced) > what);
+                        assert!(*audit.synced.lock() > what);
                     }
                 });
             }

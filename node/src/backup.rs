@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,7 @@ use diwan_storage_archive::Archive;
 use diwan_storage_backup::{Head, Source};
 use diwan_storage_runtime::NodeHandle;
 use hyper::body::{Bytes, Frame};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -106,7 +107,7 @@ impl BackupSources {
         let thread = std::thread::Builder::new().name("backup".to_owned());
         let spawn_result = thread.spawn(move || {
             let archives = self.archives.lock();
-            let archives = archives.unwrap_or_else(PoisonError::into_inner).clone();
+            let archives = archives.clone();
             let started_ms = diwan_core_clock::unix_time().as_millis();
 
             let written = files.and_then(|files| {

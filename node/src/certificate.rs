@@ -1,10 +1,11 @@
 //! Certificate expiry warnings, and reloading of certificate files while the node runs.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use diwan_storage_runtime::NodeTls;
+use parking_lot::Mutex;
 
 use super::security::load_node_tls;
 use super::settings::Tls;
@@ -25,11 +26,11 @@ pub(crate) struct ActiveCertificateExpiry(Arc<Mutex<Option<i64>>>);
 
 impl ActiveCertificateExpiry {
     fn load_from(&self, path: &Path) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = read_expiry_time(path);
+        *self.0.lock() = read_expiry_time(path);
     }
 
     pub(crate) fn days_left(&self) -> Option<f64> {
-        let expiry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let expiry = self.0.lock();
         expiry.map(days_until)
     }
 }

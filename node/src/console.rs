@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use axum::{Extension, Router};
 use diwan_core_auth::Principal;
 use diwan_core_metrics::Readings;
 use hyper::body::{Bytes, Frame};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -160,11 +161,10 @@ impl Console {
         receiver
     }
 
-    fn lock_responses(&self) -> std::sync::MutexGuard<'_, HashMap<WatchKey, watch::Sender<Bytes>>> {
-        self.0
-            .responses
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    fn lock_responses(
+        &self,
+    ) -> parking_lot::MutexGuard<'_, HashMap<WatchKey, watch::Sender<Bytes>>> {
+        self.0.responses.lock()
     }
 
     fn reject_stream(&self, code: StatusCode, reason: &str) -> Response {

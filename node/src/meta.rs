@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use diwan_storage_log::{Command, SnapshotWriter, StateMachine};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Maximum number of keys. A put that exceeds this or the size limits below is rejected.
 pub(crate) const ENTRIES_MAX: usize = 1_000;
@@ -21,7 +22,7 @@ pub(crate) struct Registers(Arc<Mutex<BTreeMap<Bytes, Bytes>>>);
 
 impl Registers {
     fn map(&self) -> MutexGuard<'_, BTreeMap<Bytes, Bytes>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<Bytes> {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::sync::{Arc, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use axum::extract::{Request, State};
@@ -18,6 +18,7 @@ use diwan_core_net::{Binding, Listener, PortPolicy};
 use diwan_service_role::{
     AuditHook, Listeners, PathRewrite, RoleError, Task, reject_while_suspended,
 };
+use parking_lot::{MutexGuard, RwLock};
 use tokio::sync::Mutex;
 use tower::ServiceExt as _;
 
@@ -49,9 +50,9 @@ pub(crate) struct RolePorts {
     /// Keys that are set explicitly in the settings.
     explicit_keys: BTreeSet<String>,
     /// The keys of default ports that another process is using.
-    taken: std::sync::Mutex<BTreeSet<&'static str>>,
+    taken: parking_lot::Mutex<BTreeSet<&'static str>>,
     /// The keys of the ports that their role does not open.
-    closed: std::sync::Mutex<BTreeSet<&'static str>>,
+    closed: parking_lot::Mutex<BTreeSet<&'static str>>,
     /// Keys and addresses of the ports configured with a wildcard address, including those not
     /// bound yet.
     wildcard_ports: Vec<(String, SocketAddr)>,
@@ -77,12 +78,12 @@ impl RolePorts {
 
     /// Returns the keys of the default ports that were in use.
     pub(crate) fn keys_in_use(&self) -> MutexGuard<'_, BTreeSet<&'static str>> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+        self.taken.lock()
     }
 
     /// Returns the keys of the ports that are in use or that their role has left closed.
     pub(crate) fn unopened_keys(&self) -> BTreeSet<&'static str> {
-        &*self.keys_in_use() | &*self.closed.lock().unwrap_or_else(PoisonError::into_inner)
+        &*self.keys_in_use() | &*self.closed.lock()
     }
 
     async fn add_routes(
@@ -100,7 +101,7 @@ impl RolePorts {
             routers, bindings, ..
         }) = ports.get_mut(&addr)
         {
-            let mut routers = routers.write().unwrap_or_else(PoisonError::into_inner);
+            let mut routers = routers.write();
             if let Some((path, _)) = routers.iter().find(|(path, _)| paths.contains(path)) {
                 let reason =
                     format!("another role of this node already serves {path} on this port");
@@ -214,10 +215,7 @@ impl Listeners for RolePorts {
     }
 
     fn leave_closed(&self, key: &'static str) {
-        self.closed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(key);
+        self.closed.lock().insert(key);
     }
 
     fn audit(&self, addr: SocketAddr, protocol: &'static str) -> AuditHook {
@@ -249,7 +247,7 @@ async fn dispatch_by_prefix(
     request: Request,
 ) -> Response {
     let router = {
-        let routers = routers.read().unwrap_or_else(PoisonError::into_inner);
+        let routers = routers.read();
         let matching = routers
             .iter()
             .filter(|(path, _)| request.uri().path().starts_with(path));

@@ -8,7 +8,8 @@
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::builder::NODE_PORT;
 
@@ -83,10 +84,7 @@ fn can_bind(port: u16) -> bool {
 /// Returns `N` consecutive ports, each with the guarantees of [`free_port`].
 pub fn free_ports<const N: usize>() -> [u16; N] {
     static ALLOCATOR: Mutex<PortAllocator> = Mutex::new(PortAllocator::new());
-    ALLOCATOR
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .allocate()
+    ALLOCATOR.lock().allocate()
 }
 
 /// Returns an unused TCP port of 127.0.0.1 that no other test gets while this process runs. The
@@ -127,7 +125,7 @@ pub fn lock_fixed_port(port: u16) -> File {
         .or_else(|_| File::open(&path))
         .unwrap();
 
-    file.lock().unwrap();
+    file.lock();
     file
 }
 

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::thread;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The way in which an [`S3Server`] treats requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,7 +73,7 @@ impl S3Server {
     }
 
     pub fn state(&self) -> MutexGuard<'_, S3State> {
-        self.state.lock().unwrap()
+        self.state.lock()
     }
 }
 
@@ -139,7 +141,7 @@ fn serve_connection(mut stream: &TcpStream, state: &Mutex<S3State>) -> io::Resul
     loop {
         let request = read_request(&mut input)?;
         let has_body = request.method != "HEAD";
-        let Some(response) = state.lock().unwrap().handle(request) else {
+        let Some(response) = state.lock().handle(request) else {
             continue;
         };
 

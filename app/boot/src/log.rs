@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use diwan_app_trace::TracingLayer;
+use parking_lot::{Mutex, MutexGuard};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -121,7 +122,7 @@ fn build_filter(levels: &BTreeMap<String, String>) -> Result<EnvFilter, String> 
 
 impl Levels {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
-        self.levels.lock().unwrap_or_else(PoisonError::into_inner)
+        self.levels.lock()
     }
 
     /// Returns the level of each target. The [`ROOT`] entry applies to all other targets.
@@ -183,13 +184,13 @@ mod tests {
         let levels = Levels {
             levels: Arc::new(Mutex::new(parse_levels("info,shop=debug").unwrap())),
             apply: Arc::new(move |filter| {
-                *seen.lock().unwrap() = filter.to_string();
+                *seen.lock() = filter.to_string();
                 Ok(())
             }),
         };
 
         levels.set("shop::db", Some("TRACE")).unwrap();
-        let text = applied.lock().unwrap().clone();
+        let text = applied.lock().clone();
         assert!(
             text.contains("shop::db=trace") && text.contains("info"),
             "{text}"

@@ -1,7 +1,7 @@
 //! The behaviour that all bindings share, with a Rust client and a Rust server.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan::rpc::client::{Balancer, CallOptions, ResponseBaggage, block_on};
@@ -13,6 +13,7 @@ use diwan::rpc::{
 use diwan::trace::{SpanContext, in_span};
 use diwan::tx::{XidFilter, current_xid, in_transaction};
 use diwan_testkit::{eventually_async, eventually_value_async};
+use parking_lot::Mutex;
 
 use crate::guard::add_flow_rules;
 use crate::support::{HelloClient, HelloServer, HelloService, Person};
@@ -290,7 +291,6 @@ impl ServerFilter for RecordingFilter {
     fn after(&self, request: &RequestInfo<'_>, outcome: Outcome, _: Duration) {
         self.0
             .lock()
-            .unwrap()
             .push((format!("{} {}", request.service, request.method), outcome));
     }
 }
@@ -343,16 +343,12 @@ async fn filters_and_rate_limits_apply_to_every_binding() {
         assert!(limited.retry_after().is_some(), "{url}: {limited}");
         client.relay(Vec::new()).await.unwrap();
 
-        eventually_value_async(async || seen.0.lock().unwrap().len(), |count| *count == 2).await;
+        eventually_value_async(async || seen.0.lock().len(), |count| *count == 2).await;
         let expected = [
             ("com.x.Relay:1.0 limited".into(), Outcome::Failed),
             ("com.x.Relay:1.0 relay".into(), Outcome::Value),
         ];
-        assert_eq!(
-            std::mem::take(&mut *seen.0.lock().unwrap()),
-            expected,
-            "{url}"
-        );
+        assert_eq!(std::mem::take(&mut *seen.0.lock()), expected, "{url}");
     }
 }
 

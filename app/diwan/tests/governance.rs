@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use diwan::rpc::client::{
@@ -13,6 +13,7 @@ use diwan::rpc::client::{
 };
 use diwan::rpc::{ConsumerOptions, ErrorKind, Server, ServiceClient};
 use diwan_testkit::free_port;
+use parking_lot::Mutex;
 
 use crate::support::*;
 
@@ -274,7 +275,7 @@ async fn timeouts_are_retried_only_as_configured() {
             started_at.elapsed() < Duration::from_millis(30 * attempts + 500),
             "{retries} {cluster:?}"
         );
-        assert_eq!(*count.outcomes.lock().unwrap(), [Some(ErrorKind::Timeout)]);
+        assert_eq!(*count.outcomes.lock(), [Some(ErrorKind::Timeout)]);
     }
 }
 
@@ -304,7 +305,7 @@ impl ClientFilter for RecordingFilter {
         failure: Option<ErrorKind>,
         _elapsed: Duration,
     ) {
-        self.outcomes.lock().unwrap().push(failure);
+        self.outcomes.lock().push(failure);
     }
 }
 
@@ -327,7 +328,7 @@ async fn client_filters_can_add_baggage_and_reject_calls() {
         hello.say("x".into()).await.unwrap_err().kind(),
         Some(ErrorKind::Rejected)
     );
-    assert_eq!(*count.outcomes.lock().unwrap(), [None]);
+    assert_eq!(*count.outcomes.lock(), [None]);
 }
 
 #[tokio::test]
@@ -368,7 +369,7 @@ async fn fault_tolerance_shifts_calls_away_from_a_failing_server() {
         for call in (0..180).map(call).collect::<Vec<_>>() {
             call.await.unwrap();
         }
-        std::mem::take(&mut *to_silent.count.lock().unwrap())
+        std::mem::take(&mut *to_silent.count.lock())
     };
 
     assert_eq!(round().await, 20, "an equal share of 180 calls");
@@ -395,7 +396,7 @@ impl ClientFilter for AddressCallCounter {
         _elapsed: Duration,
     ) {
         if addr == Some(self.addr) {
-            *self.count.lock().unwrap() += 1;
+            *self.count.lock() += 1;
         }
     }
 }

@@ -2,13 +2,13 @@
 //! process-wide, so each test uses its own resources.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use diwan::guard::{Guard, GuardLayer, Refused, Rules};
 use diwan::hessian::Value;
 use diwan::rpc::client::CallOptions;
 use diwan::rpc::{Consumer, ConsumerOptions, ErrorKind, Server, ServiceClient};
+use parking_lot::Mutex;
 use tower::{Service as _, ServiceBuilder, ServiceExt as _, service_fn};
 
 #[diwan::service(interface = "com.x.Limited")]
@@ -35,7 +35,7 @@ impl Limited for LimitedService {
 /// Adds flow rules to those that other tests have set.
 pub fn add_flow_rules(rules: &str) {
     static ALL: Mutex<Vec<serde_json::Value>> = Mutex::new(Vec::new());
-    let mut all = ALL.lock().unwrap();
+    let mut all = ALL.lock();
     let rules: Vec<serde_json::Value> = serde_json::from_str(rules).unwrap();
     all.extend(rules);
     let rules = serde_json::json!({ "flow": *all });

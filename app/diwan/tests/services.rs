@@ -3,14 +3,15 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use diwan::hessian::Value;
 use diwan::rpc::client::{CallInfo, CallOptions, ClientFilter, block_on, callback};
 use diwan::rpc::server::{HealthCheck, Outcome, Published, RequestInfo, ServerFilter};
 use diwan::rpc::{Consumer, ConsumerOptions, ErrorKind, RpcError, ServiceClient};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::support::*;
@@ -483,7 +484,6 @@ impl ServerFilter for RecordingFilter {
         self.0
             .seen
             .lock()
-            .unwrap()
             .push((request.method.to_owned(), outcome));
     }
 }
@@ -509,7 +509,7 @@ async fn server_filters_observe_and_reject_requests() {
     let error = intruder.say("x".into()).await.unwrap_err();
     assert!(error.to_string().ends_with("access denied"), "{error}");
 
-    let seen = filter_log.seen.lock().unwrap().clone();
+    let seen = filter_log.seen.lock().clone();
     let expected = [
         ("say", Outcome::Value),
         ("fail", Outcome::Exception),

@@ -4,10 +4,10 @@
 //! to try other signatures that fit the arguments. The signature that matches is cached.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 
 use diwan_app_rpc::{ErrorKind, RpcError};
 use diwan_wire_hessian::{Throwable, Value};
+use parking_lot::Mutex;
 use serde_json::Value as Json;
 
 use diwan_wire_java::Types;
@@ -69,7 +69,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
             methods.retain(|types| self.allows_arity_mismatch || types.len() == count);
             methods.sort_by_key(|types| (types.len() != count, types.len() < count));
             candidates.extend(methods.into_iter().map(<[String]>::to_vec));
-            let cache = cache.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let cache = cache.0.lock();
             let cached = cache.get(&(self.method.to_owned(), count));
             candidates.extend(cached.into_iter().flatten().cloned());
         }
@@ -255,7 +255,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
             return;
         }
 
-        let mut cache = cache.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = cache.0.lock();
         if cache.len() >= CACHED_METHODS_MAX {
             cache.clear();
         }

@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use diwan_core_call::Times;
+use parking_lot::{Mutex, RwLock};
 use spin::Yield;
 use spin::mutex::SpinMutex;
 
@@ -113,12 +114,6 @@ pub struct Report {
     pub shadowed: u64,
 }
 
-/// Locks `mutex` and ignores poisoning. The data consists of counters, so a panic cannot leave it
-/// inconsistent.
-fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Guard {
     /// Returns the process-wide guard, which all services and clients share.
     pub fn global() -> &'static Self {
@@ -137,7 +132,7 @@ impl Guard {
     }
 
     fn start_host_monitor_if_needed(&self) {
-        let mut system = lock_ignoring_poison(&self.0.system);
+        let mut system = self.0.system.lock();
         if self.0.is_live.load(Relaxed)
             && system.has_host_limits()
             && system.watcher == HostUsageSource::Nobody
@@ -150,15 +145,18 @@ impl Guard {
     /// Replaces the rules of each kind that is present in `rules`. Unchanged rules keep their
     /// counters.
     pub fn set_rules(&self, rules: Rules) {
-        let mut current_rules = lock_ignoring_poison(&self.0.rules);
+        let mut current_rules = self.0.rules.lock();
         current_rules.0.replace(rules);
         current_rules.1 = RuleIndex::new(&current_rules.0);
 
-        let has_system = lock_ignoring_poison(&self.0.system)
+        let has_system = self
+            .0
+            .system
+            .lock()
             .replace_rules(current_rules.0.system.as_deref().unwrap_or_default());
         self.0.has_system.store(has_system, Relaxed);
 
-        let cells = self.0.cells.read().unwrap_or_else(PoisonError::into_inner);
+        let cells = self.0.cells.read();
         for cell in cells.values() {
             let resource_rules = current_rules.1.rules_of(&cell.name);
             if resource_rules.is_some() || cell.is_tracked.load(Relaxed) {
@@ -177,13 +175,13 @@ impl Guard {
     /// Sets the host's load average and CPU usage (0 to 1) for system rules. On Linux the guard
     /// measures both itself, until this method is first called.
     pub fn set_machine(&self, load: f64, cpu: f64) {
-        lock_ignoring_poison(&self.0.system).watcher = HostUsageSource::Program;
+        self.0.system.lock().watcher = HostUsageSource::Program;
         self.update_host_usage(Some(load), Some(cpu));
     }
 
     /// Updates the host's load and CPU usage. `None` leaves a value unchanged.
     pub(crate) fn update_host_usage(&self, load: Option<f64>, cpu: Option<f64>) {
-        let mut system = lock_ignoring_poison(&self.0.system);
+        let mut system = self.0.system.lock();
         system.load = load.unwrap_or(system.load);
         system.cpu = cpu.unwrap_or(system.cpu);
     }
@@ -191,7 +189,7 @@ impl Guard {
     /// Stores a sample from the monitoring thread. Returns false, and ignores the sample, if the
     /// application supplies the values itself.
     pub(crate) fn store_host_sample(&self, load: Option<f64>, cpu: Option<f64>) -> bool {
-        let is_wanted = lock_ignoring_poison(&self.0.system).watcher == HostUsageSource::Own;
+        let is_wanted = self.0.system.lock().watcher == HostUsageSource::Own;
         if is_wanted {
             self.update_host_usage(load, cpu);
         }
@@ -207,14 +205,14 @@ impl Guard {
     }
 
     fn find_cell(&self, name: &str) -> Option<Arc<ResourceCell>> {
-        let cells = self.0.cells.read().unwrap_or_else(PoisonError::into_inner);
+        let cells = self.0.cells.read();
         cells.get(name).cloned()
     }
 
     fn insert_cell(&self, name: &str) -> Arc<ResourceCell> {
         // Take the locks in the same order as `set_rules`, to avoid a deadlock.
-        let rules = lock_ignoring_poison(&self.0.rules);
-        let mut cells = self.0.cells.write().unwrap_or_else(PoisonError::into_inner);
+        let rules = self.0.rules.lock();
+        let mut cells = self.0.cells.write();
 
         let name = if cells.len() < RESOURCES_MAX {
             name
@@ -244,14 +242,14 @@ impl Guard {
     /// Records every call of the given resources for [`Guard::take_recorded`], and stops recording
     /// all other resources.
     pub fn record(&self, resources: &[String]) {
-        let mut recorded = lock_ignoring_poison(&self.0.recorded);
+        let mut recorded = self.0.recorded.lock();
         if *recorded == resources {
             return;
         }
         let before = std::mem::replace(&mut *recorded, resources.to_vec());
         for name in before.iter().chain(resources) {
             let cell = self.resource(name).cell;
-            let rules = lock_ignoring_poison(&self.0.rules);
+            let rules = self.0.rules.lock();
             cell.state.lock().recording = resources.contains(name).then(Box::default);
             cell.replace_rules(rules.1.rules_of(&cell.name));
         }
@@ -259,7 +257,7 @@ impl Guard {
 
     /// Returns and clears the recorded calls.
     pub fn take_recorded(&self) -> Vec<Recorded> {
-        let recorded = lock_ignoring_poison(&self.0.recorded);
+        let recorded = self.0.recorded.lock();
         let recordings = recorded.iter().filter_map(|name| {
             let cell = self.find_cell(name)?;
             let taken = cell.state.lock().recording.as_mut()?.take(name);
@@ -272,7 +270,7 @@ impl Guard {
 
     /// Returns the statistics of all resources.
     pub fn report(&self) -> Vec<Report> {
-        let cells = self.0.cells.read().unwrap_or_else(PoisonError::into_inner);
+        let cells = self.0.cells.read();
         let cells: Vec<_> = cells.values().cloned().collect();
         cells.iter().map(|cell| cell.report()).collect()
     }
@@ -409,7 +407,7 @@ impl Resource {
         }
 
         if entry.is_in_system {
-            let mut system = lock_ignoring_poison(&self.shared.system);
+            let mut system = self.shared.system.lock();
             if result.is_ok() {
                 let checked = system.check(now_ms, call.count.into());
                 result = checked.map_err(|limit| rejection_of(Kind::System(limit)));
@@ -465,7 +463,7 @@ impl Resource {
         }
 
         if entry.is_in_system && !matches!(check, CheckResult::Wait(_)) {
-            let mut system = lock_ignoring_poison(&self.shared.system);
+            let mut system = self.shared.system.lock();
             system.node.advance_to(now_ns / NS_PER_MS);
             match check {
                 CheckResult::Refuse(_) => system.node.record_blocked(call.count.into()),
@@ -485,8 +483,7 @@ impl Resource {
     /// all callers, and rules for specific callers.
     pub fn explain(&self, now_ns: u64) -> Option<String> {
         if self.shared.has_system.load(Relaxed)
-            && let Err(limit) =
-                lock_ignoring_poison(&self.shared.system).check(now_ns / NS_PER_MS, 1)
+            && let Err(limit) = self.shared.system.lock().check(now_ns / NS_PER_MS, 1)
         {
             return Some(format!(
                 "system rule: the application has reached its limit of {limit:?}"
@@ -531,7 +528,7 @@ impl Resource {
 
     #[inline(never)]
     fn end_in_system(&self, count: u32, now_ms: u64, rt_ms: u64, is_error: bool) {
-        let mut system = lock_ignoring_poison(&self.shared.system);
+        let mut system = self.shared.system.lock();
         system.node.advance_to(now_ms);
         system.node.record_completion(count.into(), rt_ms, is_error);
     }
@@ -542,8 +539,8 @@ impl Guard {
     /// Returns an independent copy of this guard, with its current rules and counters.
     #[must_use]
     pub fn fork(&self) -> Self {
-        let rules = lock_ignoring_poison(&self.0.rules).clone();
-        let cells = self.0.cells.read().unwrap_or_else(PoisonError::into_inner);
+        let rules = self.0.rules.lock().clone();
+        let cells = self.0.cells.read();
         let cells = cells.iter().map(|(name, cell)| {
             let copy = ResourceCell {
                 name: name.clone(),
@@ -561,7 +558,7 @@ impl Guard {
             rules: Mutex::new(rules),
             has_system: self.0.has_system.load(Relaxed).into(),
             is_live: false.into(),
-            system: Mutex::new(lock_ignoring_poison(&self.0.system).clone()),
+            system: Mutex::new(self.0.system.lock().clone()),
             recorded: Mutex::default(),
         }))
     }

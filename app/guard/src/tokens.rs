@@ -7,12 +7,13 @@
 use std::collections::HashMap;
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
 use diwan_core_call::now_ns;
 use diwan_wire_sentinel::{Reply, Status, read_reply, write_flow, write_ping};
+use parking_lot::{Condvar, Mutex};
 
 const NS_PER_MS: u64 = 1_000_000;
 /// Timeout of a token request, and lifetime of the granted tokens
@@ -73,10 +74,6 @@ struct TokenClient {
     wake: Condvar,
 }
 
-fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn global_client() -> &'static TokenClient {
     static CLIENT: OnceLock<TokenClient> = OnceLock::new();
     CLIENT.get_or_init(TokenClient::default)
@@ -84,7 +81,9 @@ fn global_client() -> &'static TokenClient {
 
 /// Returns the tokens of the rule with the given cluster-wide ID.
 pub(crate) fn tokens_for_rule(flow_id: i64) -> Arc<Tokens> {
-    lock_ignoring_poison(&global_client().rules)
+    global_client()
+        .rules
+        .lock()
         .entry(flow_id)
         .or_default()
         .clone()
@@ -92,7 +91,7 @@ pub(crate) fn tokens_for_rule(flow_id: i64) -> Arc<Tokens> {
 
 impl Tokens {
     pub(crate) fn take(&self, count: u32, now_ns: u64) -> TokenResult {
-        let mut state = lock_ignoring_poison(&self.state);
+        let mut state = self.state.lock();
         if !state.is_served || now_ns < state.unknown_until_ns {
             return TokenResult::Nobody;
         }
@@ -115,7 +114,7 @@ impl Tokens {
         drop(state);
 
         let client = global_client();
-        *lock_ignoring_poison(&client.wanted) = true;
+        *client.wanted.lock() = true;
         client.wake.notify_one();
         TokenResult::Again(POLL_INTERVAL_NS)
     }
@@ -123,7 +122,7 @@ impl Tokens {
     /// Applies the server's response to a request sent at `sent_ns`. Returns true if the request
     /// should be retried with fewer tokens.
     fn apply_response(&self, count: u32, status: Status, sent_ns: u64) -> bool {
-        let mut state = lock_ignoring_poison(&self.state);
+        let mut state = self.state.lock();
         state.since_ns = None;
         match status {
             Status::Ok => {
@@ -145,13 +144,13 @@ impl Tokens {
 /// Fails if the background thread cannot be spawned.
 pub(crate) fn use_token_server(server: &str, namespace: &str) -> io::Result<()> {
     let wanted = Some((server.to_owned(), namespace.to_owned()));
-    let previous = std::mem::replace(&mut *lock_ignoring_poison(&global_client().server), wanted);
+    let previous = std::mem::replace(&mut *global_client().server.lock(), wanted);
 
     if previous.is_none() {
         let thread = thread::Builder::new().name("guard-tokens".into());
         thread.spawn(|| {
             loop {
-                let server = lock_ignoring_poison(&global_client().server).clone();
+                let server = global_client().server.lock().clone();
                 if let Some((server, namespace)) = server
                     && let Err(error) = fetch_tokens_from(&server, &namespace)
                 {
@@ -166,8 +165,8 @@ pub(crate) fn use_token_server(server: &str, namespace: &str) -> io::Result<()> 
 }
 
 fn set_served(is_served: bool) {
-    for tokens in lock_ignoring_poison(&global_client().rules).values() {
-        lock_ignoring_poison(&tokens.state).is_served = is_served;
+    for tokens in global_client().rules.lock().values() {
+        tokens.state.lock().is_served = is_served;
     }
 }
 
@@ -202,11 +201,11 @@ fn fetch_tokens_from(server: &str, namespace: &str) -> io::Result<()> {
     let client = global_client();
     loop {
         set_served(true);
-        let wanted = lock_ignoring_poison(&client.wanted);
+        let wanted = client.wanted.lock();
         let waited = client
             .wake
             .wait_timeout_while(wanted, RETRY_DELAY, |wanted| !*wanted);
-        let (mut wanted, waited) = waited.unwrap_or_else(PoisonError::into_inner);
+        let (mut wanted, waited) = waited;
         *wanted = false;
         drop(wanted);
 
@@ -214,7 +213,9 @@ fn fetch_tokens_from(server: &str, namespace: &str) -> io::Result<()> {
             // Ping when idle. The server closes idle connections, and a dead server should be
             // detected before calls depend on it.
             send_request(&|out, id| write_ping(out, id, namespace))?;
-            let is_same = lock_ignoring_poison(&client.server)
+            let is_same = client
+                .server
+                .lock()
                 .as_ref()
                 .is_some_and(|(configured, _)| configured == server);
             if !is_same {
@@ -222,12 +223,14 @@ fn fetch_tokens_from(server: &str, namespace: &str) -> io::Result<()> {
             }
         }
 
-        let rules: Vec<(i64, Arc<Tokens>)> = lock_ignoring_poison(&client.rules)
+        let rules: Vec<(i64, Arc<Tokens>)> = client
+            .rules
+            .lock()
             .iter()
             .map(|(id, tokens)| (*id, tokens.clone()))
             .collect();
         for (flow_id, tokens) in rules {
-            let mut count = std::mem::take(&mut lock_ignoring_poison(&tokens.state).wanted);
+            let mut count = std::mem::take(&mut tokens.state.lock().wanted);
             while count > 0 {
                 let sent_ns = now_ns();
                 let reply = send_request(&|out, id| write_flow(out, id, flow_id, count))?;

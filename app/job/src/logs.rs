@@ -1,7 +1,9 @@
 //! The logs of recent runs, in memory.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Maximum size of one run's log. Further lines are dropped.
 const RUN_BYTES_MAX: usize = 1 << 20;
@@ -23,7 +25,7 @@ pub(crate) struct Logs(Arc<Mutex<LogStore>>);
 
 impl Logs {
     fn lock(&self) -> MutexGuard<'_, LogStore> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn contains(&self, run: u64) -> bool {

@@ -1,12 +1,13 @@
 //! Client code shared by producers and consumers: connections, topic routes and heartbeats.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_wire_rocketmq::codes::{request as code, response};
 use diwan_wire_rocketmq::{Command, Route};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
@@ -59,7 +60,7 @@ impl Client {
     }
 
     fn lock_state(&self) -> MutexGuard<'_, ClientState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn existing_connection(&self, address: &str) -> Option<Arc<Connection>> {

@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use diwan_wire_rocketmq::{Command, Decoded, Form, decode};
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -40,10 +41,6 @@ pub(crate) struct Connection {
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
-fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Connection {
     pub(crate) async fn open(
         address: &str,
@@ -73,15 +70,12 @@ impl Connection {
 
         let reader = tokio::spawn(read_frames(Arc::downgrade(&connection), read, requests));
         let writer = tokio::spawn(write_frames(write, to_send));
-        lock_ignoring_poison(&connection.tasks).extend([reader, writer]);
+        connection.tasks.lock().extend([reader, writer]);
         Ok(connection)
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.frames.is_closed()
-            || lock_ignoring_poison(&self.tasks)
-                .iter()
-                .any(JoinHandle::is_finished)
+        self.frames.is_closed() || self.tasks.lock().iter().any(JoinHandle::is_finished)
     }
 
     fn write(&self, mut command: Command, body: &[u8]) -> Result<(), MqError> {
@@ -106,11 +100,11 @@ impl Connection {
         command.opaque = self.next_opaque.fetch_add(1, Relaxed);
         let opaque = command.opaque;
         let (response_sender, response_receiver) = oneshot::channel();
-        lock_ignoring_poison(&self.pending).insert(opaque, response_sender);
+        self.pending.lock().insert(opaque, response_sender);
 
         self.write(command, body)?;
         let response = timeout(wait_max, response_receiver).await;
-        lock_ignoring_poison(&self.pending).remove(&opaque);
+        self.pending.lock().remove(&opaque);
 
         let reason = match response {
             Ok(Ok(response)) => return Ok(response),
@@ -138,9 +132,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        lock_ignoring_poison(&self.tasks)
-            .iter()
-            .for_each(JoinHandle::abort);
+        self.tasks.lock().iter().for_each(JoinHandle::abort);
     }
 }
 
@@ -188,7 +180,7 @@ async fn read_frames(
                 return;
             };
             if command.is_response() {
-                let waiter = lock_ignoring_poison(&connection.pending).remove(&command.opaque);
+                let waiter = connection.pending.lock().remove(&command.opaque);
                 if let Some(waiter) = waiter {
                     // The caller may have timed out already.
                     let _ = waiter.send((command, body));
@@ -209,6 +201,6 @@ async fn read_frames(
 /// Fails all pending requests of a closed connection.
 fn fail_pending_requests(connection: &Weak<Connection>) {
     if let Some(connection) = connection.upgrade() {
-        lock_ignoring_poison(&connection.pending).clear();
+        connection.pending.lock().clear();
     }
 }

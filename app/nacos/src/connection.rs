@@ -1,12 +1,13 @@
 //! One gRPC connection to a server
 //! (`alibaba/nacos:common/src/main/java/com/alibaba/nacos/common/remote/client/grpc/GrpcClient.java`).
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_core_http::client::{Client, Limits, Origin};
 use diwan_wire_nacos::Payload;
 use http::uri::PathAndQuery;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 use tokio::sync::mpsc;
@@ -96,7 +97,7 @@ impl Connection {
         let code = response["errorCode"].as_i64().unwrap_or_default();
         if code == FORBIDDEN {
             // The token may have been revoked.
-            *self.token.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *self.token.lock() = None;
         }
         let message = response["message"].as_str().unwrap_or_default().to_owned();
         Err(NacosError::Rejected { code, message })
@@ -167,7 +168,7 @@ impl Connection {
 
     /// Returns the access token, and logs in if there is none or half of its lifetime has passed.
     async fn access_token(&self) -> Result<Option<String>, NacosError> {
-        let lock = || self.token.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = || self.token.lock();
         if let Some((token, _)) = lock()
             .clone()
             .filter(|(_, renew_at)| Instant::now() < *renew_at)

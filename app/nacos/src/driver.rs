@@ -1,12 +1,13 @@
 //! The task that keeps a connection open, and the server in agreement with the client's state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_wire_nacos::{
     BatchInstance, ConfigListen, ConfigQuery, Instance, InstanceRequest, ListenContext, Subscribe,
 };
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value as Json, json};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -88,7 +89,7 @@ impl ClientState {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, DesiredState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn schedule(&self, state: &mut DesiredState, work: Work) {

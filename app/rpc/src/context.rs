@@ -1,11 +1,12 @@
 use std::cell::RefCell;
 use std::mem;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use diwan_app_trace::{SpanContext, Tracer};
 use diwan_wire_bolt::HeaderMap;
 use diwan_wire_sofarpc::names;
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
@@ -171,22 +172,14 @@ impl Context {
     /// Sets a baggage item that is returned to the caller with the response.
     pub fn put_response_baggage(&self, key: &str, value: impl Into<String>) {
         let entry = (format!("{}.{key}", names::RESPONSE_BAGGAGE), value.into());
-        let mut response_entries = self
-            .response_entries
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut response_entries = self.response_entries.lock();
         response_entries.retain(|(name, _)| *name != entry.0);
         response_entries.push(entry);
     }
 
     /// Removes and returns the entries for the response header.
     pub(crate) fn take_response_entries(&self) -> Vec<(String, String)> {
-        mem::take(
-            &mut *self
-                .response_entries
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-        )
+        mem::take(&mut *self.response_entries.lock())
     }
 
     /// Returns the header entries that propagate to downstream calls.

@@ -4,9 +4,10 @@
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use diwan_wire_otlp::to_hex;
+use parking_lot::Mutex;
 
 use crate::attributes::Attribute;
 use crate::ids::{Id, LocalTraceId, span_bytes, trace_bytes};
@@ -325,10 +326,8 @@ impl SpanContext {
         self.has_attributes.load(Relaxed)
     }
 
-    pub(crate) fn attributes(&self) -> std::sync::MutexGuard<'_, Vec<Attribute>> {
-        self.attributes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn attributes(&self) -> parking_lot::MutexGuard<'_, Vec<Attribute>> {
+        self.attributes.lock()
     }
 
     /// Returns the trace ID in the form in which it was received or generated.

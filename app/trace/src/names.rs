@@ -1,9 +1,10 @@
 //! Interns static strings as 16-bit numbers, which take less space in the per-thread rings.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use foldhash::fast::RandomState;
+use parking_lot::Mutex;
 
 /// Maximum number of interned names. Applications typically have a few hundred.
 const NAMES_MAX: usize = 1 << 16;
@@ -60,7 +61,7 @@ fn intern_name(
     name: &'static str,
     location: Location,
 ) -> Option<u16> {
-    let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut all = ALL.lock();
     let AllNames { numbers, names } = &mut *all;
     let numbers = numbers.get_or_insert_default();
 
@@ -88,7 +89,7 @@ pub(crate) struct NameTable(Vec<(&'static str, Arc<str>)>);
 impl NameTable {
     fn get(&mut self, number: u16) -> Option<&(&'static str, Arc<str>)> {
         if self.0.len() <= number.into() {
-            let all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
+            let all = ALL.lock();
             let new = all.names.iter().skip(self.0.len());
             self.0.extend(new.map(|name| (*name, Arc::from(*name))));
         }

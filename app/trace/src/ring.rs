@@ -6,10 +6,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 
 use diwan_core_call::Record;
+use parking_lot::Mutex;
 use rtrb::{Consumer, Producer, RingBuffer};
 
 use crate::attributes::Attribute;
@@ -114,7 +115,7 @@ impl ThreadWriter {
             owner: 0,
         };
 
-        let mut new = NEW_READERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut new = NEW_READERS.lock();
         new.push(reader);
         Self {
             spans,
@@ -288,7 +289,7 @@ impl Collector {
     }
 
     fn adopt_new_readers(&mut self) {
-        let mut new = NEW_READERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut new = NEW_READERS.lock();
         self.readers.append(&mut new);
     }
 
@@ -365,7 +366,7 @@ impl SpanEnd {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use std::sync::MutexGuard;
+    use parking_lot::MutexGuard;
 
     use super::*;
     use crate::Tracer;
@@ -373,7 +374,7 @@ pub(crate) mod tests {
     /// Serializes tests that read the rings, which are process-wide.
     pub(crate) fn lock_global_tracer() -> MutexGuard<'static, ()> {
         static ALONE: Mutex<()> = Mutex::new(());
-        let guard = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+        let guard = ALONE.lock();
         Tracer::global().turn_on();
         guard
     }

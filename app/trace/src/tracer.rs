@@ -7,11 +7,12 @@ use std::sync::atomic::{
     AtomicBool, AtomicU64,
     Ordering::{Acquire, Relaxed, Release},
 };
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use diwan_core_call::Record;
+use parking_lot::Mutex;
 
 use crate::export::Exporter;
 use crate::lines::LogFormat;
@@ -336,17 +337,13 @@ impl Tracer {
     }
 }
 
-fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl TracerState {
     pub(crate) fn counts(&self) -> Counts {
-        *lock_ignoring_poison(&self.counts)
+        *self.counts.lock()
     }
 
     pub(crate) fn end_cycle(&self, counts: Counts, has_sent_all: bool) {
-        *lock_ignoring_poison(&self.counts) = counts;
+        *self.counts.lock() = counts;
         self.has_sent_all.store(has_sent_all, Relaxed);
         self.cycles.fetch_add(1, Release);
     }
@@ -365,7 +362,7 @@ impl TracerState {
     }
 
     fn push_overflow_span(&self, span: Ended) {
-        let mut late = lock_ignoring_poison(&self.late);
+        let mut late = self.late.lock();
         if late.len() < UNCOLLECTED_SPANS_MAX {
             late.push(span)
         } else {
@@ -375,9 +372,9 @@ impl TracerState {
 
     /// Drains all ended spans and returns them with the number of spans dropped for lack of space.
     pub(crate) fn take_ended_spans(&self) -> (Vec<Ended>, u64) {
-        let late = std::mem::take(&mut *lock_ignoring_poison(&self.late));
+        let late = std::mem::take(&mut *self.late.lock());
         let spans = match &self.rings {
-            Some(rings) => lock_ignoring_poison(rings).collect(late),
+            Some(rings) => rings.lock().collect(late),
             None => late,
         };
         (spans, self.overflow.swap(0, Relaxed))

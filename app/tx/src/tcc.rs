@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use diwan_app_trace::{Tracer, traced_at};
 use diwan_core_clock::unix_ms;
 use diwan_wire_seata::{BranchEndRequest, BranchEndResponse, BranchStatus, BranchType, Outcome};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -197,7 +198,7 @@ pub(crate) struct Resources(Arc<Mutex<BTreeMap<String, Arc<Resource>>>>);
 
 impl Resources {
     pub(crate) fn add(&self, name: &str, end: PhaseTwoFn) -> Result<(), TxSetupError> {
-        let mut by_name = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_name = self.0.lock();
         if by_name.contains_key(name) {
             return Err(TxSetupError::Duplicate(name.to_owned()));
         }
@@ -214,7 +215,7 @@ impl Resources {
     pub(crate) fn branch_executor(&self) -> BranchExecutor {
         let resources = self.clone();
         Arc::new(move |commit, end| {
-            let by_name = resources.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let by_name = resources.0.lock();
             let resource = by_name.get(&end.resource_id).cloned();
             Box::pin(execute_phase_two(resource, commit, end))
         })

@@ -6,10 +6,11 @@
 use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_wire_seata::{BranchType, GlobalStatus};
+use parking_lot::Mutex;
 use sqlx::mysql::{MySqlDatabaseError, MySqlPoolOptions};
 use sqlx::pool::PoolConnection;
 use sqlx::{AssertSqlSafe, Executor as _, MySql, MySqlConnection, MySqlPool, Transaction};
@@ -102,10 +103,7 @@ fn mysql_error_number(error: &sqlx::Error) -> Option<u16> {
 
 impl Database {
     fn take_prepared(&self, name: &str) -> Option<Session> {
-        self.prepared
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(name)
+        self.prepared.lock().remove(name)
     }
 
     /// Commits or rolls back a branch. The coordinator retries after an error.
@@ -257,10 +255,7 @@ impl XaTransaction {
         session.execute(format!("XA END {name}")).await?;
         session.execute(format!("XA PREPARE {name}")).await?;
 
-        let mut prepared = database
-            .prepared
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut prepared = database.prepared.lock();
         prepared.insert(name.clone(), session);
 
         let database = Arc::downgrade(&database);

@@ -2,9 +2,11 @@
 
 use std::io::{self, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::http::{self, Connection};
 
@@ -106,7 +108,7 @@ impl Executor {
 }
 
 fn lock_ignoring_poison(runs: &Mutex<RunLog>) -> MutexGuard<'_, RunLog> {
-    runs.lock().unwrap_or_else(PoisonError::into_inner)
+    runs.lock()
 }
 
 fn serve_connection(stream: &TcpStream, runs: &Mutex<RunLog>) -> Option<()> {

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::process::{Command, ExitCode};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
 use diwan::rpc::Server;
 use diwan::rpc::client::{Discovery, Provider};
 use diwan::rpc::registry::{Announcement, RegistryClient, RegistryEvent, RegistryOptions, Servers};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -69,7 +70,7 @@ fn start_client(
 
     let histories = histories.clone();
     options.events = Some(Arc::new(move |event| {
-        let mut histories = histories.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut histories = histories.lock();
         let history = histories.entry(number).or_default();
         match event {
             RegistryEvent::Connected { addr } => history.connected = Some((*addr, Instant::now())),
@@ -128,7 +129,7 @@ async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
     }
 
     let victim_clients: Vec<usize> = {
-        let histories = histories.lock().unwrap_or_else(PoisonError::into_inner);
+        let histories = histories.lock();
         let on_victim = |history: &ClientHistory| {
             history
                 .connected
@@ -169,7 +170,7 @@ async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
         .map(|list| list.borrow().len())
         .fold(fewest, usize::min);
 
-    let histories = histories.lock().unwrap_or_else(PoisonError::into_inner);
+    let histories = histories.lock();
     let mut connected = Vec::new();
     let mut registered = Vec::new();
     for number in &victim_clients {

@@ -1,10 +1,10 @@
 //! Sends requests to the admin API and prints the responses as text or JSON.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use diwan_core_http::Method;
 use diwan_core_terminal::print_text;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -95,7 +95,7 @@ impl<'a> Request<'a> {
         let mut reply = crate::block_on(fetch)??;
 
         if let Some(reason) = reply.stale {
-            let mut last_note = LAST_NOTE.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut last_note = LAST_NOTE.lock();
             if last_note.replace(reason.clone()).as_ref() != Some(&reason) {
                 eprintln!("note: {reason}");
             }

@@ -5,9 +5,10 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use diwan_testkit::{Node, Signal, eventually, eventually_value, free_address, raw_http_request};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
 use crate::support::start_node_with_all_roles;
@@ -66,7 +67,7 @@ impl MockEndpoint {
             reader.read_exact(&mut body).ok()?;
 
             let path = head.first()?.split(' ').nth(1)?;
-            let mut state = shared.lock().unwrap();
+            let mut state = shared.lock();
             let (status, response) = match path {
                 "/metrics" => (200, state.page.clone()),
                 _ if path.starts_with("/wrong") => (
@@ -101,7 +102,7 @@ impl MockEndpoint {
     }
 
     fn state(&self) -> MutexGuard<'_, MockState> {
-        self.state.lock().unwrap()
+        self.state.lock()
     }
 
     /// Returns the first message to `path` that contains `text`, once it has arrived.

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::http::{StatusCode, Uri};
 use diwan_app_guard::{Call, Decision, Entry, Guard};
 use diwan_testkit::{eventually, free_address};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -77,7 +78,7 @@ impl MockJavaApplication {
         let rules = Arc::new(Mutex::new(BTreeMap::<String, Value>::new()));
         let shared = rules.clone();
         let handle = async move |uri: Uri, form: String| {
-            let mut rules = shared.lock().unwrap();
+            let mut rules = shared.lock();
             let parameters = diwan_wire_nacos::Parameters::new(uri.query(), form.as_bytes());
             let kind = parameters.get("type").to_owned();
             match uri.path() {
@@ -112,12 +113,12 @@ impl MockJavaApplication {
     }
 
     fn rules(&self) -> Value {
-        json!(*self.rules.lock().unwrap())
+        json!(*self.rules.lock())
     }
 
     /// Replaces all rules, as a restart or the application's own data source does.
     fn load(&self, rules: Value) {
-        *self.rules.lock().unwrap() = serde_json::from_value(rules).unwrap();
+        *self.rules.lock() = serde_json::from_value(rules).unwrap();
     }
 }
 

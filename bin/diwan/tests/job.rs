@@ -6,13 +6,14 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use diwan_core_net::{ClientAuth, Pem, ServerTls};
 use diwan_testkit::{
     Node, decode_output, eventually_value, free_address, raw_http_request, wait_timeout,
 };
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -175,7 +176,7 @@ impl Executor {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
             assert!(now.as_millis() >= u128::from(due), "it is early");
 
-            let mut runs = self.runs.lock().unwrap();
+            let mut runs = self.runs.lock();
             let parent = head
                 .lines()
                 .find_map(|line| line.strip_prefix("traceparent: "));
@@ -187,20 +188,20 @@ impl Executor {
                 assert!(head.lines().any(|line| line == header), "{head}");
             }
 
-            self.parents.lock().unwrap().push(parent);
+            self.parents.lock().push(parent);
             let strategy = body["executorBlockStrategy"].clone();
-            self.strategies.lock().unwrap().push(strategy);
+            self.strategies.lock().push(strategy);
 
             let deliveries = &mut runs.entry(run).or_insert((due, params, 0)).2;
             *deliveries += 1;
             if *deliveries == 1 {
-                self.order.lock().unwrap().push(due);
+                self.order.lock().push(due);
             }
             is_rejected = (body["executorHandler"] == "busy" && *deliveries == 1)
                 || body["executorParams"] == "refuse";
         }
 
-        let has_started = run.is_some_and(|run| self.runs.lock().unwrap().contains_key(&run));
+        let has_started = run.is_some_and(|run| self.runs.lock().contains_key(&run));
         let text = if has_started { "begun" } else { "" };
         let content =
             json!({ "fromLineNum": 1, "toLineNum": 1, "logContent": text, "isEnd": true });
@@ -272,7 +273,7 @@ fn job_runs_on_schedule_and_on_manual_trigger() {
     let first_due = runs[0]["due"].to_string();
     let first = runs[0]["id"].as_u64().unwrap();
     let expected = (runs[0]["due"].as_u64().unwrap(), "x".to_owned(), 1);
-    assert_eq!(executor.runs.lock().unwrap()[&first], expected);
+    assert_eq!(executor.runs.lock()[&first], expected);
 
     // Repeating a request ID does not start a second run. A manual run can override the job's
     // parameters.
@@ -283,7 +284,7 @@ fn job_runs_on_schedule_and_on_manual_trigger() {
     let run: u64 = run.trim().strip_prefix("run ").unwrap().parse().unwrap();
     let runs = server.wait_for_runs("interest", |runs| runs.iter().all(is_finished));
     assert_eq!(runs.last().unwrap()["id"], run);
-    assert_eq!(executor.runs.lock().unwrap()[&run].1, "y");
+    assert_eq!(executor.runs.lock()[&run].1, "y");
     std::thread::sleep(Duration::from_millis(1_300));
     assert_eq!(
         server.fetch_runs("interest").len(),
@@ -322,10 +323,7 @@ fn job_runs_on_schedule_and_on_manual_trigger() {
     server.job_cli_ok(&["run", "busy"]);
     let runs = server.wait_for_runs("busy", |runs| runs.iter().all(is_finished));
     assert_eq!((runs.len(), &runs[0]["state"]), (1, &json!("SUCCEEDED")));
-    assert_eq!(
-        executor.runs.lock().unwrap()[&runs[0]["id"].as_u64().unwrap()].2,
-        2
-    );
+    assert_eq!(executor.runs.lock()[&runs[0]["id"].as_u64().unwrap()].2, 2);
 
     let add = ["add", "x", "--app", "bank", "--handler", "x"];
     for (arguments, reason) in [
@@ -430,7 +428,7 @@ fn no_due_time_is_lost_or_doubled_when_the_leader_dies() {
     let last = dues.last().unwrap();
     assert_eq!(dues.len() as u64, (last - first) / 200 + 1, "one was lost");
 
-    let seen = executor.runs.lock().unwrap();
+    let seen = executor.runs.lock();
     for run in &runs {
         let (due, _, deliveries) = &seen[&run["id"].as_u64().unwrap()];
         assert_eq!(run["due"], *due);
@@ -481,7 +479,7 @@ fn failed_run_is_traced_and_the_executor_gets_the_traceparent() {
     let span = &shown["spans"][0];
     assert_eq!(span["message"], "as told", "{shown}");
     let parent = format!("00-{trace}-{}-01", span["span"].as_str().unwrap());
-    assert_eq!(*executor.parents.lock().unwrap(), [parent]);
+    assert_eq!(*executor.parents.lock(), [parent]);
 }
 
 #[test]
@@ -503,7 +501,7 @@ fn missed_runs_reach_the_executor_in_order() {
 
     server.job_cli_ok(&["pause", "poll"]);
     server.wait_for_runs("poll", |runs| runs.iter().all(is_finished));
-    let order = executor.order.lock().unwrap();
+    let order = executor.order.lock();
     assert!(order.len() > 50 && order.is_sorted(), "{order:?}");
 }
 
@@ -539,7 +537,7 @@ fn caught_up_runs_neither_discard_nor_kill_each_other() {
         let runs = server.wait_for_runs(block, |runs| runs.len() == 6 && is_finished(&runs[5]));
         assert!(runs.iter().all(|run| run["state"] == "SUCCEEDED"));
 
-        let strategies = std::mem::take(&mut *executor.strategies.lock().unwrap());
+        let strategies = std::mem::take(&mut *executor.strategies.lock());
         assert_eq!(strategies[..5], ["SERIAL_EXECUTION"; 5]);
         assert_eq!(strategies[5], block);
     }

@@ -4,9 +4,10 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use diwan_testkit::{KillOnDrop, Node, decode_output, eventually, free_host, raw_http_request};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -116,7 +117,7 @@ impl MockNacos {
                 let lines = BufReader::new(&stream).lines().map_while(Result::ok);
                 let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
                 let request = head.first().filter(|line| line.starts_with("GET "));
-                let body = request.and_then(|line| source.lock().unwrap().respond(line));
+                let body = request.and_then(|line| source.lock().respond(line));
                 let status = if body.is_some() {
                     "200 OK"
                 } else {
@@ -173,7 +174,7 @@ fn nacos_copy_is_complete_repeatable_and_keeps_target_changes() {
 
     // The last request of the comparison fails.
     assert_migration(&[], 1, "returned status 500");
-    source.lock().unwrap().failing = "no request";
+    source.lock().failing = "no request";
     assert_migration(&["--dry-run"], 0, "would make 4 changes");
     assert_eq!(node.get("/config/v1/items")["items"], json!([]));
 
@@ -190,7 +191,7 @@ fn nacos_copy_is_complete_repeatable_and_keeps_target_changes() {
     assert!(nacos_request(&node, "GET ns/catalog/service?serviceName=db").contains("NONE"));
     assert_migration(&[], 0, "Made 0 changes");
 
-    *source.lock().unwrap() = MockNacos {
+    *source.lock() = MockNacos {
         content: "a: 2",
         weight: 3.0,
         has_both_publics: false,
@@ -221,9 +222,9 @@ fn nacos_copy_is_complete_repeatable_and_keeps_target_changes() {
     assert_migration(&["--overwrite"], 0, "Made 1 change");
     assert_eq!(list_instances(&node, "db")[0]["weight"], 3.0);
 
-    source.lock().unwrap().content = "a: [";
+    source.lock().content = "a: [";
     assert_migration(&[], 1, "config.validate_format");
-    source.lock().unwrap().has_both_publics = true;
+    source.lock().has_both_publics = true;
     assert_migration(
         &[],
         1,

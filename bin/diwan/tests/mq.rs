@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan::mq::{Access, Consumer, Decision, MqError, MqOptions, Producer, Refused};
@@ -15,6 +15,7 @@ use diwan_testkit::{
 };
 use diwan_wire_rocketmq::codes::{request as code, response};
 use diwan_wire_rocketmq::{Command, Message};
+use parking_lot::Mutex;
 
 use crate::support::remoting::Client;
 use crate::support::{diwan, start_node_with_all_roles};
@@ -567,7 +568,7 @@ fn popped_messages_are_redelivered_until_acknowledged() {
 #[track_caller]
 fn wait_for_messages(seen: &Mutex<Vec<String>>, count: usize) -> impl Future<Output = Vec<String>> {
     eventually_value_async(
-        async move || seen.lock().unwrap().clone(),
+        async move || seen.lock().clone(),
         move |messages| messages.len() >= count,
     )
 }
@@ -604,7 +605,7 @@ fn rust_client_sends_commits_transactions_and_consumes() {
             async move {
                 let text = String::from_utf8(message.body.to_vec())?;
                 assert_eq!(message.keys().next(), Some(&*text));
-                consumed.lock().unwrap().push(text.clone());
+                consumed.lock().push(text.clone());
                 match (&*text, message.times) {
                     ("sent", 0) => Err(Refused("not now".to_owned())),
                     _ => Ok(()),
@@ -669,7 +670,7 @@ fn a_topic_has_queues_in_each_log() {
             let consumed = consumed.clone();
             async move {
                 let text = String::from_utf8(message.body.to_vec())?;
-                consumed.lock().unwrap().push(text);
+                consumed.lock().push(text);
                 Ok(())
             }
         });

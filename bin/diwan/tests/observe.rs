@@ -6,7 +6,6 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Stdio};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use diwan_testkit::{
     Node, eventually, eventually_value, free_address, raw_http_request, wait_for_listener,
     wait_timeout,
 };
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::support::{diwan, start_node_with_all_roles};
@@ -431,7 +431,7 @@ fn acknowledged_spans_survive_kills() {
         for number in (1..).take_while(|_| !is_finished.load(Relaxed)) {
             let trace = format!("{sender:016x}{number:016x}");
             if send_span(&otlp, &trace) {
-                acknowledged.lock().unwrap().push(trace)
+                acknowledged.lock().push(trace)
             } else {
                 std::thread::sleep(Duration::from_millis(10))
             }
@@ -443,10 +443,7 @@ fn acknowledged_spans_survive_kills() {
             scope.spawn(move || send(sender));
         }
         for kill in 1..=3 {
-            eventually_value(
-                || acknowledged.lock().unwrap().len(),
-                |count| *count >= 100 * kill,
-            );
+            eventually_value(|| acknowledged.lock().len(), |count| *count >= 100 * kill);
             node.kill();
             node.restart();
         }

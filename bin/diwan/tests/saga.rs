@@ -7,7 +7,7 @@ use std::fmt;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use diwan::Hessian;
@@ -18,6 +18,7 @@ use diwan_testkit::{
     Node, Signal, decode_output, eventually, free_address, raw_http_request, send_signal,
     wait_for_listener,
 };
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::support::{diwan, external_log_arguments, stable_leader_settings, start_node};
@@ -56,14 +57,14 @@ struct ParticipantState {
 
 impl RecordingParticipant {
     fn calls(&self) -> Vec<String> {
-        self.0.lock().unwrap().calls.clone()
+        self.0.lock().calls.clone()
     }
 }
 
 impl Steps for RecordingParticipant {
     async fn step(&self, saga: String, name: String) -> Result<String, StepException> {
         let pause = {
-            let mut state = self.0.lock().unwrap();
+            let mut state = self.0.lock();
             state.calls.push(format!("{saga} {name}"));
             if let Some(remaining) = state
                 .failures
@@ -238,7 +239,7 @@ fn saga_calls_its_participants_and_compensates_on_failure() {
         (&json!("SU"), 2)
     );
 
-    recorder.0.lock().unwrap().failures.insert("B".into(), 1);
+    recorder.0.lock().failures.insert("B".into(), 1);
     let undone = saga_node.start_saga("S2", "order", 10_000);
     assert_eq!(undone["compensation_status"], "SU", "{undone}");
     assert_eq!(
@@ -282,13 +283,8 @@ fn stuck_saga_is_listed_and_resolved_by_an_operator() {
     let response = saga_node.start_saga("S1", "order", 10_000);
     assert_eq!(response["is_running"], false, "{response}");
 
-    recorder
-        .0
-        .lock()
-        .unwrap()
-        .failures
-        .insert("undo B".into(), 1_000);
-    recorder.0.lock().unwrap().failures.insert("B".into(), 1);
+    recorder.0.lock().failures.insert("undo B".into(), 1_000);
+    recorder.0.lock().failures.insert("B".into(), 1);
     let server = start_participant(&recorder);
     saga_node.define_saga("order", &server.local_addr().to_string());
     let response = saga_node.start_saga("S2", "order", 10_000);
@@ -325,7 +321,7 @@ fn stuck_saga_is_listed_and_resolved_by_an_operator() {
     assert_eq!(diwan(&["skip", "S9"]).0, 1);
 
     // The participant is fixed, so the compensation can succeed.
-    recorder.0.lock().unwrap().failures.clear();
+    recorder.0.lock().failures.clear();
     saga_node.wait_for_response("POST /saga/v1/sagas/S2/compensate", "", |code, _| {
         code == 200 || code == 409
     });
@@ -409,7 +405,6 @@ fn saga_continues_after_its_node_is_killed() {
     recorder
         .0
         .lock()
-        .unwrap()
         .slow
         .insert("A".into(), Duration::from_millis(700));
     let response = saga_node.start_saga("S1", "order", 0);
@@ -444,7 +439,6 @@ fn sagas_are_spread_over_logs() {
     recorder
         .0
         .lock()
-        .unwrap()
         .slow
         .insert("A".into(), Duration::from_millis(700));
     let keyed = |id: &str| {
@@ -520,7 +514,7 @@ fn a_busy_participant_fails_no_saga() {
     let saga_node = start_saga_node(root.path());
     let recorder = RecordingParticipant::default();
     let slow = ("A".to_owned(), Duration::from_millis(300));
-    recorder.0.lock().unwrap().slow.extend([slow]);
+    recorder.0.lock().slow.extend([slow]);
 
     let options = ServerOptions {
         in_flight_max: 20,
@@ -581,7 +575,7 @@ fn every_node_starts_sagas() {
     let recorder = RecordingParticipant::default();
     // Slow down the first step, so that no following entry informs the followers of the commit.
     let slow = ("A".to_owned(), Duration::from_millis(20));
-    recorder.0.lock().unwrap().slow.extend([slow]);
+    recorder.0.lock().slow.extend([slow]);
     let server = start_participant(&recorder);
     saga_nodes[0].define_saga("order", &server.local_addr().to_string());
 
@@ -611,7 +605,7 @@ fn sagas_continue_after_two_nodes_were_paused_together() {
 
     let recorder = RecordingParticipant::default();
     let slow = ("A".to_owned(), Duration::from_millis(300));
-    recorder.0.lock().unwrap().slow.extend([slow]);
+    recorder.0.lock().slow.extend([slow]);
     let server = start_participant(&recorder);
     saga_nodes[0].define_saga("order", &server.local_addr().to_string());
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use diwan::config::{Instance, NacosClient, NacosOptions};
 use diwan::hessian::Throwable;
@@ -14,6 +14,7 @@ use diwan::rpc::registry::{Announcement, DubboOptions, DubboRegistry};
 use diwan::rpc::server::{Published, ServerBuilder};
 use diwan::rpc::{Binding, Server};
 use diwan_testkit::{free_host, raw_http_request, wait_timeout};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -30,10 +31,7 @@ struct Recorder(&'static str, Arc<Mutex<Vec<String>>>);
 
 impl Stock for Recorder {
     async fn reserve(&self, item: String, count: i64) -> Result<i64, Throwable> {
-        self.1
-            .lock()
-            .unwrap()
-            .push(format!("{} {item} {count}", self.0));
+        self.1.lock().push(format!("{} {item} {count}", self.0));
         if self.0 == "http" && item == "sold out" {
             return Err(Throwable::new(
                 "java.lang.IllegalStateException",
@@ -177,7 +175,7 @@ async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_lo
             "sagas",
             json!({ "id": item.replace(' ', "-"), "machine": "order", "params": { "item": item }, "wait_ms": 30_000 }),
         );
-        (saga, std::mem::take(&mut *calls.lock().unwrap()))
+        (saga, std::mem::take(&mut *calls.lock()))
     };
 
     post("machines", order_definition());

@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use diwan::net::ServerTls;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::saga::{SagaNode, start_saga_node_with};
@@ -42,7 +43,7 @@ fn values_and_headers_arrive_unchanged_over_mutual_tls() {
     let requests = Requests::default();
     let received = requests.clone();
     let address = runtime.block_on(web::start_server(Some(tls.unwrap()), move |request| {
-        received.lock().unwrap().push(request);
+        received.lock().push(request);
         async { Some((200, RESPONSE.to_owned())) }
     }));
 
@@ -77,9 +78,7 @@ fn values_and_headers_arrive_unchanged_over_mutual_tls() {
     );
     assert_eq!(saga["status"], "SU", "{saga}");
     assert_eq!(saga["variables"]["amount"], json!({"$decimal": "19.90"}));
-    let [first, second] = std::mem::take(&mut *requests.lock().unwrap())
-        .try_into()
-        .unwrap();
+    let [first, second] = std::mem::take(&mut *requests.lock()).try_into().unwrap();
     assert_eq!(first.uri(), "/api/acct-a%2Fb?item=1&item=2");
     assert_eq!(first.body(), r#"{"amount":19.90}"#);
     assert_eq!(second.body(), RESPONSE);
@@ -96,7 +95,7 @@ fn values_and_headers_arrive_unchanged_over_mutual_tls() {
         r#"{"account":"a","tenant":"t\r\nX-Admin: 1"}"#,
     );
     assert_eq!(injected["status"], "FA", "{injected}");
-    assert!(requests.lock().unwrap().is_empty());
+    assert!(requests.lock().is_empty());
 }
 
 #[test]
@@ -109,7 +108,7 @@ fn each_operation_keeps_its_own_idempotency_key() {
     let requests = Requests::default();
     let received = requests.clone();
     let address = runtime.block_on(web::start_server(None, move |request| {
-        let mut received = received.lock().unwrap();
+        let mut received = received.lock();
         received.push(request);
         let status = if received.len() <= 2 { 503 } else { 200 };
         let count = received.len();
@@ -129,7 +128,7 @@ fn each_operation_keeps_its_own_idempotency_key() {
     saga_node.wait_for_response("GET /saga/v1/sagas/1", "", |_, saga| saga["status"] == "SU");
     run_saga(&saga_node, "2", "{}");
 
-    let requests = requests.lock().unwrap();
+    let requests = requests.lock();
     let keys: Vec<_> = requests
         .iter()
         .map(|request| &request.headers()["idempotency-key"])

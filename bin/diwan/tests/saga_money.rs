@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use diwan::hessian::Throwable;
@@ -13,6 +13,7 @@ use diwan::rpc::{Binding, Server};
 use diwan_service_saga::check::{Severity, Source, check_with};
 use diwan_service_saga::failure::Superclasses;
 use diwan_testkit::eventually;
+use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
@@ -73,7 +74,7 @@ impl Ledger {
         plan: &str,
     ) -> Option<String> {
         let step = {
-            let mut books = self.books.lock().unwrap();
+            let mut books = self.books.lock();
             books.running_calls += 1;
             let attempt = books.attempts.entry(key.to_owned()).or_default();
             *attempt += 1;
@@ -82,7 +83,7 @@ impl Ledger {
         };
         let (moment, failure) = step.split_once(':').unwrap_or(("after", ""));
         let book = || {
-            let mut books = self.books.lock().unwrap();
+            let mut books = self.books.lock();
             if !books.operations.contains_key(key) {
                 books.operations.insert(key.to_owned(), true);
                 *books.balances.entry(saga.to_owned()).or_default() += change;
@@ -97,12 +98,12 @@ impl Ledger {
             // The request was merely slow.
             book();
         }
-        self.books.lock().unwrap().running_calls -= 1;
+        self.books.lock().running_calls -= 1;
         (!failure.is_empty()).then(|| failure.to_owned())
     }
 
     fn undo_debit(&self, saga: &str, debit_key: &str) {
-        let mut books = self.books.lock().unwrap();
+        let mut books = self.books.lock();
         if books.operations.insert(debit_key.to_owned(), false) == Some(true) {
             *books.balances.entry(saga.to_owned()).or_default() += 1;
         }
@@ -331,11 +332,9 @@ fn unbalanced_cases(saga_node: &SagaNode, ledger: &Ledger, definitions: &[Value]
             saga["is_running"] == false && (may_recover || saga["recovers_ms"].is_null())
         });
     }
-    eventually("the slow calls", || {
-        ledger.books.lock().unwrap().running_calls == 0
-    });
+    eventually("the slow calls", || ledger.books.lock().running_calls == 0);
 
-    let books = ledger.books.lock().unwrap();
+    let books = ledger.books.lock();
     started.retain(|(id, ..)| books.balances.get(id).is_some_and(|balance| *balance != 0));
     let describe = |(_, params, definition): &(_, Value, &Value)| {
         format!("{params} with {}", definition["States"]["Debit"])

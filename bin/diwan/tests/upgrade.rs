@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use diwan_testkit::{Cluster, Node, diwan_command, eventually, eventually_value, raw_http_request};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::access::node::apollo_signature;
@@ -60,7 +60,7 @@ fn write_until_stopped(admin: &str, first: usize, stop: &AtomicBool, acknowledge
                 raw_http_request(admin, &request, &headers, &body.to_string())
             {
                 let response = serde_json::from_str(&response).unwrap();
-                acknowledged.lock().unwrap().push((kind, number, response));
+                acknowledged.lock().push((kind, number, response));
             }
         }
         std::thread::sleep(Duration::from_millis(100));
@@ -70,10 +70,10 @@ fn write_until_stopped(admin: &str, first: usize, stop: &AtomicBool, acknowledge
 /// Waits until more writes of every kind have been acknowledged.
 #[track_caller]
 fn wait_for_progress(acknowledged: &Acknowledged) {
-    let before = acknowledged.lock().unwrap().len();
+    let before = acknowledged.lock().len();
     for kind in KINDS {
         let count = || {
-            let all = acknowledged.lock().unwrap();
+            let all = acknowledged.lock();
             all[before..].iter().filter(|entry| entry.0 == kind).count()
         };
         eventually(&format!("ten acknowledged writes of a {kind}"), || {

@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use diwan_core_clock::unix_seconds;
+use parking_lot::Mutex;
 use ring::hmac;
 use tokio::sync::SetOnce;
 
@@ -63,10 +64,6 @@ struct AuthenticatorState {
 pub struct Authenticator {
     inner: Arc<AuthenticatorState>,
     fallback: Option<Arc<Users>>,
-}
-
-pub(crate) fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Authenticator {
@@ -219,7 +216,7 @@ impl Authenticator {
 
         let users = self.current_users()?;
         let now = unix_seconds();
-        let mut cache = lock_ignoring_poison(&self.inner.cache);
+        let mut cache = self.inner.cache.lock();
         if !Arc::ptr_eq(&cache.users, &users) || cache.tokens.len() >= CACHED_CREDENTIALS_MAX {
             cache.tokens.clear();
             cache.users = users;
@@ -252,9 +249,7 @@ impl Authenticator {
         let key = self.inner.basic_key.get_or_init(new_key);
         let digest = hmac::sign(key, format!("{name}:{password}").as_bytes());
 
-        let cached = lock_ignoring_poison(&self.inner.basic)
-            .get(digest.as_ref())
-            .cloned();
+        let cached = self.inner.basic.lock().get(digest.as_ref()).cloned();
         if let Some(Ok(principal)) = cached.map(|token| self.token_holder(&token)) {
             return Ok(principal);
         }
@@ -262,7 +257,7 @@ impl Authenticator {
         let token = self.log_in(name, password).await?;
         let principal = self.token_holder(&token)?;
 
-        let mut basic = lock_ignoring_poison(&self.inner.basic);
+        let mut basic = self.inner.basic.lock();
         if basic.len() >= CACHED_CREDENTIALS_MAX {
             basic.clear();
         }

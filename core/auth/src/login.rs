@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -13,9 +13,9 @@ use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use diwan_wire_admin::{ApiError, ErrorCode};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::authenticator::lock_ignoring_poison;
 use crate::password::count_and_delay_failed_login;
 use crate::secret::credentials_for_scheme;
 use crate::{AuthError, Authenticator, Principal, Role, User};
@@ -109,7 +109,7 @@ impl Login {
         };
 
         let token = random_token();
-        let mut tokens = lock_ignoring_poison(&self.file_tokens);
+        let mut tokens = self.file_tokens.lock();
         if tokens.len() >= FILE_TOKENS_MAX {
             let oldest = tokens.values().map(|(_, expires)| *expires).min();
             let cutoff = oldest.max(Some(Instant::now()));
@@ -142,7 +142,7 @@ impl Login {
             .or_else(bare)
             .ok_or(AuthError::Missing)?;
 
-        let from_file = lock_ignoring_poison(&self.file_tokens).get(token).cloned();
+        let from_file = self.file_tokens.lock().get(token).cloned();
         match (from_file, &self.shared) {
             (Some((principal, expires)), _) if expires > Instant::now() => Ok(principal),
             (Some(_), _) => Err(AuthError::ExpiredToken.counted()),

@@ -1,11 +1,12 @@
 //! Password hashes, and the throttle that limits how fast they can be guessed.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use argon2::Argon2;
 use argon2::password_hash::{PasswordHash, PasswordHasher as _, PasswordVerifier as _, SaltString};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{AuthError, random_bytes};
@@ -80,7 +81,7 @@ impl PasswordThrottle {
 
     async fn acquire(&self, name: &str) -> [Option<OwnedSemaphorePermit>; 2] {
         let queue = {
-            let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut queues = self.queues.lock();
             queues.retain(|_, queue| Arc::strong_count(queue) > 1);
             let new_queue = || Arc::new(Semaphore::new(CHECKS_PER_USER_MAX));
             queues

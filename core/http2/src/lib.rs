@@ -6,12 +6,13 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
 use http::HeaderMap;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::AbortHandle;
 
 /// Frames below this size are joined into chunks of at least this size.
@@ -151,5 +152,5 @@ impl FrameBuffer {
 }
 
 fn lock_buffer(buffer: &Mutex<FrameBuffer>) -> MutexGuard<'_, FrameBuffer> {
-    buffer.lock().unwrap_or_else(PoisonError::into_inner)
+    buffer.lock()
 }

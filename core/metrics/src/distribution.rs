@@ -2,7 +2,8 @@
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::Exemplar;
 
@@ -97,20 +98,14 @@ impl Distribution {
     }
 
     pub(crate) fn set_exemplar(&self, value: u64, exemplar: Exemplar) {
-        let mut exemplars = self
-            .exemplars
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut exemplars = self.exemplars.lock();
         exemplars.resize(self.bounds.len() + 1, None);
         exemplars[self.bucket_index(value)] = Some(exemplar);
     }
 
     /// Returns a snapshot in which the bounds and the sum are divided by `scale`.
     pub(crate) fn snapshot(&self, scale: f64) -> DistributionSnapshot {
-        let exemplars = self
-            .exemplars
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let exemplars = self.exemplars.lock();
 
         let mut snapshot = DistributionSnapshot::default();
         for bucket in 0..=self.bounds.len() {

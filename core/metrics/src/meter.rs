@@ -1,7 +1,9 @@
 //! The registry of metrics, keyed by name and labels.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::RwLock;
 
 use crate::distribution::{Distribution, DistributionSnapshot};
 use crate::metric::TIMER_BOUNDS_NS;
@@ -120,11 +122,7 @@ impl Meter {
 
     /// Starts a scrape response to which external values can be added.
     pub fn readings(&self) -> Readings {
-        let families = self
-            .0
-            .families
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let families = self.0.families.read();
         Readings(Self(Arc::new(Families {
             families: RwLock::new(families.clone()),
             series_max: self.0.series_max,
@@ -134,11 +132,7 @@ impl Meter {
 
     /// Renders all metrics for Prometheus. The `common` labels are added to every series.
     pub fn text(&self, format: Format, common: Labels<'_>) -> String {
-        let families = self
-            .0
-            .families
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let families = self.0.families.read();
         let mut out = text::MeterWriter::new(format, common);
         for (name, family) in &*families {
             out.family(name, family);
@@ -166,11 +160,7 @@ impl Meter {
         }
 
         let new = new();
-        let mut families = self
-            .0
-            .families
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut families = self.0.families.write();
         if families.len() >= FAMILIES_MAX && !families.contains_key(&name) {
             self.0.overflowed.add(1);
             return new;
@@ -211,11 +201,7 @@ impl Meter {
     pub(crate) fn find_timer(&self, name: &str, labels: Labels<'_>) -> Option<Timer> {
         let name = text::sanitize_name(name);
         let label_prefix = text::format_labels(labels);
-        let families = self
-            .0
-            .families
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let families = self.0.families.read();
         let (key, value) = families
             .get(&name)?
             .series
@@ -228,11 +214,7 @@ impl Meter {
     }
 
     fn find_series(&self, name: &str, key: &str) -> Option<SeriesValue> {
-        let families = self
-            .0
-            .families
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let families = self.0.families.read();
         families.get(name)?.series.get(key).cloned()
     }
 }

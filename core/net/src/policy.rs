@@ -3,9 +3,10 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -133,7 +134,7 @@ impl PortPolicy {
     pub fn register(&self, address: SocketAddr) -> Binding {
         let address = Arc::new(address);
         let bindings = self.0.bindings.lock();
-        let mut bindings = bindings.unwrap_or_else(PoisonError::into_inner);
+        let mut bindings = bindings;
         bindings.push(Arc::downgrade(&address));
         Binding(address)
     }
@@ -141,7 +142,7 @@ impl PortPolicy {
     /// Returns the addresses of the open listeners that have this policy.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let bindings = self.0.bindings.lock();
-        let bindings = bindings.unwrap_or_else(PoisonError::into_inner);
+        let bindings = bindings;
         let open = bindings.iter().filter_map(Weak::upgrade);
         open.map(|address| *address).collect()
     }

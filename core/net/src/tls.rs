@@ -2,8 +2,9 @@ use std::collections::HashMap;
 use std::fmt;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::ring::{default_provider, kx_group};
@@ -162,7 +163,7 @@ impl ServerTls {
 
     fn configs(&self) -> ServerConfigs {
         let configs = self.configs.read();
-        configs.unwrap_or_else(PoisonError::into_inner).clone()
+        configs.clone()
     }
 
     /// Performs the server handshake on a connection that was accepted elsewhere.
@@ -192,7 +193,7 @@ impl ServerTls {
     /// are affected.
     pub fn replace(&self, other: &Self) {
         let replacement = other.configs();
-        *self.configs.write().unwrap_or_else(PoisonError::into_inner) = replacement;
+        *self.configs.write() = replacement;
     }
 }
 
@@ -472,7 +473,7 @@ impl ClientTls {
 
     pub(crate) fn connector(&self) -> TlsConnector {
         let connector = self.connector.read();
-        connector.unwrap_or_else(PoisonError::into_inner).clone()
+        connector.clone()
     }
 
     /// Performs the client handshake on a connection that was opened elsewhere.
@@ -493,10 +494,7 @@ impl ClientTls {
     /// connections of all clones, including those for other servers.
     pub fn replace(&self, other: &Self) {
         let replacement = other.connector();
-        *self
-            .connector
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = replacement;
+        *self.connector.write() = replacement;
     }
 
     /// Returns a copy that offers the given ALPN protocols. An empty list keeps the current ones.

@@ -4,10 +4,11 @@
 use std::collections::HashMap;
 use std::future::Future;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan::mq::{Decision, HalfMessage, Message, MqError, MqOptions, Producer, ReceivedMessage};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::json;
 
 use crate::saga::{SagaClient, TransferOutcome};
@@ -30,7 +31,7 @@ struct OpenNotices(Arc<Mutex<HashMap<String, Notice>>>);
 
 impl OpenNotices {
     fn lock(&self) -> MutexGuard<'_, HashMap<String, Notice>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -6,10 +6,10 @@
 //! its restart.
 
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use diwan_core_http::{Method, StatusCode};
+use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -68,12 +68,12 @@ impl SagaClient {
     }
 
     fn take_connection(&self) -> JsonClient {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         idle.pop().unwrap_or_else(|| JsonClient::new(self.addr))
     }
 
     fn return_connection(&self, connection: JsonClient) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         if idle.len() < IDLE_MAX {
             idle.push(connection);
         }

@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan::rpc::registry::RegistryClient;
@@ -16,6 +16,7 @@ use diwan::tx::{
     Branch, PrepareError, Tcc, TccAction, TransactionError, Transactional, TxClient, TxOptions,
     TxSetupError, XidFilter,
 };
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -242,7 +243,7 @@ impl TccExecutor {
     }
 
     fn lock_unknown_transfers(&self) -> MutexGuard<'_, HashSet<String>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     /// Returns true if the transfer may already have been executed.

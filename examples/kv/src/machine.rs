@@ -2,12 +2,13 @@
 
 use std::hash::BuildHasher as _;
 use std::io::{self, Read, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use diwan::raft::log::{
     Command, Event, SnapshotWriter, StateMachine, Table, next_file, write_file,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 /// A shared handle to the map. The node's thread uses it for commands and reads, and another thread
 /// for digests.
@@ -31,7 +32,7 @@ fn empty_map() -> Map {
 impl SharedMap {
     /// Locks the map.
     pub fn map(&self) -> MutexGuard<'_, Map> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns a frozen copy of the map, for slow readers.

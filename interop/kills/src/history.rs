@@ -1,10 +1,10 @@
 //! Records the clients' operations and checks that they are linearizable.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Instant;
 
 use diwan_sim_cluster::{Action, Operation, Random, is_linearizable};
+use parking_lot::Mutex;
 
 /// A key is retired after this many operations, or after `UNKNOWN_MAX` puts with an unknown
 /// outcome. The cost of the linearizability check grows with both.
@@ -58,10 +58,8 @@ impl History {
         }
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, HistoryState> {
-        self.state
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    fn state(&self) -> parking_lot::MutexGuard<'_, HistoryState> {
+        self.state.lock()
     }
 
     /// Returns the time since the history was created, in nanoseconds.

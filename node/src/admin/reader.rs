@@ -1,7 +1,6 @@
 //! Reads the admin routes of the roles on behalf of a caller, for routes that span all roles.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::Router;
@@ -10,6 +9,7 @@ use axum::extract::Request;
 use diwan_core_auth::Principal;
 use diwan_wire_admin::server::ApiRequest;
 use diwan_wire_admin::{ApiError, STALE_HEADER};
+use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use tower::ServiceExt as _;
@@ -104,15 +104,11 @@ impl RouteReader {
     }
 
     fn add_warning(&self, role: &str, reason: &str) {
-        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warnings = self.warnings.lock();
         warnings.insert(format!("{role}: {reason}"));
     }
 
     pub(super) fn into_warnings(self) -> Vec<String> {
-        Vec::from_iter(
-            self.warnings
-                .into_inner()
-                .unwrap_or_else(PoisonError::into_inner),
-        )
+        Vec::from_iter(self.warnings.into_inner())
     }
 }

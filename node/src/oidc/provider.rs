@@ -1,10 +1,11 @@
 //! The provider's endpoints: discovery, signing keys, tokens and UserInfo.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
@@ -70,11 +71,7 @@ impl Provider {
     }
 
     async fn cached_discovery(&self, issuer: &str) -> Result<Arc<DiscoveryResult>, LoginError> {
-        let cached = self
-            .cache
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let cached = self.cache.lock().clone();
         match cached.filter(|cached| cached.fetched_at.elapsed() < CACHE_LIFETIME) {
             Some(cached) => Ok(cached),
             None => self.discover(issuer).await,
@@ -103,7 +100,7 @@ impl Provider {
             metadata,
             fetched_at: Instant::now(),
         });
-        *self.cache.lock().unwrap_or_else(PoisonError::into_inner) = Some(discovered.clone());
+        *self.cache.lock() = Some(discovered.clone());
         Ok(discovered)
     }
 

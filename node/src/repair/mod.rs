@@ -5,7 +5,6 @@ mod archives;
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use diwan_service_role::Storage;
@@ -32,11 +31,7 @@ pub(crate) fn start_damage_detection(
     storage: &Storage,
     options: ScrubOptions,
 ) -> io::Result<()> {
-    let archives = storage
-        .archives
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .clone();
+    let archives = storage.archives.lock().clone();
     archives::start_archive_repair(node, handle, archives, options.interval);
 
     for store in ["metrics", "observe"] {

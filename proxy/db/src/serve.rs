@@ -1,12 +1,13 @@
 //! Acceptance of client connections, configuration reload and graceful shutdown.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use diwan_core_net::{ServerTls, Workers};
 use diwan_wire_mysql::{CommandScanner, OkPacket, ServerHandshake};
+use parking_lot::RwLock;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -128,7 +129,7 @@ impl Proxy {
             Verification::verify_from_relay(&former, &settings).await?;
             ProxyMode::start(settings, &self.options).await?
         };
-        *self.mode.write().unwrap_or_else(PoisonError::into_inner) = mode;
+        *self.mode.write() = mode;
 
         if !keeps_connections {
             close_signal.send_replace(true);
@@ -144,7 +145,7 @@ impl Proxy {
 
     fn mode(&self) -> ProxyMode {
         let mode = self.mode.read();
-        mode.unwrap_or_else(PoisonError::into_inner).clone()
+        mode.clone()
     }
 
     /// Returns the client counters.

@@ -7,14 +7,15 @@ use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use diwan_proxy_db::{Proxy, StartOptions, load_settings};
 use diwan_testkit::{eventually, eventually_value, wait_timeout};
 use diwan_wire_mysql::Command as Query;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
 use crate::support::{
@@ -150,7 +151,7 @@ impl TransferClients {
         };
         eventually("all branches to finish", || !is_open());
 
-        let address = *self.address.lock().unwrap();
+        let address = *self.address.lock();
         let mut client = TestClient::connect(address, "root", "diwan", "bank").unwrap();
         let sum = client.query_text("SELECT SUM(balance), COUNT(*) FROM account");
         assert_eq!(sum, format!("{} {ACCOUNTS}", ACCOUNTS * 1000));
@@ -184,7 +185,7 @@ fn run_transfers(
 ) -> ClientRecord {
     let mut reported = ClientRecord::default();
     while !is_stopped.load(Relaxed) {
-        let to = *address.lock().unwrap();
+        let to = *address.lock();
         let Ok(mut client) = TestClient::connect(to, "root", "diwan", "bank") else {
             thread::sleep(Duration::from_millis(20));
             continue;
@@ -282,7 +283,7 @@ fn total_is_conserved_when_the_proxy_is_killed_during_commit() {
 
         let (restarted, new_address) = spawn_proxy_process(&path);
         proxy = restarted;
-        *transfer_clients.address.lock().unwrap() = new_address;
+        *transfer_clients.address.lock() = new_address;
     }
 
     transfer_clients.stop_and_verify(KILLS * 5);

@@ -5,7 +5,9 @@
 //! evaluate only the sharding algorithm.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
+
+use parking_lot::Mutex;
 
 use crate::constant::Constants;
 use crate::hint::Hint;
@@ -82,11 +84,7 @@ impl Planner {
     pub fn route_template(&self, sql: &[u8], context: &Context) -> Option<Arc<RouteTemplate>> {
         let template = Arc::new(RouteTemplate::new(self, sql, context)?);
 
-        let mut templates = self
-            .templates
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut templates = self.templates.0.lock();
         if templates.len() == templates.capacity() {
             templates.retain(|_, template| template.strong_count() > 0);
         }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use diwan_storage_external_protocol::{Failure, Head, Reply, Request, Seen};
 use diwan_storage_log::{Command, SnapshotWriter, StateMachine};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::wire::{VersionMismatch, is_change, read_request, write_reply};
 
@@ -249,7 +250,7 @@ impl NodeLogs {
     pub const RESTORED: &[u8] = b"\xffrestored";
 
     fn lock_logs(&self) -> MutexGuard<'_, BTreeMap<String, NodeLog>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns the state machine to which the node's replicated log is applied.

@@ -14,7 +14,6 @@ use tokio::sync::Semaphore;
 
 use crate::Metrics;
 use crate::peers::FailedNodes;
-use crate::service::lock_ignoring_poison;
 
 /// Maximum number of values that a query keeps in memory, which also bounds its result.
 const VALUES_MAX: u64 = 10_000_000;
@@ -164,9 +163,7 @@ impl Metrics {
             Err(QueryError::TooManySamples(_) | QueryError::TooManyValues(_)) => "limit",
             Err(_) => "error",
         };
-        *lock_ignoring_poison(&self.queries)
-            .entry(result_label)
-            .or_default() += 1;
+        *self.queries.lock().entry(result_label).or_default() += 1;
 
         result
     }

@@ -9,7 +9,7 @@ use diwan_wire_otlp::{Encoding, MessageType, read_repaired};
 use diwan_wire_samples::{Batch, Drops};
 
 use crate::Metrics;
-use crate::service::{lock_ignoring_poison, now_ms};
+use crate::service::now_ms;
 
 /// Maximum number of metrics whose description is kept.
 const METADATA_MAX: usize = 20_000;
@@ -45,7 +45,7 @@ impl Metrics {
         let result = decoding.await.map_err(unavailable_error)?;
 
         if let Err(error) = &result {
-            let mut sources = lock_ignoring_poison(&self.sources);
+            let mut sources = self.sources.lock();
             let counts = sources.entry(source).or_default();
             counts.requests += 1;
             counts.malformed += 1;
@@ -62,7 +62,7 @@ impl Metrics {
         mut batch: Batch,
     ) -> Result<Drops, SamplesError> {
         for description in batch.take_metadata() {
-            let mut metadata = lock_ignoring_poison(&self.metadata);
+            let mut metadata = self.metadata.lock();
             if metadata.len() < METADATA_MAX || metadata.contains_key(&description.name) {
                 metadata.insert(description.name.clone(), description);
             }
@@ -75,7 +75,7 @@ impl Metrics {
             .await
             .map_err(unavailable_error);
 
-        let mut sources = lock_ignoring_poison(&self.sources);
+        let mut sources = self.sources.lock();
         let counts = sources.entry(source).or_default();
         counts.requests += 1;
         counts.samples += samples;

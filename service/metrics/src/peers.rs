@@ -17,7 +17,6 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::Metrics;
-use crate::service::lock_ignoring_poison;
 
 /// Size at which a page of series ends.
 const PAGE_BYTES: usize = 2 << 20;
@@ -182,7 +181,7 @@ impl Metrics {
                 json!((exemplars.collect::<Vec<FoundExemplar>>(), warnings))
             }
             PeerRequest::Metadata { metric } => {
-                let metadata = lock_ignoring_poison(&self.metadata);
+                let metadata = self.metadata.lock();
                 let selected = metadata
                     .values()
                     .filter(|it| metric.as_ref().is_none_or(|name| *name == it.name));
@@ -195,8 +194,8 @@ impl Metrics {
                     })
                     .collect()
             }
-            PeerRequest::Targets => json!(lock_ignoring_poison(&self.targets).reports()),
-            PeerRequest::TargetIds => json!(lock_ignoring_poison(&self.targets).configured),
+            PeerRequest::Targets => json!(self.targets.lock().reports()),
+            PeerRequest::TargetIds => json!(self.targets.lock().configured),
             PeerRequest::Status => json!(self.status()),
         };
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::num::NonZero;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -11,6 +11,7 @@ use diwan_storage_spool::{Endpoint, Forwarder, Protocol};
 use diwan_storage_tsdb::{SampleTap, Store};
 use diwan_wire_admin::metrics::{Forwarding, NodeMetricsStatus, SourceCounts};
 use diwan_wire_samples::{Batch, DropReason, Metadata, remote_write};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::Peers;
@@ -51,10 +52,6 @@ fn snappy_compress(plain: &[u8]) -> Vec<u8> {
 
 pub(crate) fn now_ms() -> i64 {
     diwan_core_clock::unix_ms() as i64
-}
-
-pub(crate) fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Clone, Debug)]
@@ -153,7 +150,7 @@ impl Metrics {
 
         let dropped = DropReason::ALL
             .map(|(reason, name)| (name.to_owned(), count(&counters.dropped[reason as usize])));
-        let (targets, failing_targets) = lock_ignoring_poison(&self.targets).counts();
+        let (targets, failing_targets) = self.targets.lock().counts();
 
         NodeMetricsStatus {
             node: self.peers.own_name.clone(),
@@ -164,7 +161,9 @@ impl Metrics {
             corrupt: size.corrupt,
             stored: count(&counters.stored),
             dropped: dropped.into(),
-            sources: lock_ignoring_poison(&self.sources)
+            sources: self
+                .sources
+                .lock()
                 .iter()
                 .map(|(name, counts)| ((*name).to_owned(), counts.clone()))
                 .collect(),

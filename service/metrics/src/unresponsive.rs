@@ -4,15 +4,15 @@
 //! Dashboards would then be slowest during an outage.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_storage_service_host::{CallError, caller_fn};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::Peers;
-use crate::service::lock_ignoring_poison;
 
 /// Duration of a failed request from which its node counts as unresponsive.
 const UNRESPONSIVE_THRESHOLD: Duration = Duration::from_secs(1);
@@ -31,7 +31,7 @@ impl Peers {
             let probe = probe.clone();
             let node = node.to_owned();
             async move {
-                if lock_ignoring_poison(&unresponsive).contains(&node) {
+                if unresponsive.lock().contains(&node) {
                     return Err(CallError::NotSent(
                         "an earlier request has timed out".to_owned(),
                     ));
@@ -41,7 +41,7 @@ impl Peers {
                 let result = direct.caller.request(&node, request).await;
                 if result.is_err()
                     && start.elapsed() >= UNRESPONSIVE_THRESHOLD
-                    && lock_ignoring_poison(&unresponsive).insert(node.clone())
+                    && unresponsive.lock().insert(node.clone())
                 {
                     tokio::spawn(async move {
                         let is_member = || direct.others.borrow().contains(&node);
@@ -50,7 +50,7 @@ impl Peers {
                         {
                             tokio::time::sleep(PROBE_INTERVAL).await;
                         }
-                        lock_ignoring_poison(&unresponsive).remove(&node);
+                        unresponsive.lock().remove(&node);
                     });
                 }
 

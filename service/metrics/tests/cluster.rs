@@ -59,7 +59,7 @@ async fn queries_merge_all_nodes_and_warn_about_a_missing_node() {
         );
     }
 
-    network.0.lock().unwrap().remove("c");
+    network.0.lock().remove("c");
     assert_eq!(nodes[0].query_values("spread").await, [2.0]);
 
     for path in [

@@ -1,7 +1,7 @@
 //! Nodes in one process. Their requests to each other are function calls.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -12,6 +12,7 @@ use diwan_storage_service_host::{CallError, caller_fn};
 use diwan_testkit::eventually_value_async;
 use diwan_wire_samples::exposition::{self, Scrape};
 use diwan_wire_samples::remote_write;
+use parking_lot::Mutex;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -56,7 +57,7 @@ impl TestNetwork {
 
         let network = self.clone();
         let caller = caller_fn(move |node, request| {
-            let node = network.0.lock().unwrap().get(node).cloned();
+            let node = network.0.lock().get(node).cloned();
             async move {
                 Ok(node
                     .ok_or(CallError::NotSent("down".to_owned()))?
@@ -77,10 +78,7 @@ impl TestNetwork {
         };
 
         let metrics = Metrics::open(options, peers).await.unwrap();
-        self.0
-            .lock()
-            .unwrap()
-            .insert(name.to_owned(), metrics.clone());
+        self.0.lock().insert(name.to_owned(), metrics.clone());
         TestNode {
             metrics,
             _directory: directory,

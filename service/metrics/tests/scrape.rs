@@ -1,4 +1,4 @@
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -6,6 +6,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::routing::get;
 use diwan_service_metrics::{ScrapeOptions, StaticTarget};
 use diwan_testkit::eventually_value_async;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::harness::{TestNetwork, TestNode, serve_on_loopback, start_single_node};
@@ -49,7 +50,7 @@ async fn series_end_when_a_target_drops_them_or_fails() {
     let served_page = page.clone();
     let respond = async move |headers: HeaderMap| {
         assert_eq!(headers["x-key"], "secret");
-        *served_page.lock().unwrap()
+        *served_page.lock()
     };
 
     let node = start_single_node(|_| {}).await;
@@ -63,7 +64,7 @@ async fn series_end_when_a_target_drops_them_or_fails() {
         ((StatusCode::OK, "b 4\n"), &[0.0]),
     ] {
         node.wait_for_values(&query, expected).await;
-        *page.lock().unwrap() = next;
+        *page.lock() = next;
     }
 
     node.wait_for_values(&query, &[4.0, 1.0]).await;
@@ -132,6 +133,6 @@ async fn nodes_share_the_targets_and_take_over_those_of_a_failed_node() {
     })
     .await;
 
-    network.0.lock().unwrap().remove("b");
+    network.0.lock().remove("b");
     wait_for_targets(&first, |all| all.len() == 40).await;
 }

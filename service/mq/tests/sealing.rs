@@ -218,18 +218,17 @@ fn file_and_object_faults_cause_errors_instead_of_wrong_results() {
         log.segments.reopen();
         read_all_bodies(&log, &tiered)
     };
-    *tier.fault.lock().unwrap() = TierFault::Down;
+    *tier.fault.lock() = TierFault::Down;
     assert!(matches!(read(), Err(SegmentError::Unavailable(..))));
 
-    *tier.fault.lock().unwrap() = TierFault::None;
+    *tier.fault.lock() = TierFault::None;
     tier.objects
         .lock()
-        .unwrap()
         .values_mut()
         .for_each(|object| object[9] ^= 1);
     assert!(matches!(read(), Err(SegmentError::Corrupt(..))));
 
-    tier.objects.lock().unwrap().clear();
+    tier.objects.lock().clear();
     assert!(matches!(read(), Err(SegmentError::Missing(_))));
 }
 
@@ -281,7 +280,7 @@ impl SealingSimulation {
 
         let fault = *self.random.pick(&faults);
         let tier = self.log.segments.tier.clone();
-        *tier.fault.lock().unwrap() = fault;
+        *tier.fault.lock() = fault;
 
         let state = self.log.state.lock().frozen_view();
         for segment in state.segments().filter(|_| self.random.chance(1, 2)) {
@@ -308,7 +307,7 @@ impl SealingSimulation {
         }
 
         self.log.collect_garbage();
-        *tier.fault.lock().unwrap() = TierFault::None;
+        *tier.fault.lock() = TierFault::None;
     }
 
     fn run_random_step(&mut self) {
@@ -451,6 +450,6 @@ fn no_message_is_lost_under_sealing_restarts_and_tier_faults() {
 
         log.collect_garbage();
         assert!(log.segments.files().is_empty());
-        assert!(log.segments.tier.objects.lock().unwrap().is_empty());
+        assert!(log.segments.tier.objects.lock().is_empty());
     }
 }

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use diwan_service_mq::segment::{Access, IndexReader, LogEntry, SegmentError, SegmentStore, Tier};
 use diwan_service_mq::state::{Broker, Command, RecordLoad, Segment};
 use diwan_service_role::Epoch;
 use diwan_storage_objects::ListedObject;
+use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use crate::log::TestLog;
@@ -39,7 +40,7 @@ pub struct MemoryTier {
 
 impl MemoryTier {
     fn fail_if(&self, fault: TierFault) -> io::Result<()> {
-        if *self.fault.lock().unwrap() == fault {
+        if *self.fault.lock() == fault {
             return Err(io::ErrorKind::TimedOut.into());
         }
         Ok(())
@@ -47,7 +48,7 @@ impl MemoryTier {
 
     fn with_object<T>(&self, object: &str, read: impl FnOnce(&[u8]) -> T) -> io::Result<T> {
         self.fail_if(TierFault::Down)?;
-        let objects = self.objects.lock().unwrap();
+        let objects = self.objects.lock();
         Ok(read(objects.get(object).ok_or(io::ErrorKind::NotFound)?))
     }
 }
@@ -58,7 +59,7 @@ impl Tier for MemoryTier {
     }
 
     fn read(&self, object: &str, range: Range<u64>) -> io::Result<Bytes> {
-        self.reads.lock().unwrap().push(range.end - range.start);
+        self.reads.lock().push(range.end - range.start);
         self.with_object(object, |bytes| {
             let [start, end] =
                 [range.start, range.end].map(|offset| bytes.len().min(offset as usize));
@@ -70,19 +71,19 @@ impl Tier for MemoryTier {
         self.fail_if(TierFault::Down)?;
         let mut bytes = Vec::new();
         content.read_to_end(&mut bytes)?;
-        match *self.fault.lock().unwrap() {
+        match *self.fault.lock() {
             _ if bytes.is_empty() => {}
             TierFault::FlippedBit => bytes[20] ^= 1,
             TierFault::Truncated => drop(bytes.pop()),
             _ => {}
         }
-        self.objects.lock().unwrap().insert(object.into(), bytes);
+        self.objects.lock().insert(object.into(), bytes);
         self.fail_if(TierFault::LostResponse)
     }
 
     fn delete(&self, object: &str) -> io::Result<()> {
         self.fail_if(TierFault::Down)?;
-        self.objects.lock().unwrap().remove(object);
+        self.objects.lock().remove(object);
         Ok(())
     }
 
@@ -91,7 +92,7 @@ impl Tier for MemoryTier {
             return Box::new(std::iter::once(Err(error)));
         }
 
-        let objects = self.objects.lock().unwrap();
+        let objects = self.objects.lock();
         let in_directory = objects
             .iter()
             .filter(|(name, _)| name.starts_with(directory));
@@ -208,7 +209,7 @@ impl TestLog {
         store.delete_forgotten_files(&state).unwrap();
 
         let reviewed = store.inventory(Epoch::default()).unwrap().review(&state, 0);
-        let is_down = *self.segments.tier.fault.lock().unwrap() == TierFault::Down;
+        let is_down = *self.segments.tier.fault.lock() == TierFault::Down;
         assert_eq!(reviewed.is_err(), is_down);
     }
 

@@ -95,7 +95,7 @@ impl TieredSegmentFixture {
     }
 
     fn object_keys(&self) -> Vec<String> {
-        let objects = self.log.segments.tier.objects.lock().unwrap();
+        let objects = self.log.segments.tier.objects.lock();
         objects.keys().cloned().collect()
     }
 

@@ -39,7 +39,7 @@ fn tiered_log(queues: u64) -> (TestLog, Segment) {
 
 /// Returns the number and the total size of the requests since the last call.
 fn take_reads(log: &TestLog) -> (usize, u64) {
-    let reads = std::mem::take(&mut *log.segments.tier.reads.lock().unwrap());
+    let reads = std::mem::take(&mut *log.segments.tier.reads.lock());
     (reads.len(), reads.iter().sum())
 }
 
@@ -91,7 +91,7 @@ fn single_lookups_read_nothing_ahead() {
 #[test]
 fn a_corrupt_block_in_the_window_fails_only_its_own_messages() {
     let (log, segment) = tiered_log(1);
-    for object in log.segments.tier.objects.lock().unwrap().values_mut() {
+    for object in log.segments.tier.objects.lock().values_mut() {
         object[2 * MIB as usize] ^= 1;
     }
 

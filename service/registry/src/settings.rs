@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use diwan_storage_log::{LogTime, SnapshotWriter, StateMachine};
@@ -11,6 +11,7 @@ use diwan_storage_service_host::{
     Barrier, Context, Host, Options, Output, Proposer, Service, Signals, State,
 };
 use diwan_wire_registry::Version;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::state::{ServiceName, Setting};
@@ -258,7 +259,7 @@ impl Settings {
     }
 
     fn watcher(&self) -> MutexGuard<'_, Option<Watcher>> {
-        self.watcher.lock().unwrap_or_else(PoisonError::into_inner)
+        self.watcher.lock()
     }
 
     fn notify_watcher(&self, name: &ServiceName, setting: &Setting) {

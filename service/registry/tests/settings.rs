@@ -1,6 +1,6 @@
 //! Tests of the replicated settings, from the log to their watchers.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use diwan_service_registry::settings::{
@@ -10,6 +10,7 @@ use diwan_service_registry::state::ServiceName;
 use diwan_storage_log::{Command, LogTime, StateMachine};
 use diwan_storage_service_host::{Service as _, barrier_fn, proposer_fn};
 use diwan_wire_registry::Version;
+use parking_lot::Mutex;
 
 fn apply_entry(machine: &mut dyn StateMachine, data: &Bytes) -> Bytes {
     machine.apply(Command {
@@ -42,7 +43,7 @@ async fn changes_get_increasing_versions_and_survive_a_snapshot() {
     let machine = Arc::new(Mutex::new(settings.machine()));
     let log = machine.clone();
     let propose = proposer_fn(move |entry, _| {
-        let response = apply_entry(&mut **log.lock().unwrap(), &entry);
+        let response = apply_entry(&mut **log.lock(), &entry);
         async { Ok(response) }
     });
     let barrier = barrier_fn(|| true);
@@ -58,7 +59,7 @@ async fn changes_get_increasing_versions_and_survive_a_snapshot() {
     }
 
     {
-        let mut machine = machine.lock().unwrap();
+        let mut machine = machine.lock();
         assert_eq!(
             apply_entry(&mut **machine, &Bytes::from_static(b"{}")),
             "not a change of this version"

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use diwan_storage_archive::Retention;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -33,19 +33,15 @@ pub struct ClusterView {
     settings: Mutex<SettingsByNode>,
 }
 
-fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl ClusterView {
     pub fn watch_availability(&self, log: &str) -> watch::Receiver<Availability> {
-        let mut channels = lock_ignoring_poison(&self.availability);
+        let mut channels = self.availability.lock();
         channels.entry(log.to_owned()).or_default().subscribe()
     }
 
     /// Returns the worst availability among `logs`.
     pub fn availability(&self, logs: &[&str]) -> Availability {
-        let channels = lock_ignoring_poison(&self.availability);
+        let channels = self.availability.lock();
         let existing = logs.iter().filter_map(|log| channels.get(*log));
         let worst = existing.map(|channel| *channel.borrow()).max();
         worst.unwrap_or_default()
@@ -53,19 +49,19 @@ impl ClusterView {
 
     /// Publishes the availability of a log, and returns whether it has changed.
     pub fn set_availability(&self, log: &str, availability: Availability) -> bool {
-        let mut channels = lock_ignoring_poison(&self.availability);
+        let mut channels = self.availability.lock();
         let channel = channels.entry(log.to_owned()).or_default();
         channel.send_if_modified(|current| std::mem::replace(current, availability) != availability)
     }
 
     pub fn set_settings(&self, settings: SettingsByNode) {
-        *lock_ignoring_poison(&self.settings) = settings;
+        *self.settings.lock() = settings;
     }
 
     /// Returns the last known value of a numeric or boolean setting on each of `members`. Returns
     /// `None` if one of them has not reported it.
     pub fn setting_values<T: FromStr>(&self, members: &[String], key: &str) -> Option<Vec<T>> {
-        let settings = lock_ignoring_poison(&self.settings);
+        let settings = self.settings.lock();
         let value_on = |member| settings.get(member)?.get(key)?.parse().ok();
         members.iter().map(value_on).collect()
     }
@@ -73,7 +69,7 @@ impl ClusterView {
     /// Returns the largest limits that this node or a member has reported. Nothing expires before
     /// the first report.
     pub(crate) fn archive_retention(&self) -> Retention {
-        let settings = lock_ignoring_poison(&self.settings);
+        let settings = self.settings.lock();
         let largest = |key: &str| {
             let values = settings
                 .values()

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -12,6 +12,7 @@ use bytes::Bytes;
 use diwan_core_auth::Authenticator;
 use diwan_storage_archive::Archive;
 use diwan_storage_service_host::{Options, Service, Signals, State};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::{
@@ -42,7 +43,7 @@ impl Storage {
             retention: Box::new(move || view.archive_retention()),
         });
         let archive = archive.map_err(RoleError::io("cannot start an archive's thread"))?;
-        let mut archives = self.archives.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut archives = self.archives.lock();
         archives.push((log.to_owned(), archive.clone()));
         Ok(archive)
     }

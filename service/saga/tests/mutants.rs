@@ -11,10 +11,10 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use diwan_service_saga::check::{Finding, Severity, Source, check};
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::bank::{self, Random, Violation};
@@ -146,7 +146,7 @@ fn unsafe_mutants_are_rejected() {
             scope.spawn(|| {
                 while let Some(mutant) = all_mutants.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let verdict = judge_mutant(mutant);
-                    judged.lock().unwrap().push((mutant, verdict));
+                    judged.lock().push((mutant, verdict));
                 }
             });
         }

@@ -5,12 +5,12 @@
 //! numbers are exported to Prometheus, with stored traces as exemplars.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use diwan_core_call::{Times, now_ns};
 use diwan_core_metrics::{Counter, Meter, Timer};
 use diwan_wire_otlp::{Resource, Value, kind, to_hex};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::anomalies;
@@ -184,7 +184,7 @@ impl ActivityTracker {
         }
 
         let window = self.current_window();
-        let mut services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut services = self.services.lock();
         let service = service_entry(&mut services, service, window);
         service.errors.add(errors);
 
@@ -224,7 +224,7 @@ impl ActivityTracker {
             );
         }
 
-        let services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
+        let services = self.services.lock();
         if let (Some(service), Some((duration_ns, trace))) =
             (services.get(&statistics.service), statistics.slowest)
         {
@@ -244,7 +244,7 @@ impl ActivityTracker {
             .as_secs_f64()
             .max(1.0);
 
-        let services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
+        let services = self.services.lock();
         let active = services
             .iter()
             .filter(|(_, service)| service.is_recent(window));

@@ -3,8 +3,8 @@
 
 use std::collections::HashMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -15,6 +15,7 @@ use diwan_service_trace::api::{GAPS_HEADER, PeerNodes, TraceService};
 use diwan_service_trace::store::{Retention, SpanStore};
 use diwan_storage_service_host::{CallError, caller_fn};
 use diwan_wire_otlp::ResourceSpans;
+use parking_lot::Mutex;
 use prost::Message as _;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -40,7 +41,7 @@ fn start_node(directory: &Path, number: usize, live_nodes: &LiveNodes) -> TraceS
     let nodes = live_nodes.clone();
     let call = move |to: &str, content: Bytes| {
         let to: usize = to.parse().unwrap();
-        let to = nodes.lock().unwrap().get(&to).cloned();
+        let to = nodes.lock().get(&to).cloned();
         async move {
             let to = to.ok_or(CallError::NotSent("connection refused".into()))?;
             let response = to.handle_peer_request(&content).await;
@@ -52,7 +53,7 @@ fn start_node(directory: &Path, number: usize, live_nodes: &LiveNodes) -> TraceS
         others: watch::channel(others).1,
         caller: caller_fn(call),
     });
-    live_nodes.lock().unwrap().insert(number, node.clone());
+    live_nodes.lock().insert(number, node.clone());
     node
 }
 
@@ -107,7 +108,7 @@ async fn any_node_serves_queries_for_the_whole_cluster() {
         assert_eq!(services["data"], serde_json::json!(["bank", "shop"]));
     }
 
-    live_nodes.lock().unwrap().remove(&1);
+    live_nodes.lock().remove(&1);
     let response = send_request(&nodes[0].admin_routes(), "GET", "/observe/v1/traces", "").await;
     let reason = response.headers()[GAPS_HEADER].to_str().unwrap();
     assert!(
@@ -282,7 +283,7 @@ impl SimulatedApplication {
         now: u64,
         tally: &mut [SpanTally; 2],
     ) {
-        let node = live_nodes.lock().unwrap().get(&self.node).cloned();
+        let node = live_nodes.lock().get(&self.node).cloned();
 
         let is_lost = |random: &mut Random| is_lossy && random.once_in(4);
         let poll = self.keeper.question();
@@ -381,11 +382,11 @@ async fn run_simulation(seed: u64) {
         if has_faults && random.once_in(10) {
             // Simulate a crash: nothing is closed, and the node's in-memory state is lost.
             let crashed = random.below(2) as usize;
-            live_nodes.lock().unwrap().remove(&crashed);
+            live_nodes.lock().remove(&crashed);
         }
 
         for (number, positions) in positions.iter_mut().enumerate() {
-            let node = live_nodes.lock().unwrap().get(&number).cloned();
+            let node = live_nodes.lock().get(&number).cloned();
             match node {
                 Some(node) => node.fetch_kept_ids_from_peers(positions).await,
                 None if !has_faults || random.once_in(4) => {
@@ -414,7 +415,7 @@ async fn run_simulation(seed: u64) {
         );
     }
 
-    for (number, node) in live_nodes.lock().unwrap().iter() {
+    for (number, node) in live_nodes.lock().iter() {
         // Every received span is stored or counted as dropped. Acknowledged spans survive every
         // crash.
         let counters = node.store().counters();
@@ -431,7 +432,7 @@ async fn run_simulation(seed: u64) {
         );
     }
 
-    let nodes: Vec<TraceService> = live_nodes.lock().unwrap().values().cloned().collect();
+    let nodes: Vec<TraceService> = live_nodes.lock().values().cloned().collect();
     for trace in &traces {
         let spans = nodes.iter().flat_map(|node| {
             let mut found = node.store().load_traces(&[trace.id]);

@@ -7,9 +7,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use diwan_storage_wal::{Directory, File};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::random::Random;
 
@@ -204,7 +205,7 @@ impl SimDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, DiskState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns a valid handle. Handles from before the last crash are invalid.
@@ -507,7 +508,7 @@ impl Directory for SimDisk {
 
 impl SimFile {
     fn state(&self) -> MutexGuard<'_, DiskState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

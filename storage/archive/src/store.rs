@@ -2,8 +2,8 @@
 
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError, RwLock};
 
+use parking_lot::{Mutex, RwLock};
 use redb::{
     Database, Durability, ReadableDatabase, ReadableTable, ReadableTableMetadata, TableDefinition,
     WriteTransaction,
@@ -92,19 +92,11 @@ impl Store {
     }
 
     pub(crate) fn open(&self) -> Result<()> {
-        if self
-            .database
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .is_some()
-        {
+        if self.database.read().is_some() {
             return Ok(());
         }
 
-        let mut database = self
-            .database
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut database = self.database.write();
         if database.is_some() {
             return Ok(());
         }
@@ -119,10 +111,7 @@ impl Store {
         };
         self.store_error(transaction.commit())?;
 
-        *self
-            .newest_ms
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = last;
+        *self.newest_ms.lock() = last;
         *database = Some(opened);
         Ok(())
     }
@@ -143,7 +132,7 @@ impl Store {
     fn with_database<T>(&self, operation: impl FnOnce(&Database) -> Result<T>) -> Result<T> {
         let attempt = catch_panic(|| {
             self.open()?;
-            match &*self.database.read().unwrap_or_else(PoisonError::into_inner) {
+            match &*self.database.read() {
                 Some(database) => operation(database),
                 // A concurrent operation failed and closed the database again.
                 None => self.store_error(Err(redb::Error::PreviousIo)),
@@ -152,12 +141,7 @@ impl Store {
 
         let result = self.store_error(attempt).flatten();
         if result.is_err() {
-            close_database(
-                &mut self
-                    .database
-                    .write()
-                    .unwrap_or_else(PoisonError::into_inner),
-            );
+            close_database(&mut self.database.write());
         }
         result
     }
@@ -172,10 +156,7 @@ impl Store {
             Ok(database.check_integrity()?)
         };
 
-        let mut slot = self
-            .database
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.database.write();
         let Some(database) = slot.as_mut().filter(|_| self.options.path.exists()) else {
             close_database(&mut slot);
             return Ok(());
@@ -262,10 +243,7 @@ impl Store {
     }
 
     fn write_batch(&self, database: &Database, batch: Vec<Entry>, sync: bool) -> Result<u64> {
-        let mut newest_ms = self
-            .newest_ms
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut newest_ms = self.newest_ms.lock();
 
         let mut transaction = self.begin_write(database)?;
         if !sync {

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::io::{self, Read, Write};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use diwan_storage_log::provider::{
@@ -12,6 +12,7 @@ use diwan_storage_log::provider::{
 use diwan_storage_log::{
     Command, LogTime, Once, ProposalError, Sequences, SessionId, SnapshotWriter, StateMachine,
 };
+use parking_lot::Mutex;
 use proptest::prelude::*;
 
 /// State machine that records every command with its time and responds with the number of commands
@@ -21,13 +22,13 @@ struct RecordingMachine(Arc<Mutex<Vec<(u64, Bytes)>>>);
 
 impl RecordingMachine {
     fn commands(&self) -> Vec<(u64, Bytes)> {
-        self.0.lock().unwrap().clone()
+        self.0.lock().clone()
     }
 }
 
 impl StateMachine for RecordingMachine {
     fn apply(&mut self, command: Command<'_>) -> Bytes {
-        let mut commands = self.0.lock().unwrap();
+        let mut commands = self.0.lock();
         commands.push((command.time.0, command.data.clone()));
         commands.len().to_string().into()
     }
@@ -56,7 +57,7 @@ impl StateMachine for RecordingMachine {
             rest = after;
         }
 
-        *self.0.lock().unwrap() = commands;
+        *self.0.lock() = commands;
         Ok(())
     }
 }

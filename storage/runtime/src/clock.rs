@@ -1,12 +1,13 @@
 //! The monotonic clock for timers and leases, and the node's wall clock.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use diwan_storage_log::provider::{
     Applier, ClockGuard, ClockLimits, ClockReading, ClockState, Clocks,
 };
 use diwan_storage_log::{ProposalError, WallClock};
 use diwan_storage_raft::Time;
+use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 
 /// Returns the monotonic time of `CLOCK_BOOTTIME`. It includes suspension, so leases expire while
@@ -47,11 +48,7 @@ impl NodeClock {
         &self,
         action: impl FnOnce(&mut ClockGuard, Clocks) -> T,
     ) -> Option<T> {
-        let mut guard = self
-            .0
-            .as_ref()?
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut guard = self.0.as_ref()?.lock();
         Some(action(&mut guard, system_clocks()))
     }
 

@@ -8,12 +8,13 @@
 use std::collections::{BTreeSet, HashSet};
 use std::rc::{Rc, Weak};
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc as std_mpsc};
+use std::sync::{Arc, mpsc as std_mpsc};
 use std::time::Duration;
 
 use diwan_core_net::Workers;
 use diwan_storage_raft::PeerId;
 use diwan_storage_wal::GroupId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 
 use crate::dial::DialOptions;
@@ -39,10 +40,6 @@ pub(crate) struct SharedState {
     pub(crate) damage: DamageList,
 }
 
-fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl SharedState {
     pub(crate) fn new(directory: DataDirectory, damage: DamageList) -> Arc<Self> {
         Arc::new(Self {
@@ -55,23 +52,23 @@ impl SharedState {
     }
 
     pub(crate) fn directory(&self) -> MutexGuard<'_, DataDirectory> {
-        lock_ignoring_poison(&self.directory)
+        self.directory.lock()
     }
 
     pub(crate) fn cluster_suffix(&self) -> Option<Arc<str>> {
-        lock_ignoring_poison(&self.cluster_suffix).clone()
+        self.cluster_suffix.lock().clone()
     }
 
     pub(crate) fn set_cluster_suffix(&self, suffix: &str) -> Result<(), DirectoryError> {
         let mut directory = self.directory();
         directory.set_cluster(suffix)?;
-        *lock_ignoring_poison(&self.cluster_suffix) = Some(suffix.into());
+        *self.cluster_suffix.lock() = Some(suffix.into());
         Ok(())
     }
 
     /// Returns the nodes that are members of the companion's groups.
     pub(crate) fn companion_members(&self) -> MutexGuard<'_, BTreeSet<PeerId>> {
-        lock_ignoring_poison(&self.companion_members)
+        self.companion_members.lock()
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use diwan_core_net::Server;
 use diwan_storage_wal::GroupId;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use crate::clock_exchange::LogClock;
@@ -116,7 +117,7 @@ impl NodeHandle {
     /// Returns the statistics and the number of open connections of the node port, or `None` after
     /// `stop`.
     pub fn connections(&self) -> Option<(Arc<diwan_core_net::Stats>, usize)> {
-        let server = self.server.lock().unwrap_or_else(PoisonError::into_inner);
+        let server = self.server.lock();
         server
             .as_ref()
             .map(|server| (server.stats().clone(), server.connections()))
@@ -154,11 +155,7 @@ impl NodeHandle {
             }
         }
 
-        let server = self
-            .server
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let server = self.server.lock().take();
         if let Some(server) = server {
             server.stop(Duration::from_secs(1)).await;
         }

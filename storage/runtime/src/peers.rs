@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use diwan_storage_raft::PeerId;
 use diwan_storage_replica::batch;
 use diwan_wire_bolt::{FrameWriter, Head, Kind, Status};
 use diwan_wire_jraft::{AppendEntriesRequestHeader, Message};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::dial::DialOptions;
@@ -257,7 +258,7 @@ fn write_append_header(request: &diwan_wire_jraft::AppendEntriesRequest, out: &m
 fn connection_event_handler(node: PeerId, tasks: mpsc::UnboundedSender<Task>) -> ClientEvents {
     let last_reason = Mutex::new(String::new());
     Arc::new(move |event| {
-        let mut last_reason = last_reason.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_reason = last_reason.lock();
         match event {
             ClientEvent::Connected(_) => last_reason.clear(),
             ClientEvent::ConnectFailed(_, reason) => {

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError, mpsc as std_mpsc};
+use std::sync::{Arc, mpsc as std_mpsc};
 use std::time::{Duration, Instant};
 
 use diwan_core_net::bolt::{Bolt, Handler, HandlerFactory, SessionOptions};
@@ -14,6 +14,7 @@ use diwan_storage_raft::{Configuration, PeerId, SnapshotMeta, Start};
 use diwan_storage_replica::hello::ClusterToken;
 use diwan_storage_replica::store;
 use diwan_storage_wal::{GroupId, OsDirectory, Recovery, Wal};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use crate::admission::JraftAddress;
@@ -321,11 +322,7 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     let (started_sender, started_receiver) = std_mpsc::channel();
     let startup = Mutex::new(Some((resources, task_receiver, started_sender)));
     let factory: HandlerFactory = Arc::new(move || {
-        let Some((resources, task_receiver, started_sender)) = startup
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
-        else {
+        let Some((resources, task_receiver, started_sender)) = startup.lock().take() else {
             // The factory is called only once, because there is one worker.
             return Rc::new(NodeHandler::ignoring_requests());
         };

@@ -4,7 +4,7 @@
 
 use std::io::{self, Read, Write};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use diwan_storage_log::{
 use diwan_storage_raft::{Configuration, PeerId};
 use diwan_storage_runtime::{GroupOptions, NodeHandle, NodeOptions};
 use diwan_testkit::eventually_async;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 const GROUP: &str = "sum";
@@ -25,7 +26,7 @@ struct SumMachine(Arc<Mutex<(u64, u64)>>);
 
 impl StateMachine for SumMachine {
     fn apply(&mut self, command: Command<'_>) -> Bytes {
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.0.lock();
         assert!(command.time.0 >= state.1, "time went back");
         state.0 += u64::from(command.data[0]);
         state.1 = command.time.0;
@@ -33,7 +34,7 @@ impl StateMachine for SumMachine {
     }
 
     fn snapshot(&mut self) -> SnapshotWriter {
-        let state = *self.0.lock().unwrap();
+        let state = *self.0.lock();
         Box::new(move |out: &mut dyn Write| {
             out.write_all(&state.0.to_be_bytes())?;
             out.write_all(&state.1.to_be_bytes())
@@ -46,7 +47,7 @@ impl StateMachine for SumMachine {
             snapshot.read_exact(&mut number)?;
             io::Result::Ok(u64::from_be_bytes(number))
         };
-        *self.0.lock().unwrap() = (next()?, next()?);
+        *self.0.lock() = (next()?, next()?);
         Ok(())
     }
 }

@@ -1,5 +1,10 @@
 //! A service's state on one node, shared between the log that changes it and its readers.
 
+#![expect(
+    clippy::disallowed_types,
+    reason = "the released API of sagas returns the standard library's guard"
+)]
+
 use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};

@@ -272,9 +272,9 @@ async fn reminder_restored_from_a_snapshot_rings_without_new_commands() {
         .unwrap();
     machine.event(&diwan_storage_log::Event::StartLeading { epoch: 2 });
 
-    let machine = Arc::new(std::sync::Mutex::new(machine));
+    let machine = Arc::new(parking_lot::Mutex::new(machine));
     let propose = proposer_fn(move |entry: Bytes, _| {
-        let response = machine.lock().unwrap().apply(diwan_storage_log::Command {
+        let response = machine.lock().apply(diwan_storage_log::Command {
             index: 9,
             epoch: 2,
             time: LogTime(1_800_000_000_000_001),

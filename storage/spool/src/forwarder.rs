@@ -2,13 +2,14 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_core_http::client::{Client, Limits, ReusePolicy};
 use diwan_core_metrics::Readings;
 use http::{HeaderMap, Method, StatusCode, header};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 
@@ -61,10 +62,6 @@ struct ForwarderState {
 #[derive(Clone, Debug)]
 pub struct Forwarder(Arc<ForwarderState>);
 
-fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Reads a `Retry-After` header, which holds seconds or a date.
 fn parse_retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(header::RETRY_AFTER)?.to_str().ok()?.trim();
@@ -111,10 +108,10 @@ impl Forwarder {
 
     /// Queues a record. This writes to a file, so it blocks.
     pub fn push(&self, record: &[u8]) {
-        let mut queue = lock_ignoring_poison(&self.0.queue);
+        let mut queue = self.0.queue.lock();
         let dropped = queue.push(record).unwrap_or(record.len() as u64);
 
-        let mut status = lock_ignoring_poison(&self.0.status);
+        let mut status = self.0.status.lock();
         if dropped > 0 && status.dropped_bytes == 0 {
             tracing::warn!(
                 "the buffer for forwarded {} is full or cannot be written; some are not forwarded",
@@ -128,7 +125,7 @@ impl Forwarder {
     }
 
     pub fn status(&self) -> Status {
-        lock_ignoring_poison(&self.0.status).clone()
+        self.0.status.lock().clone()
     }
 
     /// Adds the forwarder's metrics to `readings`.
@@ -169,7 +166,7 @@ impl Forwarder {
 
     /// Records the result of a request, and logs when forwarding starts or stops failing.
     fn record_result(&self, error: Option<String>, counter: fn(&mut Status) -> &mut u64) {
-        let mut status = lock_ignoring_poison(&self.0.status);
+        let mut status = self.0.status.lock();
         let signal = self.0.protocol.signal;
         match (&status.error, &error) {
             (None, Some(error)) => tracing::warn!(%error, "cannot forward {signal}"),
@@ -233,10 +230,10 @@ impl Forwarder {
             let shared = self.0.clone();
             let end = delivered.take();
             let next_request = spawn_blocking(move || {
-                let mut queue = lock_ignoring_poison(&shared.queue);
+                let mut queue = shared.queue.lock();
                 end.into_iter().for_each(|end| queue.mark_delivered(end));
                 let (records, end) = queue.peek(shared.protocol.request_bytes)?;
-                lock_ignoring_poison(&shared.status).queued_bytes = queue.undelivered_bytes();
+                shared.status.lock().queued_bytes = queue.undelivered_bytes();
                 drop(queue);
                 io::Result::Ok(
                     (!records.is_empty()).then(|| ((shared.protocol.body)(&records), end)),

@@ -6,7 +6,8 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 const MARKER_DIRECTORY: &str = ".expected";
 const MISSING_EXTENSION: &str = "missing";
@@ -15,7 +16,7 @@ const CORRUPT_EXTENSION: &str = "corrupt";
 /// Keeps a marker from being created while its file is deleted.
 fn lock_markers() -> MutexGuard<'static, ()> {
     static LOCK: Mutex<()> = Mutex::new(());
-    LOCK.lock().unwrap_or_else(PoisonError::into_inner)
+    LOCK.lock()
 }
 
 fn marker_path(file: &Path) -> PathBuf {

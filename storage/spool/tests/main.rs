@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use diwan_storage_spool::{Endpoint, Forwarder, Protocol, RecordReader, RecordWriter};
 use diwan_testkit::eventually_value_async;
+use parking_lot::Mutex;
 
 static LINES: Protocol = Protocol {
     signal: "lines",
@@ -26,7 +27,7 @@ impl MockTarget {
         let target = self.clone();
         let receive = async move |headers: HeaderMap, body: String| {
             assert_eq!(headers["authorization"], "Bearer secret");
-            let (statuses, received) = &mut *target.0.lock().unwrap();
+            let (statuses, received) = &mut *target.0.lock();
             let status = statuses.pop().unwrap_or(StatusCode::OK);
             if status == StatusCode::OK {
                 received.push_str(&body);
@@ -45,7 +46,7 @@ impl MockTarget {
     }
 
     fn received(&self) -> String {
-        self.0.lock().unwrap().1.clone()
+        self.0.lock().1.clone()
     }
 }
 
@@ -101,7 +102,7 @@ fn a_corrupt_byte_loses_only_its_record() {
 async fn temporary_errors_are_retried_and_others_are_not() {
     let directory = tempfile::tempdir().unwrap();
     let target = MockTarget::default();
-    target.0.lock().unwrap().0 = vec![StatusCode::SERVICE_UNAVAILABLE, StatusCode::BAD_REQUEST];
+    target.0.lock().0 = vec![StatusCode::SERVICE_UNAVAILABLE, StatusCode::BAD_REQUEST];
     let forwarder = Forwarder::start(
         directory.path().into(),
         1 << 20,

@@ -3,11 +3,12 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasher as _;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 use diwan_wire_samples::{Exemplar, Sample};
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::chunk::ChunkEncoder;
 use crate::index::{self, Postings};
@@ -106,11 +107,11 @@ pub(crate) struct SharedHead(Arc<RwLock<Head>>);
 
 impl SharedHead {
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, Head> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.0.read()
     }
 
     pub(crate) fn write(&self) -> RwLockWriteGuard<'_, Head> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+        self.0.write()
     }
 
     pub(crate) fn select(&self, selection: &Selection) -> HeadCursor {

@@ -5,11 +5,12 @@ use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 
 use diwan_storage_spool::RecordWriter;
 use diwan_wire_samples::{Batch, DropReason, Drops, Exemplar, METRIC_NAME, key};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::block::{Block, OpenBlock};
@@ -98,7 +99,7 @@ pub(crate) struct StoreState {
 
 impl StoreState {
     pub(crate) fn lock_storage(&self) -> MutexGuard<'_, SampleStorage> {
-        self.parts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.parts.lock()
     }
 
     pub(crate) fn open_block(block: &Arc<Block>) -> OpenBlock {
@@ -412,8 +413,7 @@ impl Store {
     pub fn close(&self) {
         self.shared.is_stopping.store(true, Relaxed);
         let _ = self.queue.send(None);
-        let threads =
-            std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
+        let threads = std::mem::take(&mut *self.threads.lock());
         for thread in threads {
             let _ = thread.join();
         }

@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::format::{
     BATCH_HEADER_BYTES, BATCHES_BEGIN, BLOCK_BYTES, BatchHeader, ChecksumSeed, HEADER_COPIES,
@@ -286,13 +287,13 @@ struct MemoryFile(Arc<Mutex<Vec<u8>>>);
 
 impl MemoryDirectory {
     fn files(&self) -> MutexGuard<'_, BTreeMap<String, MemoryFile>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
 impl MemoryFile {
     fn bytes(&self) -> MutexGuard<'_, Vec<u8>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,7 +1,6 @@
 //! Verification of a log's files while the log is in use.
 
 use std::io;
-use std::sync::PoisonError;
 
 use crate::directory::{Directory, File};
 use crate::error::Error;
@@ -97,11 +96,7 @@ impl<F: File> Reader<F> {
         sequence: u64,
         mut on_read: impl FnMut(u64),
     ) -> io::Result<Option<u64>> {
-        let durable = *self
-            .shared
-            .durable
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let durable = *self.shared.durable.lock();
         let Some((_, mut scan)) = self
             .scanner_for(sequence)
             .filter(|_| sequence <= durable.segment)

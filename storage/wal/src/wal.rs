@@ -1,7 +1,9 @@
 //! Opening, writing and syncing the log.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::batch::Batch;
 use crate::directory::{Directory, File};
@@ -49,11 +51,11 @@ pub(crate) struct SharedLog<F> {
 
 impl<F> SharedLog<F> {
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, LogIndex<F>> {
-        self.index.read().unwrap_or_else(PoisonError::into_inner)
+        self.index.read()
     }
 
     pub(crate) fn write(&self) -> RwLockWriteGuard<'_, LogIndex<F>> {
-        self.index.write().unwrap_or_else(PoisonError::into_inner)
+        self.index.write()
     }
 }
 
@@ -264,11 +266,7 @@ impl<D: Directory> Wal<D> {
         }
 
         self.durable_end = self.end_position();
-        *self
-            .shared
-            .durable
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = self.durable_end;
+        *self.shared.durable.lock() = self.durable_end;
         self.durable_head = self.chain.head;
         self.counts.syncs += 1;
         Ok(self.durable_end)

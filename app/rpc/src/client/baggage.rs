@@ -1,7 +1,8 @@
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use diwan_wire_bolt::HeaderMap;
 use diwan_wire_sofarpc::names::RESPONSE_BAGGAGE;
+use parking_lot::Mutex;
 
 use crate::attachments::plain_response_key;
 
@@ -15,7 +16,7 @@ pub struct ResponseBaggage(Arc<Mutex<Vec<(String, String)>>>);
 impl ResponseBaggage {
     /// Returns the value of `key` in the latest response's baggage.
     pub fn get(&self, key: &str) -> Option<String> {
-        let items = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let items = self.0.lock();
         items
             .iter()
             .find(|(name, _)| name == key)
@@ -29,13 +30,13 @@ impl ResponseBaggage {
             Some((key.to_owned(), value.to_owned()))
         };
         let items = HeaderMap::new(header).iter().map_while(Result::ok);
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = items.filter_map(item).collect();
+        *self.0.lock() = items.filter_map(item).collect();
     }
 
     /// Replaces the stored items with the attachments or HTTP headers of a response.
     pub(super) fn fill_from_attachments(&self, entries: &[(String, String)]) {
         let item =
             |(key, value): &(String, String)| (plain_response_key(key).to_owned(), value.clone());
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = entries.iter().map(item).collect();
+        *self.0.lock() = entries.iter().map(item).collect();
     }
 }

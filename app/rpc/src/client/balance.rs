@@ -1,10 +1,11 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use diwan_core_random::random;
+use parking_lot::Mutex;
 
 use super::endpoint::Endpoint;
 use super::ring::{HashRing, POINTS_PER_PROVIDER};
@@ -82,7 +83,7 @@ impl BalancerState {
     }
 
     fn next_turn(&self, method: &str) -> usize {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut turns = self.turns.lock();
         if let Some(turn) = turns.get(method) {
             return turn.fetch_add(1, Relaxed);
         }
@@ -107,7 +108,7 @@ impl BalancerState {
             })
             .collect();
 
-        let mut cached = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.ring.lock();
         let ring = match &*cached {
             Some((cached_members, ring)) if *cached_members == members => ring.clone(),
             _ => {
@@ -205,10 +206,7 @@ fn is_local(ip: IpAddr) -> bool {
         return true;
     }
 
-    let mut cache = LOCAL_ADDRESSES
-        .get_or_init(Mutex::default)
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut cache = LOCAL_ADDRESSES.get_or_init(Mutex::default).lock();
     // Binding succeeds only for an address of this host.
     *cache
         .entry(ip)

@@ -1,11 +1,12 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use diwan_core_net::bolt::ClientOptions;
 use diwan_wire_hessian::{Limits, Throwable, Value};
 use diwan_wire_sofarpc::unique_name;
+use parking_lot::Mutex;
 
 use super::cluster::ConsumerState;
 use super::discovery::parse_direct_urls;
@@ -184,7 +185,7 @@ impl Consumer {
     ) -> Result<Self, SetupError> {
         let service = unique_name(interface, &options.version, &options.unique_id);
         let inner = Arc::new(ConsumerState::new(service.clone(), discovery, options)?);
-        let mut registered = CONSUMERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut registered = CONSUMERS.lock();
         registered.retain(|(_, inner)| inner.strong_count() > 0);
         registered.push((service, Arc::downgrade(&inner)));
         Ok(Self { inner })
@@ -192,7 +193,7 @@ impl Consumer {
 
     /// Returns the unique names of all services that this process consumes.
     pub fn services() -> BTreeSet<String> {
-        let registered = CONSUMERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let registered = CONSUMERS.lock();
         let live_consumers = registered
             .iter()
             .filter(|(_, inner)| inner.strong_count() > 0);
@@ -201,7 +202,7 @@ impl Consumer {
 
     /// Returns the bindings over which this process's consumers reach the providers of a service.
     pub fn bindings_of(service: &str) -> BTreeSet<Binding> {
-        let registered = CONSUMERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let registered = CONSUMERS.lock();
         let consumers = registered.iter().filter(|(name, _)| name == service);
         let lists = consumers.filter_map(|(_, inner)| Some(inner.upgrade()?.selection.providers()));
         lists

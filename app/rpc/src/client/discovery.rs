@@ -1,7 +1,8 @@
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{Provider, Routing};
@@ -50,7 +51,7 @@ impl StaticDiscovery {
         service: &str,
         action: impl FnOnce(&watch::Sender<Arc<[Provider]>>) -> R,
     ) -> R {
-        let mut services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut services = self.services.lock();
         action(
             services
                 .entry(service.to_owned())

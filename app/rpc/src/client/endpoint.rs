@@ -1,10 +1,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Instant, SystemTime};
 
 use diwan_core_net::bolt::{Client, ClientOptions, PeerState};
+use parking_lot::Mutex;
 
 use super::{Channel, Provider};
 use crate::{Binding, SetupError};
@@ -165,7 +166,7 @@ fn pooled_connection<C: ?Sized>(
     let http = (binding != Binding::Bolt).then(|| (&provider.host, provider.is_sofa()));
     let key = (provider.addr, format!("{binding} {http:?} {options:?}"));
 
-    let mut pool = pool.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut pool = pool.lock();
     pool.retain(|_, client| client.strong_count() > 0);
     if let Some(client) = pool.get(&key).and_then(Weak::upgrade) {
         return Ok(client);

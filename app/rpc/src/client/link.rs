@@ -5,12 +5,13 @@ use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use diwan_core_net::bolt::{CallError, ClientOptions, PeerState};
 use diwan_core_net::{Dialer, Socket, Workers};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
 
@@ -71,7 +72,7 @@ pub(crate) fn shared_workers(addr: SocketAddr) -> Result<&'static Workers, Setup
 }
 
 fn read_state(state: &SharedPeerState) -> PeerState {
-    *state.lock().unwrap_or_else(PoisonError::into_inner)
+    *state.lock()
 }
 
 impl<J: Job> Link<J> {
@@ -147,7 +148,7 @@ async fn maintain_connection<J: Job>(
     state: &SharedPeerState,
     serve: ServeFn<J>,
 ) -> Option<()> {
-    let set_state = |new| *state.lock().unwrap_or_else(PoisonError::into_inner) = new;
+    let set_state = |new| *state.lock() = new;
     if options.lazy {
         jobs.put_back(jobs.next().await?);
     }

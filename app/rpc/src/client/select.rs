@@ -1,9 +1,10 @@
 //! Provider selection for each call.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -163,7 +164,7 @@ impl ProviderSelector {
             return Ok(self.choose(options, info, key, &candidates));
         }
 
-        let mut sticky = self.sticky.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sticky = self.sticky.lock();
         if let Some(existing) = sticky.upgrade()
             && candidates
                 .iter()
@@ -247,13 +248,13 @@ impl ProviderSelector {
     fn endpoints(&self, options: &ConsumerOptions) -> Result<Endpoints, SetupError> {
         let current = self.providers.borrow().clone();
         {
-            let cached = self.cached.read().unwrap_or_else(PoisonError::into_inner);
+            let cached = self.cached.read();
             if Arc::ptr_eq(&cached.providers, &current) {
                 return Ok(cached.endpoints.clone());
             }
         }
 
-        let mut cached = self.cached.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.cached.write();
         let endpoints = current
             .iter()
             .map(|provider| {

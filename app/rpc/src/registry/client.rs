@@ -2,13 +2,14 @@ use std::collections::HashMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_core_clock::unix_ms;
 use diwan_core_net::Workers;
 use diwan_core_net::bolt::ClientOptions;
 use diwan_core_random::random;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::announcement::Announcement;
@@ -112,7 +113,7 @@ pub(super) struct ProviderLists(Arc<Mutex<HashMap<String, PublishedList>>>);
 
 impl ProviderLists {
     pub(super) fn lock(&self) -> MutexGuard<'_, HashMap<String, PublishedList>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -12,8 +12,8 @@
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -25,6 +25,7 @@ use diwan_load::process;
 use diwan_wire_rocketmq::codes::{request as code, response};
 use diwan_wire_rocketmq::{Command, Decoded, Form, Message, decode};
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use parking_lot::Mutex;
 use sha1::Sha1;
 
 #[derive(Clone, Parser)]
@@ -266,11 +267,7 @@ fn run_producer(shared: &LoadState, number: u32) -> io::Result<()> {
         shared.sent.fetch_add(arguments.batch as u64, Relaxed);
     }
 
-    shared
-        .response_times
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .merge(&response_times);
+    shared.response_times.lock().merge(&response_times);
     Ok(())
 }
 
@@ -312,11 +309,7 @@ fn run_consumer(shared: &LoadState, queue: u32) -> io::Result<()> {
         }
     }
 
-    shared
-        .delivery_times
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .merge(&delivery_times);
+    shared.delivery_times.lock().merge(&delivery_times);
     Ok(())
 }
 
@@ -430,7 +423,7 @@ fn run_benchmark(arguments: Arguments) -> Result<(), String> {
 
     let sent = shared.sent.load(Relaxed);
     let quantiles = |histogram: &Mutex<Histogram>| {
-        let histogram = histogram.lock().unwrap_or_else(PoisonError::into_inner);
+        let histogram = histogram.lock();
         [0.5, 0.99].map(|quantile| histogram.quantile_us(quantile) / 1e3)
     };
     let [p50, p99] = quantiles(&shared.response_times);

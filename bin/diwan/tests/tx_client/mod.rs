@@ -6,8 +6,8 @@
 mod killed;
 
 use std::fs;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use diwan::rpc::{ConsumerOptions, NoException, RpcError, Server, ServiceClient};
@@ -16,6 +16,7 @@ use diwan::tx::{
     TxOptions, XidFilter, current_xid,
 };
 use diwan_testkit::{Node, eventually, eventually_value_async, free_address, wait_timeout};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::support::start_node;
@@ -157,11 +158,11 @@ impl Account {
 
     fn record_step(&self, step: &str, amount: &Amount) {
         let text = format!("{step} {} {}", amount.account, amount.cents);
-        self.steps.lock().unwrap().push(text);
+        self.steps.lock().push(text);
     }
 
     fn steps(&self) -> Vec<String> {
-        self.steps.lock().unwrap().clone()
+        self.steps.lock().clone()
     }
 }
 

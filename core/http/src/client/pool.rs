@@ -1,11 +1,11 @@
 //! Idle connections that wait for another request.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use hyper::HeaderMap;
 use hyper::header::CONNECTION;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Connection, Origin};
@@ -37,7 +37,7 @@ impl Pool {
     pub(super) async fn take(&self, origin: &Origin) -> Option<Connection> {
         loop {
             let (mut connection, idle_since) = {
-                let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut idle = self.idle.lock();
                 idle.get_mut(origin)?.pop()?
             };
             if self.is_fresh(idle_since) && connection.is_ready().await {
@@ -55,7 +55,7 @@ impl Pool {
         }
 
         let entry = (connection, Instant::now());
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         if let Some(connections) = idle.get_mut(origin) {
             return connections.push(entry);
         }

@@ -1,10 +1,11 @@
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -76,7 +77,7 @@ impl PeerShared {
     }
 
     pub(super) fn set_local_addr(&self, addr: Option<SocketAddr>) {
-        *self.local.write().unwrap_or_else(PoisonError::into_inner) = addr;
+        *self.local.write() = addr;
     }
 
     pub(super) fn next_id(&self) -> u32 {
@@ -100,7 +101,7 @@ impl Peer {
     /// Returns the local address of the latest connection, if there has been one.
     pub fn local_addr(&self) -> Option<SocketAddr> {
         let local = &self.shared.local;
-        *local.read().unwrap_or_else(PoisonError::into_inner)
+        *local.read()
     }
 
     /// Returns the connection state.

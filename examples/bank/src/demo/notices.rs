@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use diwan::mq::{Consumer, MqError, MqOptions};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::drive::{LineOutcome, Outcome};
@@ -40,7 +41,7 @@ impl NotificationConsumer {
         let consumer = Consumer::start("bank-demo", options, [(TOPIC, "*")], move |message| {
             let ids = ids.clone();
             async move {
-                let mut ids = ids.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut ids = ids.lock();
                 ids.extend(message.keys().map(str::to_owned));
                 Ok(())
             }
@@ -61,7 +62,7 @@ impl NotificationConsumer {
             .filter_map(|line| Some(line.transfer.as_ref()?.id.clone()));
         let done: BTreeSet<String> = done.collect();
 
-        let seen = || self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = || self.seen.lock();
         let started = Instant::now();
         while !seen().is_superset(&done) && started.elapsed() < WAIT_TIMEOUT {
             sleep(Duration::from_millis(20)).await;

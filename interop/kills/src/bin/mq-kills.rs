@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,7 @@ use diwan_app_mq::{Consumer, Message, MqError, MqOptions, Producer};
 use diwan_kills::node::{Node, configure_cluster, loopback_address};
 use diwan_kills::rewind::Losses;
 use diwan_sim_cluster::Random;
+use parking_lot::Mutex;
 
 /// Kills the leader of three nodes while messages are sent, and checks the messages that a consumer
 /// receives.
@@ -64,14 +65,10 @@ struct MessageRecord {
     should_stop: AtomicBool,
 }
 
-fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl MessageRecord {
     fn lost_messages(&self) -> Vec<u64> {
-        let consumed = lock_ignoring_poison(&self.consumed);
-        let acknowledged = lock_ignoring_poison(&self.acknowledged);
+        let consumed = self.consumed.lock();
+        let acknowledged = self.acknowledged.lock();
         let lost = acknowledged
             .iter()
             .filter(|number| !consumed.contains_key(number));
@@ -96,7 +93,7 @@ async fn produce_messages(producer: Producer, record: Arc<MessageRecord>) {
         let body = format!("{number}{}", " ".repeat(bytes));
 
         match producer.send(Message::new(TOPIC, body)).await {
-            Ok(_) => drop(lock_ignoring_poison(&record.acknowledged).insert(number)),
+            Ok(_) => drop(record.acknowledged.lock().insert(number)),
             Err(_) => drop(record.failed_sends.fetch_add(1, Relaxed)),
         }
     }
@@ -113,9 +110,7 @@ async fn start_consumer(
         async move {
             let digits = message.body.split(|byte| *byte == b' ').next();
             let number: u64 = std::str::from_utf8(digits.unwrap_or_default())?.parse()?;
-            *lock_ignoring_poison(&record.consumed)
-                .entry(number)
-                .or_default() += 1;
+            *record.consumed.lock().entry(number).or_default() += 1;
             Ok(())
         }
     })
@@ -134,7 +129,7 @@ fn wait_until_consumed(
     }
 
     let lost = record.lost_messages();
-    let acknowledged = lock_ignoring_poison(&record.acknowledged).len();
+    let acknowledged = record.acknowledged.lock().len();
     let count = lost.len();
     let examples = &lost[..lost.len().min(10)];
     if lost.is_empty() {
@@ -235,8 +230,8 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
 
     wait_until_consumed(&nodes, &record, "the running consumer")?;
     runtime.block_on(consumer.stop());
-    let acknowledged = lock_ignoring_poison(&record.acknowledged).len();
-    let counts = std::mem::take(&mut *lock_ignoring_poison(&record.consumed));
+    let acknowledged = record.acknowledged.lock().len();
+    let counts = std::mem::take(&mut *record.consumed.lock());
     let duplicates: u32 = counts.values().map(|count| count - 1).sum();
 
     let replay = runtime.block_on(start_consumer("replay", options, record.clone()));
@@ -276,9 +271,9 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
 
 /// Waits until one more message is acknowledged.
 fn wait_until_accepted(nodes: &[Node], record: &MessageRecord) -> Result<(), String> {
-    let count_before = lock_ignoring_poison(&record.acknowledged).len();
+    let count_before = record.acknowledged.lock().len();
     let started = Instant::now();
-    while lock_ignoring_poison(&record.acknowledged).len() == count_before {
+    while record.acknowledged.lock().len() == count_before {
         if started.elapsed() > WAIT_TIMEOUT {
             return Err(format!(
                 "no message was accepted within {WAIT_TIMEOUT:?}\n{}",

@@ -8,8 +8,8 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, SocketAddrV4, TcpStream};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -23,6 +23,7 @@ use diwan_wire_registry::{
     Answer, BaseRegister, Codec, DataBox, PublisherRegister, Push, Request, SubscriberRegister,
     SyncResult,
 };
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::Signal;
 
 /// Injects faults into registry nodes and checks the lists that their clients receive.
@@ -87,7 +88,7 @@ struct TestState {
 
 impl TestState {
     fn lock_expected(&self) -> MutexGuard<'_, ExpectedState> {
-        self.expected.lock().unwrap_or_else(PoisonError::into_inner)
+        self.expected.lock()
     }
 }
 

@@ -4,13 +4,13 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{fs, io, thread};
 
 use clap::Parser;
 use diwan_wire_bolt::{Decoded, decode};
 use diwan_wire_hessian::testing::{Random, mutate};
+use parking_lot::Mutex;
 
 /// A fuzz target and the kind of input that it expects.
 struct FuzzTarget {
@@ -367,10 +367,7 @@ fn main() -> ExitCode {
     let targets = Mutex::new(TARGETS.iter().filter(is_selected));
     let work = || {
         loop {
-            let next = targets
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .next();
+            let next = targets.lock().next();
             let Some(target) = next else {
                 return Ok(());
             };

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::error::Error;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser;
 use diwan::job::{Executor, Run};
+use parking_lot::Mutex;
 use tokio::signal::unix::{SignalKind, signal};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
@@ -45,7 +46,7 @@ async fn always_fail(run: Run) -> Result {
 /// Fails the first time that it receives a parameter.
 #[diwan::job]
 fn flaky(run: Run, seen: Arc<Mutex<BTreeSet<String>>>) -> Result {
-    let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut seen = seen.lock();
     if seen.insert(run.params().to_owned()) {
         return Err("first attempt".into());
     }

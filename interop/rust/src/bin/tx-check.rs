@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use diwan::rpc::{ConsumerOptions, NoException, RpcError, Server, ServiceClient};
@@ -16,6 +16,7 @@ use diwan::tx::{
     TransactionError, Transactional, TxClient, TxError, TxOptions, XidFilter, current_xid,
     in_transaction,
 };
+use parking_lot::Mutex;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -56,12 +57,8 @@ struct Account {
 
 impl Account {
     fn take_steps(&self) -> Vec<String> {
-        std::mem::take(&mut *lock_ignoring_poison(&self.steps))
+        std::mem::take(&mut *self.steps.lock())
     }
-}
-
-fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 struct ChangeBalance {
@@ -71,12 +68,12 @@ struct ChangeBalance {
 
 impl ChangeBalance {
     fn second_phase(&self, phase: &str, cents: i64) -> Result<(), String> {
-        let fault = lock_ignoring_poison(&self.account.faults).pop_front();
+        let fault = self.account.faults.lock().pop_front();
         assert!(fault != Some(InjectedFault::Panics), "injected panic");
         if fault == Some(InjectedFault::Fails) {
             return Err("injected failure".into());
         }
-        lock_ignoring_poison(&self.account.steps).push(format!("{phase} {cents}"));
+        self.account.steps.lock().push(format!("{phase} {cents}"));
         Ok(())
     }
 }
@@ -95,7 +92,7 @@ impl TccAction for ChangeBalance {
         if cents < 0 {
             return Err("a negative amount".into());
         }
-        lock_ignoring_poison(&self.account.steps).push(format!("try {cents}"));
+        self.account.steps.lock().push(format!("try {cents}"));
         Ok(())
     }
 
@@ -225,13 +222,13 @@ impl RunningParticipant {
     }
 
     fn inject_faults(&self, faults: &[InjectedFault]) {
-        lock_ignoring_poison(&self.account.faults).extend(faults);
+        self.account.faults.lock().extend(faults);
     }
 
     /// Waits until `count` steps are recorded, and returns them.
     async fn wait_for_steps(&self, count: usize) -> Result<Vec<String>, Error> {
         let started = Instant::now();
-        while lock_ignoring_poison(&self.account.steps).len() < count {
+        while self.account.steps.lock().len() < count {
             if started.elapsed() > WAIT_TIMEOUT {
                 return Err(format!(
                     "timed out waiting for more steps after {:?}",

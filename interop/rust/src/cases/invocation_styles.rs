@@ -1,7 +1,7 @@
 //! Cases for invocation styles, heartbeats, and the echo and protobuf services.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use diwan::hessian::Date;
@@ -9,6 +9,7 @@ use diwan::net::bolt::{Client, ClientEvent, ClientOptions, PeerState};
 use diwan::rpc::client::{self, CallOptions, ResponseBaggage};
 use diwan::rpc::{ConsumerOptions, RpcError, ServiceClient};
 use diwan_echo::{Address, EchoClient, Order};
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -76,11 +77,10 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
             let response = kitchen.slow(some_text(text), delay_ms).await;
             order
                 .lock()
-                .unwrap_or_else(PoisonError::into_inner)
                 .push(response.map_err(|error| error.to_string()));
         };
         tokio::join!(call("slow", 600), call("quick", 0));
-        let order = order.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let order = order.into_inner();
         check_equal(&vec![Ok(some_text("quick")), Ok(some_text("slow"))], &order)
     })
     .await;
@@ -136,7 +136,7 @@ async fn check_heartbeats(remote: &Remote) -> Outcome {
             let closed = closed.clone();
             Arc::new(move |event: &ClientEvent| {
                 if let ClientEvent::Closed(addr, reason) = event {
-                    let mut closed = closed.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut closed = closed.lock();
                     closed.push((*addr, reason.clone()));
                 }
             })
@@ -162,12 +162,7 @@ async fn check_heartbeats(remote: &Remote) -> Outcome {
     let _ignored = connect(silent_addr)?;
     let responsive_client = connect(addr)?;
 
-    let events = || {
-        closed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
-    };
+    let events = || closed.lock().clone();
     let started = Instant::now();
     while events().is_empty() && started.elapsed() < Duration::from_secs(6) {
         sleep(Duration::from_millis(50)).await;

@@ -14,12 +14,13 @@ mod report;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_core_metrics::Readings;
 use diwan_service_role::{Availability, Epoch};
 use diwan_storage_runtime::NodeHandle;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
@@ -128,7 +129,7 @@ impl Monitor {
     }
 
     fn state(&self) -> MutexGuard<'_, MonitorState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn awaits_first_reports(&self) -> bool {

@@ -3,10 +3,11 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
 use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::packets::Duplex;
@@ -52,10 +53,7 @@ impl CircuitBreaker {
 
     /// Makes the current and all later reads and writes of the existing connections fail.
     pub(crate) fn interrupt_all(&self) {
-        let mut connections = self
-            .connections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut connections = self.connections.lock();
         for interruption in connections.drain(..).filter_map(|weak| weak.upgrade()) {
             interruption.is_requested.store(true, SeqCst);
             interruption.waker.wake();
@@ -64,10 +62,7 @@ impl CircuitBreaker {
 
     pub(super) fn register(&self) -> Arc<Interruption> {
         let interruption = Arc::default();
-        let mut connections = self
-            .connections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut connections = self.connections.lock();
         connections.retain(|weak| weak.strong_count() > 0);
         connections.push(Arc::downgrade(&interruption));
         interruption

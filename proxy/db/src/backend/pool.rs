@@ -6,10 +6,11 @@
 //! core therefore wakes no other thread. `maxPoolSize` applies to all cores together, so cores
 //! borrow connections from each other once it is reached.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
@@ -212,7 +213,7 @@ impl Pool {
 impl SourcePool {
     fn lock_idle(&self, core: usize) -> MutexGuard<'_, Vec<Backend>> {
         let idle = &self.idle[core % self.idle.len()];
-        idle.lock().unwrap_or_else(PoisonError::into_inner)
+        idle.lock()
     }
 
     fn all_idle(&self) -> impl Iterator<Item = MutexGuard<'_, Vec<Backend>>> {

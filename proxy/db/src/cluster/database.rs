@@ -1,9 +1,10 @@
 //! A logical database: its planner, and the data sources behind the names in its rules.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use diwan_proxy_sharding::{Keys, Options, Planner};
 use diwan_wire_mysql::ServerError;
+use parking_lot::Mutex;
 
 use super::schemas::Schemas;
 use super::{Cluster, ReadPreference, ReplicaGroup};

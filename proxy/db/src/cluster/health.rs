@@ -1,9 +1,10 @@
 //! The observed state of a data source, which outlives changes of the configuration.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
@@ -87,7 +88,7 @@ pub(crate) struct SourceHealth {
 
 impl SourceHealth {
     pub(crate) fn observed(&self) -> MutexGuard<'_, ObservedState> {
-        self.observed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.observed.lock()
     }
 
     pub(crate) fn is_up(&self) -> bool {

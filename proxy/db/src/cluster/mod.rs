@@ -16,11 +16,12 @@ mod start;
 mod write_gate;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, RwLock};
 
 use diwan_core_net::ServerTls;
 use diwan_wire_mysql::ServerHandshake;
+use parking_lot::{Mutex, RwLock};
 use tokio::task::JoinSet;
 
 use crate::Settings;

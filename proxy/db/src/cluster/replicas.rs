@@ -1,10 +1,10 @@
 //! Selection of the primary or a replica within a read-write splitting group.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use diwan_core_random::random;
 use diwan_proxy_sharding::Access;
+use parking_lot::Mutex;
 
 use crate::config::{Group, InTransaction, LoadBalancer};
 

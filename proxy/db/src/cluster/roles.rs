@@ -1,6 +1,5 @@
 //! The current primary of each shard. The proxy follows promotions, but promotes no server itself.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -66,10 +65,7 @@ impl Cluster {
             return self.primaries().contains(&source);
         };
 
-        let _election = group
-            .election
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _election = group.election.lock();
         let former = group.primary();
 
         let availability = |member: &usize| self.health[*member].observed().availability;

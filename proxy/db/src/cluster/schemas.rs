@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use diwan_proxy_sharding::{DDL_RECORD_PREFIX, NAMES_QUERY, SCHEMA_QUERY, Schema};
 use futures_util::future::join_all;
+use parking_lot::MutexGuard;
 use tokio::time::{Instant, sleep};
 
 use super::{Cluster, Database};
@@ -44,7 +45,7 @@ pub(super) struct Schemas {
 
 impl Database {
     fn schemas(&self) -> MutexGuard<'_, Schemas> {
-        self.schemas.lock().unwrap_or_else(PoisonError::into_inner)
+        self.schemas.lock()
     }
 
     /// Returns the number of DDL statements that have changed only some of their shards.

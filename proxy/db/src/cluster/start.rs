@@ -1,11 +1,12 @@
 //! The creation of a cluster, and the handover from the one that it replaces.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, MutexGuard, PoisonError};
 
 use diwan_proxy_sharding::Options;
 use futures_util::future::join_all;
+use parking_lot::MutexGuard;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::task::JoinSet;
 
@@ -164,7 +165,7 @@ impl Cluster {
     }
 
     fn monitors(&self) -> MutexGuard<'_, JoinSet<()>> {
-        self.monitors.lock().unwrap_or_else(PoisonError::into_inner)
+        self.monitors.lock()
     }
 
     /// Takes over the monitoring from `former`. Returns when each data source has been checked, and

@@ -1,6 +1,5 @@
 //! The suspension of writes to tables whose rows are being verified against new rules.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use diwan_wire_mysql::ServerError;
@@ -48,10 +47,7 @@ fn may_be_writing(session: &SessionHandle, tables: &[String], time: Instant) -> 
 impl Cluster {
     /// Fails if a write uses a suspended table.
     pub(crate) fn admit_write(&self, sql: &[u8]) -> Result<(), ServerError> {
-        let tables = self
-            .suspended
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let tables = self.suspended.read();
         if let Some(table) = tables.iter().find(|table| contains_word(sql, table)) {
             let message = format!("the rule of {table} is being changed; try the statement again");
             return Err(ServerError::new(1205, b"HY000", message));
@@ -61,10 +57,7 @@ impl Cluster {
 
     /// Replaces the suspended tables, and waits for the writes to them that are in progress.
     pub(crate) async fn suspend_writes(&self, tables: &[String]) {
-        *self
-            .suspended
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = tables.to_vec();
+        *self.suspended.write() = tables.to_vec();
 
         let now = Instant::now();
         for session in self.sessions.all() {

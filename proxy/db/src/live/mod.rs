@@ -17,10 +17,11 @@ mod members;
 mod shared_config;
 mod stored;
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_service_db_decisions::CONFIGURATION_LOG;
+use parking_lot::RwLock;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinSet;
@@ -177,10 +178,7 @@ impl LiveConfig {
     }
 
     pub(crate) fn cluster(&self) -> Arc<Cluster> {
-        self.cluster
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.cluster.read().clone()
     }
 
     fn proxy_id(&self) -> &str {
@@ -205,7 +203,7 @@ impl LiveConfig {
                 successor.activate(Some(&current)).await;
                 successor.suspend_writes(&version.suspended).await;
 
-                *self.cluster.write().unwrap_or_else(PoisonError::into_inner) = successor.clone();
+                *self.cluster.write() = successor.clone();
                 current.retire(&successor);
                 tracing::info!(epoch = version.epoch, "applied a new configuration");
             }

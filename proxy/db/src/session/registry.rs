@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -51,16 +52,16 @@ pub(crate) struct SessionHandle {
 
 impl SessionHandle {
     pub(crate) fn activity(&self) -> MutexGuard<'_, SessionActivity> {
-        self.activity.lock().unwrap_or_else(PoisonError::into_inner)
+        self.activity.lock()
     }
 
     pub(crate) fn user(&self) -> String {
-        let user = self.user.lock().unwrap_or_else(PoisonError::into_inner);
+        let user = self.user.lock();
         user.clone()
     }
 
     pub(crate) fn set_user(&self, name: &str) {
-        let mut user = self.user.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut user = self.user.lock();
         name.clone_into(&mut user);
     }
 
@@ -115,7 +116,7 @@ pub(crate) struct SessionRegistry {
 
 impl SessionRegistry {
     fn sessions(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<SessionHandle>>> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.lock()
     }
 
     /// Allocates a connection ID for a handshake.

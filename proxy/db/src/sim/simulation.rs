@@ -1,10 +1,11 @@
 //! One simulation run: its actors, the injected faults and the final invariants.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_sim_cluster::Random;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -97,7 +98,7 @@ impl Simulation {
     }
 
     fn draw<T>(&self, draw: impl FnOnce(&mut Random) -> T) -> T {
-        draw(&mut self.random.lock().unwrap())
+        draw(&mut self.random.lock())
     }
 
     pub(super) fn random_between(&self, from: u64, to: u64) -> u64 {
@@ -105,15 +106,15 @@ impl Simulation {
     }
 
     pub(super) fn database(&self, number: usize) -> MutexGuard<'_, SimDatabase> {
-        self.databases[number].lock().unwrap()
+        self.databases[number].lock()
     }
 
     pub(super) fn store(&self) -> MutexGuard<'_, SimStore> {
-        self.store.lock().unwrap()
+        self.store.lock()
     }
 
     pub(super) fn disks(&self) -> MutexGuard<'_, Vec<Disk>> {
-        self.disks.lock().unwrap()
+        self.disks.lock()
     }
 
     fn is_fault_free(&self) -> bool {
@@ -141,7 +142,7 @@ impl Simulation {
 
     /// Waits while the proxy is paused, so that it neither sends nor receives.
     pub(super) async fn wait_while_paused(&self, proxy: usize) {
-        let until = self.paused_until.lock().unwrap()[proxy];
+        let until = self.paused_until.lock()[proxy];
         if let Some(until) = until {
             sleep_until(until).await;
         }
@@ -155,7 +156,7 @@ impl Simulation {
 
     /// Returns whether a proxy is partitioned from the log store.
     pub(super) fn is_partitioned(&self, proxy: usize) -> bool {
-        let until = self.partitioned_until.lock().unwrap()[proxy];
+        let until = self.partitioned_until.lock()[proxy];
         until.is_some_and(|until| Instant::now() < until)
     }
 
@@ -187,8 +188,8 @@ impl Simulation {
                     self.database(database).crash(downtime);
                 }
                 6 => self.store().down_until = Some(until),
-                7 => self.partitioned_until.lock().unwrap()[proxy] = Some(until),
-                _ => self.paused_until.lock().unwrap()[proxy] = Some(until),
+                7 => self.partitioned_until.lock()[proxy] = Some(until),
+                _ => self.paused_until.lock()[proxy] = Some(until),
             }
         }
     }
@@ -213,11 +214,11 @@ impl Simulation {
 
         let mut report = SimulationReport {
             committed: 0,
-            recovered_branches: *self.recovered_branches.lock().unwrap(),
+            recovered_branches: *self.recovered_branches.lock(),
             digest: 0xcbf2_9ce4_8422_2325,
         };
 
-        for (number, transfer) in (0..).zip(&*self.transfers.lock().unwrap()) {
+        for (number, transfer) in (0..).zip(&*self.transfers.lock()) {
             let has_transfer = |index: &&usize| self.database(**index).transfers.contains(&number);
             let committed_count = transfer.databases.iter().filter(has_transfer).count();
             let is_atomic = committed_count == 0 || committed_count == transfer.databases.len();
@@ -301,8 +302,7 @@ async fn run_recovery(
         };
         match sweep_server(&logs, server).await {
             Ok(swept) => {
-                *simulation.recovered_branches.lock().unwrap() +=
-                    swept.committed + swept.rolled_back
+                *simulation.recovered_branches.lock() += swept.committed + swept.rolled_back
             }
             Err(_) => connection = None,
         }
@@ -328,7 +328,7 @@ async fn run_transfers(simulation: Arc<Simulation>, proxy: usize, logs: Arc<Deci
 
         let databases: BTreeSet<usize> = sides.into_iter().collect();
         let transfer = {
-            let mut transfers = simulation.transfers.lock().unwrap();
+            let mut transfers = simulation.transfers.lock();
             transfers.push(Transfer {
                 databases: databases.clone(),
                 is_committed: None,
@@ -357,11 +357,7 @@ async fn run_transfers(simulation: Arc<Simulation>, proxy: usize, logs: Arc<Deci
         }
 
         // Abandon a partly started transfer. It must leave no changes behind.
-        if connections.len()
-            < simulation.transfers.lock().unwrap()[transfer]
-                .databases
-                .len()
-        {
+        if connections.len() < simulation.transfers.lock()[transfer].databases.len() {
             continue;
         }
 
@@ -373,7 +369,7 @@ async fn run_transfers(simulation: Arc<Simulation>, proxy: usize, logs: Arc<Deci
         });
         let mut parts: Vec<_> = parts.collect();
         let outcome = commit_transaction(&mut parts, &mut undecided, &counters).await;
-        simulation.transfers.lock().unwrap()[transfer].is_committed = match outcome {
+        simulation.transfers.lock()[transfer].is_committed = match outcome {
             CommitOutcome::Committed | CommitOutcome::CommittedLate(_) => Some(true),
             CommitOutcome::RolledBack(_) => Some(false),
             CommitOutcome::Unknown(_) => None,

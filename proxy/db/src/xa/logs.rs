@@ -3,11 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use diwan_storage_external_protocol::{Failure, Owner, Reply, Request, Seen};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -68,10 +69,6 @@ fn worker_of(log: u64) -> u16 {
     (log & u64::from(WORKER_MASK)) as u16
 }
 
-fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl DecisionLogs {
     /// Opens a local decision log in a directory.
     pub(crate) fn on_disk(path: &Path) -> Result<Self, OpenError> {
@@ -109,13 +106,13 @@ impl DecisionLogs {
     /// Replaces the databases on which transactions may have branches.
     pub(crate) fn set_databases(&self, names: BTreeSet<String>) {
         if let Some(shared) = &self.shared {
-            *lock_ignoring_poison(&shared.databases) = names;
+            *shared.databases.lock() = names;
         }
     }
 
     /// Returns the proxy's own log.
     pub(crate) fn own_log(&self) -> Arc<Decisions> {
-        lock_ignoring_poison(&self.own).clone()
+        self.own.lock().clone()
     }
 
     /// Starts a transaction in the proxy's own log.
@@ -127,7 +124,7 @@ impl DecisionLogs {
     pub(crate) fn all_logs(&self) -> Vec<Arc<Decisions>> {
         let mut logs = vec![self.own_log()];
         if let Some(shared) = &self.shared {
-            let adopted = lock_ignoring_poison(&shared.adopted);
+            let adopted = shared.adopted.lock();
             logs.extend(
                 adopted
                     .iter()
@@ -167,17 +164,17 @@ impl DecisionLogs {
         let Some(shared) = &self.shared else {
             return false;
         };
-        if lock_ignoring_poison(&shared.foreign_logs).contains(&branch.log) {
+        if shared.foreign_logs.lock().contains(&branch.log) {
             return false;
         }
 
         let worker = worker_of(branch.log);
-        let is_owned = match lock_ignoring_poison(&shared.peer_logs).get(&worker) {
+        let is_owned = match shared.peer_logs.lock().get(&worker) {
             Some(peer_log) => peer_log.owner.is_some(),
             None => return false,
         };
         if !is_owned {
-            lock_ignoring_poison(&shared.wanted).insert(branch.log);
+            shared.wanted.lock().insert(branch.log);
         }
         true
     }
@@ -188,7 +185,7 @@ impl DecisionLogs {
         let Some(shared) = &self.shared else {
             return;
         };
-        let mut adopted = lock_ignoring_poison(&shared.adopted);
+        let mut adopted = shared.adopted.lock();
         for adopted_log in adopted.iter_mut() {
             if Arc::ptr_eq(&adopted_log.decisions, log) && log.unfinished(database).is_empty() {
                 adopted_log.open.remove(database);
@@ -230,7 +227,7 @@ impl DecisionLogs {
                 "this proxy lost its decision log and is acquiring another one"
             );
             let new = acquire_log(&shared.logs).await;
-            *lock_ignoring_poison(&self.own) = new;
+            *self.own.lock() = new;
         }
     }
 
@@ -297,7 +294,7 @@ impl SharedStoreState {
     }
 
     fn has_adopted(&self, worker: u16) -> bool {
-        let adopted = lock_ignoring_poison(&self.adopted);
+        let adopted = self.adopted.lock();
         let mut numbers = adopted
             .iter()
             .filter_map(|adopted_log| adopted_log.decisions.number);
@@ -317,7 +314,7 @@ impl SharedStoreState {
 
         let owner = head.owner.as_deref().map(str::parse::<Owner>);
         let owner = owner.and_then(Result::ok).map(|owner| owner.name);
-        let mut peer_logs = lock_ignoring_poison(&self.peer_logs);
+        let mut peer_logs = self.peer_logs.lock();
         let peer_log = peer_logs.entry(worker).or_insert_with(|| PeerLog {
             seen: head.seen,
             since: Instant::now(),
@@ -334,7 +331,7 @@ impl SharedStoreState {
         let is_unresponsive = peer_log.since.elapsed() >= SUSPECT_TIMEOUT;
         drop(peer_logs);
 
-        let mut wanted = lock_ignoring_poison(&self.wanted);
+        let mut wanted = self.wanted.lock();
         let should_adopt = match &owner {
             // The current owner resolves the log's open branches.
             Some(_) => {
@@ -347,7 +344,7 @@ impl SharedStoreState {
     }
 
     fn adopt(&self, worker: u16, decisions: Arc<Decisions>) {
-        let mut wanted = lock_ignoring_poison(&self.wanted);
+        let mut wanted = self.wanted.lock();
         let wanted_ids: Vec<u64> = wanted.iter().copied().collect();
         for name in wanted_ids
             .into_iter()
@@ -357,16 +354,16 @@ impl SharedStoreState {
             // The branch's log has the same worker ID but a different log ID, so it is in another
             // store.
             if name != decisions.name {
-                lock_ignoring_poison(&self.foreign_logs).insert(name);
+                self.foreign_logs.lock().insert(name);
             }
         }
 
-        lock_ignoring_poison(&self.peer_logs).remove(&worker);
+        self.peer_logs.lock().remove(&worker);
         // An undecided transaction has no record in the log, so every database must be swept for
         // its branches.
-        lock_ignoring_poison(&self.adopted).push(AdoptedLog {
+        self.adopted.lock().push(AdoptedLog {
             decisions,
-            open: lock_ignoring_poison(&self.databases).clone(),
+            open: self.databases.lock().clone(),
         });
     }
 
@@ -374,7 +371,7 @@ impl SharedStoreState {
     /// proxy.
     async fn release_finished(&self) {
         let mut finished = Vec::new();
-        lock_ignoring_poison(&self.adopted).retain(|adopted_log| {
+        self.adopted.lock().retain(|adopted_log| {
             let is_finished = adopted_log.open.is_empty() || adopted_log.decisions.has_failed();
             if is_finished {
                 finished.push(adopted_log.decisions.clone());

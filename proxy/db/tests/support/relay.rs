@@ -3,9 +3,11 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex};
 use std::thread;
+
+use parking_lot::Mutex;
 
 /// A trigger that a relay waits for.
 pub struct Trigger {
@@ -39,7 +41,7 @@ impl Relay {
         thread::spawn(move || {
             for client in listener.incoming() {
                 let client = client.unwrap();
-                let mut state = shared.lock().unwrap();
+                let mut state = shared.lock();
                 if state.is_cut {
                     continue;
                 }
@@ -65,25 +67,25 @@ impl Relay {
     /// Sets a trigger. The receiver is notified once when it fires.
     pub fn set_trigger(&self, trigger: Trigger) -> Receiver<()> {
         let (sender, receiver) = channel();
-        self.state.lock().unwrap().watch = Some((trigger, sender));
+        self.state.lock().watch = Some((trigger, sender));
         receiver
     }
 
     /// Closes all connections, but keeps accepting new ones.
     pub fn drop_connections(&self) {
-        for connection in self.state.lock().unwrap().connections.drain(..) {
+        for connection in self.state.lock().connections.drain(..) {
             let _ = connection.shutdown(Shutdown::Both);
         }
     }
 
     /// Sends new connections to another server, as a change in DNS would.
     pub fn redirect(&self, server: SocketAddr) {
-        self.state.lock().unwrap().target = Some(server);
+        self.state.lock().target = Some(server);
     }
 
     /// Makes the database reachable again.
     pub fn restore(&self) {
-        self.state.lock().unwrap().is_cut = false;
+        self.state.lock().is_cut = false;
     }
 }
 
@@ -92,7 +94,7 @@ fn forward(mut from: TcpStream, mut to: TcpStream, state: Option<&Mutex<RelaySta
     while let Ok(count @ 1..) = from.read(&mut buffer) {
         let bytes = &buffer[..count];
         if let Some(state) = state {
-            let mut state = state.lock().unwrap();
+            let mut state = state.lock();
             let is_triggered = |(trigger, _): &(Trigger, _)| {
                 let word = trigger.word.as_bytes();
                 bytes.windows(word.len()).any(|part| part == word)

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use diwan_core_net::Address;
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::health::check_health;
@@ -140,7 +141,7 @@ impl Cluster {
         }
 
         // Check again under the lock, because another worker may have added the service.
-        let current = adding.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = adding.lock();
         let mut by_name = HashMap::clone(&clusters.load());
         if let Some(existing) = by_name.get(name) {
             return Some(Cow::Owned(existing.clone()));
@@ -171,12 +172,7 @@ impl Cluster {
         Some(Arc::new(Self {
             name: format!("{}/{name}", self.name),
             members: ArcSwap::default(),
-            selections: Mutex::new(
-                self.selections
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .clone(),
-            ),
+            selections: Mutex::new(self.selections.lock().clone()),
             subsets: self.subsets.clone(),
             host_options: self.host_options.clone(),
             source: HostSource::Service(Service::new(registry.clone(), service)),
@@ -212,10 +208,7 @@ impl Cluster {
                 .into_iter()
                 .flat_map(|found| self.host_options.build_host(found, &existing.hosts));
 
-            let selections = self
-                .selections
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let selections = self.selections.lock();
             self.members.store(Arc::new(Members::new(
                 hosts.collect(),
                 self.subsets.as_ref(),
@@ -244,7 +237,7 @@ impl Cluster {
     /// Activates the cluster when its configuration becomes the `current` one.
     pub(crate) fn activate(&self, current: &Arc<()>) {
         if let HostSource::Services { adding, .. } = &self.source {
-            *adding.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(current);
+            *adding.lock() = Arc::downgrade(current);
         }
     }
 

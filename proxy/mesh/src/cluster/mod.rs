@@ -15,11 +15,12 @@ mod subscription;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, Guard};
+use parking_lot::Mutex;
 
 pub(crate) use balance::{BalanceInput, stable_hash};
 use breaker::CircuitBreaker;
@@ -99,10 +100,7 @@ impl Cluster {
         if self.subsets.is_none() {
             return 0;
         }
-        let mut selections = self
-            .selections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut selections = self.selections.lock();
         if let Some(existing) = selections.iter().position(|existing| existing == wanted) {
             return existing;
         }
@@ -164,10 +162,7 @@ impl Cluster {
 
     /// Replaces the hosts. Unchanged hosts keep their connections.
     fn set_members(&self, discovered: Vec<DiscoveredHost>) {
-        let selections = self
-            .selections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let selections = self.selections.lock();
 
         let before = self.members.load_full();
         let mut hosts = Vec::with_capacity(discovered.len());

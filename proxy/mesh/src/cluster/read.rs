@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use diwan_core_net::Address;
+use parking_lot::Mutex;
 
 use super::discovery::{DnsHosts, HostSource, sort_addresses};
 use super::service::Service;

@@ -4,13 +4,14 @@ use std::collections::HashMap;
 use std::error::Error;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use diwan_app_nacos::{Key, NacosClient, NacosOptions};
 use diwan_app_rpc::client::Discovery as _;
 use diwan_app_rpc::registry::{
     DubboOptions, DubboRegistry, RegistryClient, RegistryOptions, Servers,
 };
+use parking_lot::Mutex;
 
 use super::subscription::{RegistryLayout, ServiceName, Subscription};
 use crate::config::{Origin, Section, read_address};
@@ -132,10 +133,7 @@ impl Registry {
     }
 
     fn nacos_client(&self, namespace: &str) -> Result<NacosClient, Box<dyn Error>> {
-        let mut clients = self
-            .nacos_clients
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.nacos_clients.lock();
         if let Some(client) = clients.get(namespace) {
             return Ok(client.clone());
         }

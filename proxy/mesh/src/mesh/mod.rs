@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 use diwan_app_rpc::registry::RegistryClient;
@@ -15,6 +15,7 @@ use diwan_core_net::{
     Address, ConnectionLimits, Listening, Server, ServerOptions, ServerTls, Stats, WithoutTls,
     Workers,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 
 use crate::admin::{self, Endpoints};
@@ -265,7 +266,7 @@ impl Drop for Mesh {
 
 impl MeshInner {
     fn lock(&self) -> MutexGuard<'_, MeshState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn snapshot(&self) -> Arc<Snapshot> {
@@ -297,7 +298,7 @@ impl MeshInner {
         self: &Arc<Self>,
         content: Option<Arc<str>>,
     ) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
-        let mut current = self.origin.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.origin.lock();
         if self.lock().is_handing_over {
             return Err(vec![Diagnostic::error(
                 &self.file,

@@ -1,9 +1,10 @@
 //! The data and metrics that all instances of a module share. They survive a reload.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use diwan_core_metrics::Text;
+use parking_lot::Mutex;
 
 use super::sandbox::Status;
 
@@ -51,25 +52,22 @@ pub(super) enum MetricKind {
     Histogram,
 }
 
-fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl SharedPluginState {
     pub(super) fn for_plugin(name: &str) -> Arc<Self> {
-        lock_ignoring_poison(&STATE_BY_PLUGIN)
+        STATE_BY_PLUGIN
+            .lock()
             .entry(name.to_owned())
             .or_default()
             .clone()
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<(Vec<u8>, u32)> {
-        lock_ignoring_poison(&self.data).values.get(key).cloned()
+        self.data.lock().values.get(key).cloned()
     }
 
     /// Stores a value if `version` is 0 or the current one. An empty value removes the entry.
     pub(super) fn set(&self, key: &[u8], value: &[u8], version: u32) -> Result<(), Status> {
-        let data = &mut *lock_ignoring_poison(&self.data);
+        let data = &mut *self.data.lock();
         let old = data.values.get(key);
         if version != 0 && old.is_some_and(|(_, current)| *current != version) {
             return Err(Status::CAS_MISMATCH);
@@ -108,7 +106,7 @@ impl SharedPluginState {
         });
         let name = format!("wasm_{}", name.collect::<String>());
 
-        let Metrics { all, by_name } = &mut *lock_ignoring_poison(&self.metrics);
+        let Metrics { all, by_name } = &mut *self.metrics.lock();
         match by_name.get(&name) {
             Some(&id) if all[id as usize].kind == kind => Ok(id),
             Some(_) => Err(Status::BAD_ARGUMENT),
@@ -130,7 +128,8 @@ impl SharedPluginState {
         access: impl FnOnce(&mut Metric) -> Result<T, Status>,
     ) -> Result<T, Status> {
         access(
-            lock_ignoring_poison(&self.metrics)
+            self.metrics
+                .lock()
                 .all
                 .get_mut(id as usize)
                 .ok_or(Status::NOT_FOUND)?,
@@ -141,8 +140,8 @@ impl SharedPluginState {
 /// Appends the metrics of all modules. A histogram appears as a summary without quantiles.
 pub(crate) fn write_metrics(out: &mut Text) {
     let mut families = BTreeMap::<String, Text>::new();
-    for (plugin, shared) in &*lock_ignoring_poison(&STATE_BY_PLUGIN) {
-        let metrics = lock_ignoring_poison(&shared.metrics);
+    for (plugin, shared) in &*STATE_BY_PLUGIN.lock() {
+        let metrics = shared.metrics.lock();
         let labels = [("plugin", plugin.as_str())];
         for (name, &id) in &metrics.by_name {
             let metric = &metrics.all[id as usize];

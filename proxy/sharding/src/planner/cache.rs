@@ -1,7 +1,9 @@
 //! Cache of parsed statements, keyed by their tokens without literal values.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::Rejection;
 use crate::lexer::{Lexed, TokenKind};
@@ -49,10 +51,7 @@ impl StatementCache {
         }
 
         let statement = Arc::new(syntax::parse_statement(lexed)?);
-        let mut generations = self
-            .generations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut generations = self.generations.lock();
         generations.add(
             key.into(),
             statement.clone(),
@@ -64,10 +63,7 @@ impl StatementCache {
     }
 
     fn find(&self, key: &[u8]) -> Option<Arc<Statement>> {
-        let mut generations = self
-            .generations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut generations = self.generations.lock();
         if let Some(statement) = generations.young.get(key) {
             return Some(statement.clone());
         }
@@ -134,7 +130,7 @@ mod tests {
         for number in 0..10_000 {
             parse(&format!("SELECT a{number} FROM t"));
         }
-        let generations = cache.generations.lock().unwrap();
+        let generations = cache.generations.lock();
         let bytes = |parsed: &StatementMap| {
             parsed
                 .keys()

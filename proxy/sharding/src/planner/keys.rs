@@ -1,7 +1,9 @@
 //! SNOWFLAKE and UUID key generators. Source:
 //! apache/shardingsphere:infra/algorithm/type/key-generator/type/snowflake
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::rules::Generator;
 use crate::{Rejection, Value};
@@ -53,7 +55,7 @@ impl Keys {
     }
 
     fn lock_state(&self) -> MutexGuard<'_, GeneratorState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Sets the SNOWFLAKE worker, either to extend its reservation or to switch to another ID.

@@ -19,7 +19,9 @@ mod shard_selection;
 mod union;
 mod unparsed;
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use crate::hint::Hint;
 use crate::lexer::Lexed;
@@ -141,14 +143,11 @@ impl Planner {
     /// Replaces the table metadata.
     pub fn set_schema(&self, schema: Schema) {
         let schema = schema.with_exact_keys(&self.rules).with_view_effects();
-        *self.schema.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(schema);
+        *self.schema.write() = Arc::new(schema);
     }
 
     pub(crate) fn schema(&self) -> Arc<Schema> {
-        self.schema
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.schema.read().clone()
     }
 
     /// Routes and rewrites a statement, and determines how its results are merged.

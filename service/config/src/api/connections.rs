@@ -1,7 +1,9 @@
 //! The table of this node's gRPC connections that have a session.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Connection;
 
@@ -10,7 +12,7 @@ pub(super) struct ConnectionTable(Mutex<BTreeMap<u64, Arc<Connection>>>);
 
 impl ConnectionTable {
     fn lock_table(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Connection>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn add(&self, connection: &Arc<Connection>) {

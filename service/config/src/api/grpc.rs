@@ -11,7 +11,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use diwan_core_auth::Principal;
@@ -20,6 +20,7 @@ use diwan_core_net::admission::CLIENT_CONNECTIONS;
 use diwan_wire_nacos::{
     Code, Failure, Payload, Request, RequestError, push_payload, response_payload,
 };
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Map, Value, json};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, oneshot};
@@ -125,9 +126,7 @@ impl Session {
     }
 
     fn pending_responses(&self) -> MutexGuard<'_, PendingResponses> {
-        self.pending_responses
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.pending_responses.lock()
     }
 
     /// Sends a request to the client, and returns its response if it arrives within `wait_max`.

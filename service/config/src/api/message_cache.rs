@@ -1,9 +1,9 @@
 //! A cache of encoded messages, so that a message sent to many clients is encoded only once.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 
 use diwan_wire_nacos::Payload;
+use parking_lot::Mutex;
 
 /// Maximum number of encoded messages in the cache. The oldest is evicted first.
 const CACHED_MESSAGES_MAX: usize = 32;
@@ -31,7 +31,7 @@ impl MessageCache {
             entry.map(|(.., message)| message.clone())
         };
 
-        let entries = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = || self.0.lock();
         if let Some(message) = lookup(&entries()) {
             return message;
         }

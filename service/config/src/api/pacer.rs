@@ -3,10 +3,9 @@
 //! A notified client immediately fetches the new value. Notifying ten thousand clients together
 //! would cause ten thousand simultaneous requests.
 
-use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 /// Number of notifications that may be sent without delay.
@@ -25,7 +24,7 @@ pub(super) struct NotificationPacer {
 impl NotificationPacer {
     /// Reserves and returns the send time for one notification.
     fn reserve_send_time(&self, now: Instant) -> Instant {
-        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.next.lock();
         let send_time = next.map_or(now, |next| next.max(now));
         *next = Some(send_time + SEND_INTERVAL);
         send_time

@@ -2,9 +2,9 @@
 //! last had.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::Labels;
@@ -66,7 +66,7 @@ impl PollingTable {
 
 impl PollingClients {
     fn lock_table(&self) -> MutexGuard<'_, PollingTable> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records a client's request and the MD5s of the values that it now has. An MD5 of `None`

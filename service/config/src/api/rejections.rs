@@ -1,7 +1,7 @@
 //! Counters of rejected client requests, by reason. All protocols share them.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::extract::{Request, State};
@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
 use diwan_wire_nacos::Code;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Maximum number of rejections that are logged in one [`LOG_PERIOD`].
@@ -22,7 +23,7 @@ pub(super) struct LogRateLimiter(Mutex<Option<(Instant, u32)>>);
 impl LogRateLimiter {
     /// Counts a line, and returns whether it may be written.
     pub(super) fn try_log_line(&self) -> bool {
-        let mut period = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut period = self.0.lock();
         period.take_if(|(start, _)| start.elapsed() >= LOG_PERIOD);
         let (_, lines) = period.get_or_insert_with(|| (Instant::now(), 0));
         *lines = lines.saturating_add(1);

@@ -1,9 +1,10 @@
 //! The table of clients that watch configurations, with the value that each client has.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use diwan_core_auth::Readable;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::state::{Client, Key};
@@ -54,7 +55,7 @@ pub struct Watcher {
 
 impl Watchers {
     fn lock_table(&self) -> MutexGuard<'_, WatcherTable> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Registers a client, initially with no watched configurations.

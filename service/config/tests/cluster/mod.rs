@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::body::{Body, Bytes};
@@ -15,6 +15,7 @@ use diwan_service_config::state::{About, Audience, Command, Configs, Key, Publis
 use diwan_storage_archive::Archive;
 use diwan_storage_log::{Command as Entry, LogTime, StateMachine};
 use diwan_storage_service_host::{Options, Service as _, State, barrier_fn, proposer_fn};
+use parking_lot::Mutex;
 use tower::ServiceExt as _;
 
 /// A node's copy of the log.
@@ -87,11 +88,11 @@ impl Cluster {
     }
 
     fn start_node(log: &Arc<Mutex<SharedLog>>, index: usize, configs: Configs) -> Node {
-        let options = log.lock().unwrap().options.clone();
+        let options = log.lock().options.clone();
         let (state, signals) = State::new(configs, options.archive);
         let login = options.has_login.then(Authenticator::default);
 
-        log.lock().unwrap().replicas.push(Replica {
+        log.lock().replicas.push(Replica {
             machine: state.machine(),
             pending_entries: VecDeque::new(),
             is_cut_off: false,
@@ -109,12 +110,10 @@ impl Cluster {
                 state: state.clone(),
                 signals,
                 propose: proposer_fn(move |entry, _| {
-                    let response = propose_log.lock().unwrap().append(&entry);
+                    let response = propose_log.lock().append(&entry);
                     async { Ok(response) }
                 }),
-                barrier: barrier_fn(move || {
-                    !barrier_log.lock().unwrap().replicas[index].is_cut_off
-                }),
+                barrier: barrier_fn(move || !barrier_log.lock().replicas[index].is_cut_off),
             },
             true,
             login.clone(),
@@ -144,11 +143,11 @@ impl Cluster {
 
     /// Sets the log timestamps of the next entries, in seconds.
     pub fn set_entry_timestamps(&self, seconds: &[u64]) {
-        self.log.lock().unwrap().times.extend(seconds);
+        self.log.lock().times.extend(seconds);
     }
 
     pub fn set_cut_off(&self, node: usize, is_cut_off: bool) {
-        let mut log = self.log.lock().unwrap();
+        let mut log = self.log.lock();
         log.replicas[node].is_cut_off = is_cut_off;
         log.replicas[node].catch_up();
     }
@@ -161,7 +160,7 @@ impl Cluster {
         let configs =
             Configs::restore(old_state, &mut snapshot.as_slice(), &mut Vec::new()).unwrap();
         self.nodes[node] = Self::start_node(&self.log, node, configs);
-        let mut log = self.log.lock().unwrap();
+        let mut log = self.log.lock();
         let new_replica = log.replicas.pop().unwrap();
         log.replicas[node] = new_replica;
     }

@@ -14,10 +14,7 @@ use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, Reason, Revision};
 use diwan_wire_sentinel::rules::plain_list;
 use serde_json::Value;
 
-use super::{
-    ChangeError, Leadership, Quota, SUBMIT_TIMEOUT, admin_lists, lock_ignoring_poison, now_ms,
-    try_rules,
-};
+use super::{ChangeError, Leadership, Quota, SUBMIT_TIMEOUT, admin_lists, now_ms, try_rules};
 use crate::state::{Command, Namespace, Quotas, Rejection, RuleText, StoredRuleKind};
 
 impl Quota {
@@ -95,7 +92,7 @@ async fn get_status(quota: Quota, _: ApiRequest) -> Reply<QuotaStatus> {
     });
     let limits = limits.collect();
 
-    let peers = lock_ignoring_poison(&quota.inner.peers).clone();
+    let peers = quota.inner.peers.lock().clone();
     let nodes = peers.into_iter().map(|(node, peer)| QuotaPeer {
         node,
         lives: peer.is_alive(now_ms),

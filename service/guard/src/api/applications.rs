@@ -5,13 +5,14 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::delivery::{Delivery, DeliveryStatus};
 use super::nodes::NodeRequest;
-use super::{Quota, lock_ignoring_poison, now_ms};
+use super::{Quota, now_ms};
 use crate::command_centre::{CommandCentre, encode_data};
 use crate::state::{Namespace, Quotas};
 
@@ -69,7 +70,7 @@ pub(super) struct Applications(Mutex<HashMap<SocketAddr, ApplicationState>>);
 
 impl Applications {
     pub(super) fn add(&self, application: Application, now_ms: u64) {
-        let mut applications = lock_ignoring_poison(&self.0);
+        let mut applications = self.0.lock();
         let address = application.address();
         if applications.len() >= APPLICATIONS_MAX && !applications.contains_key(&address) {
             applications.retain(|_, state| now_ms < state.seen_ms + HEARTBEAT_TIMEOUT_MS);
@@ -97,7 +98,7 @@ impl Applications {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        lock_ignoring_poison(&self.0).is_empty()
+        self.0.lock().is_empty()
     }
 
     /// Removes the applications that have stopped sending heartbeats, and returns the others.
@@ -105,7 +106,7 @@ impl Applications {
         &self,
         now_ms: u64,
     ) -> MutexGuard<'_, HashMap<SocketAddr, ApplicationState>> {
-        let mut applications = lock_ignoring_poison(&self.0);
+        let mut applications = self.0.lock();
         applications.retain(|_, state| now_ms < state.seen_ms + HEARTBEAT_TIMEOUT_MS);
         applications
     }
@@ -119,7 +120,7 @@ impl Applications {
     }
 
     pub(super) fn delivery_statuses(&self) -> HashMap<SocketAddr, DeliveryStatus> {
-        let applications = lock_ignoring_poison(&self.0);
+        let applications = self.0.lock();
         applications
             .iter()
             .map(|(address, state)| (*address, state.delivery.status.clone()))
@@ -162,7 +163,7 @@ impl Applications {
     }
 
     fn finish_delivery(&self, application: &Application, delivery: Delivery) {
-        if let Some(state) = lock_ignoring_poison(&self.0).get_mut(&application.address())
+        if let Some(state) = self.0.lock().get_mut(&application.address())
             && state.application.app == application.app
         {
             (state.delivery, state.is_delivering) = (delivery, false);
@@ -217,7 +218,7 @@ impl Quota {
 
         let mut dead_servers = Vec::new();
         let mut live_servers = vec![self.inner.advertise.clone()];
-        for peer in lock_ignoring_poison(&self.inner.peers).values() {
+        for peer in self.inner.peers.lock().values() {
             if peer.is_alive(now_ms) {
                 live_servers.push(peer.token_address.clone())
             } else {
@@ -243,7 +244,7 @@ impl Quota {
             let to = live_servers[index % live_servers.len()].clone();
             tokio::spawn(async move {
                 if redirect_client(address, &dead_servers, &to).await == Some(true) {
-                    lock_ignoring_poison(&quota.inner.totals).redirected += 1;
+                    quota.inner.totals.lock().redirected += 1;
                     tracing::info!(application = %address, %to, "redirected a Sentinel client to a live token server");
                 }
             });

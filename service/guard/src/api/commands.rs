@@ -18,7 +18,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
 
 use super::applications::Application;
-use super::{Quota, general, lock_ignoring_poison, now_ms};
+use super::{Quota, general, now_ms};
 use crate::state::{ClusterRule, Command, FlowConfig, RuleText, StoredRuleKind};
 
 /// Maximum size of a command's body, in bytes. It fits 100,000 rules.
@@ -423,7 +423,7 @@ impl Quota {
         let connections = connections.map(|(namespace, count)| json!({ "namespace": namespace, "connectedCount": count, "connectionSet": [] }));
         let flow = json!(self.with_rules(|quotas| quotas.global_config()));
 
-        let mut decider = lock_ignoring_poison(&self.inner.decider);
+        let mut decider = self.inner.decider.lock();
         let now_ms = now_ms();
         let limits = configs.iter().map(|(name, config)| {
             let request_count = decider.ledger.recent_request_count(name, now_ms);
@@ -449,7 +449,7 @@ impl Quota {
         let rules = self.current_ruleset();
         let now_ms = now_ms();
         let mut metrics = serde_json::Map::new();
-        let mut decider = lock_ignoring_poison(&self.inner.decider);
+        let mut decider = self.inner.decider.lock();
 
         let mut sorted_rules: Vec<_> = rules.rules.values().collect();
         sorted_rules.sort_unstable_by_key(|(rule, _)| (rule.kind, rule.flow_id));

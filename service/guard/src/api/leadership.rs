@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::nodes::{NodeRequest, NodeResponse, Peer};
-use super::{Leadership, Quota, lock_ignoring_poison, now_ms};
+use super::{Leadership, Quota, now_ms};
 
 /// Interval between confirmation rounds while there are clients.
 const ROUND_INTERVAL: Duration = Duration::from_millis(50);
@@ -33,8 +33,11 @@ impl Quota {
                 self.manage_applications();
             }
 
-            let is_idle = lock_ignoring_poison(&self.inner.clients).is_empty()
-                && lock_ignoring_poison(&self.inner.peers)
+            let is_idle = self.inner.clients.lock().is_empty()
+                && self
+                    .inner
+                    .peers
+                    .lock()
                     .values()
                     .all(|peer| peer.clients.is_empty())
                 && self.inner.applications.is_empty();
@@ -55,11 +58,12 @@ impl Quota {
     /// majority did.
     async fn confirm_with_majority(&self, epoch: u64) -> bool {
         let started_ms = now_ms();
-        let own_age = lock_ignoring_poison(&self.inner.decider).witness.confirm(
-            epoch,
-            Some(epoch),
-            started_ms,
-        );
+        let own_age = self
+            .inner
+            .decider
+            .lock()
+            .witness
+            .confirm(epoch, Some(epoch), started_ms);
         let Some(age) = own_age else {
             return false;
         };
@@ -100,7 +104,7 @@ impl Quota {
             return false;
         }
 
-        let mut decider = lock_ignoring_poison(&self.inner.decider);
+        let mut decider = self.inner.decider.lock();
         decider.permit.renew(epoch, started_ms, other_epoch_ms);
         true
     }
@@ -128,14 +132,14 @@ impl Quota {
             clients,
             token_address: tokens_at,
         };
-        lock_ignoring_poison(&self.inner.peers).insert(node.to_owned(), peer);
+        self.inner.peers.lock().insert(node.to_owned(), peer);
         age_ms.map(|age_ms| now_ms.saturating_sub(age_ms))
     }
 
     /// Returns the client count per namespace on all live nodes except `node`.
     fn client_counts_excluding(&self, node: &str) -> HashMap<String, u32> {
-        let mut clients = lock_ignoring_poison(&self.inner.clients).clone();
-        let peers = lock_ignoring_poison(&self.inner.peers);
+        let mut clients = self.inner.clients.lock().clone();
+        let peers = self.inner.peers.lock();
         let others = peers
             .iter()
             .filter(|(name, peer)| *name != node && peer.is_alive(now_ms()));
@@ -150,13 +154,15 @@ impl Quota {
     /// Returns the number of a namespace's clients on the other nodes.
     pub(super) fn remote_client_count(&self, namespace: &str) -> u32 {
         if let Leadership::Here(_) = &*self.inner.leadership.borrow() {
-            let peers = lock_ignoring_poison(&self.inner.peers);
+            let peers = self.inner.peers.lock();
             let now_ms = now_ms();
             let live_peers = peers.values().filter(|peer| peer.is_alive(now_ms));
             let counts = live_peers.filter_map(|peer| peer.clients.get(namespace));
             return counts.sum();
         }
-        lock_ignoring_poison(&self.inner.remote_clients)
+        self.inner
+            .remote_clients
+            .lock()
             .get(namespace)
             .copied()
             .unwrap_or(0)

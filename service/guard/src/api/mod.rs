@@ -25,12 +25,13 @@ pub use try_rules::RuleEngine;
 pub(crate) use commands::fuzz_parsers;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_storage_service_host::Caller;
 use diwan_storage_service_host::{Host, Signal, SubmitError};
 use diwan_wire_sentinel::Status;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
@@ -138,10 +139,6 @@ struct QuotaState {
 pub struct Quota {
     inner: Arc<QuotaState>,
     host: Host<Quotas>,
-}
-
-fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns a `Fail` status for each request, which makes clients fall back to their local rules.
@@ -277,12 +274,12 @@ impl Quota {
 
     /// Returns this node's counters.
     pub fn totals(&self) -> TokenCounters {
-        *lock_ignoring_poison(&self.inner.totals)
+        *self.inner.totals.lock()
     }
 
     /// Returns the client count per namespace on this node.
     pub fn client_counts(&self) -> Vec<(String, u32)> {
-        let clients = lock_ignoring_poison(&self.inner.clients);
+        let clients = self.inner.clients.lock();
         let mut clients: Vec<_> = clients
             .iter()
             .map(|(name, count)| (name.clone(), *count))
@@ -307,7 +304,7 @@ impl Quota {
             Leadership::There(node, epoch) => self.decide_via_leader(&node, epoch, &demands).await,
         };
 
-        let mut totals = lock_ignoring_poison(&self.inner.totals);
+        let mut totals = self.inner.totals.lock();
         for (demand, grant) in demands.iter().zip(&grants) {
             let count = demand.count.max(0) as u64;
             match grant.status {
@@ -333,7 +330,7 @@ impl Quota {
 
     fn decide_if_permitted(&self, epoch: u64, demands: &[TokenDemand]) -> Option<Vec<Grant>> {
         let rules = self.current_ruleset();
-        let mut decider = lock_ignoring_poison(&self.inner.decider);
+        let mut decider = self.inner.decider.lock();
         if !Arc::ptr_eq(&decider.rules, &rules) {
             decider.ledger.retain_rules(&rules);
             decider.rules = rules.clone();
@@ -357,9 +354,7 @@ impl Quota {
 
     /// Returns the number of a namespace's clients in the whole cluster.
     fn cluster_client_count(&self, namespace: &str) -> u32 {
-        let local_count = lock_ignoring_poison(&self.inner.clients)
-            .get(namespace)
-            .copied();
+        let local_count = self.inner.clients.lock().get(namespace).copied();
         local_count.unwrap_or(0) + self.remote_client_count(namespace)
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::applications::Application;
 use super::delivery::DeliveryStatus;
-use super::{Leadership, Quota, lock_ignoring_poison, now_ms, undecided_grants};
+use super::{Leadership, Quota, now_ms, undecided_grants};
 use crate::share::{Grant, TOKEN_LIFETIME_MS, TokenDemand, TokenKind};
 
 /// Time without a response after which a node is considered dead, in milliseconds.
@@ -160,20 +160,21 @@ impl Quota {
                 nodes,
             } => {
                 let followed = self.inner.leadership.borrow().epoch();
-                let age_ms = lock_ignoring_poison(&self.inner.decider).witness.confirm(
-                    epoch,
-                    followed,
-                    now_ms(),
-                );
+                let age_ms = self
+                    .inner
+                    .decider
+                    .lock()
+                    .witness
+                    .confirm(epoch, followed, now_ms());
 
                 if age_ms.is_some() {
-                    *lock_ignoring_poison(&self.inner.remote_clients) = clients;
+                    *self.inner.remote_clients.lock() = clients;
                     self.store_token_addresses(nodes);
                 }
 
                 NodeResponse::Confirmed {
                     age_ms,
-                    clients: lock_ignoring_poison(&self.inner.clients).clone(),
+                    clients: self.inner.clients.lock().clone(),
                     tokens_at: self.inner.advertise.clone(),
                 }
             }
@@ -270,7 +271,7 @@ impl Quota {
 
     fn local_leases(&self) -> Json {
         let now_ms = now_ms();
-        let leases = lock_ignoring_poison(&self.inner.leases);
+        let leases = self.inner.leases.lock();
         let valid = leases
             .iter()
             .filter(|(_, lease)| lease.tokens_left > 0 && now_ms < lease.until_ms);
@@ -281,7 +282,7 @@ impl Quota {
 
     /// Returns the known token port address of each node.
     pub(super) fn token_addresses(&self) -> HashMap<String, String> {
-        let peers = lock_ignoring_poison(&self.inner.peers);
+        let peers = self.inner.peers.lock();
         let addresses = peers.iter();
         let mut addresses: HashMap<String, String> = addresses
             .map(|(node, peer)| (node.clone(), peer.token_address.clone()))
@@ -293,7 +294,7 @@ impl Quota {
     /// Stores the nodes' token addresses, which this node needs to redirect clients if it becomes
     /// the leader.
     fn store_token_addresses(&self, nodes: HashMap<String, String>) {
-        let mut peers = lock_ignoring_poison(&self.inner.peers);
+        let mut peers = self.inner.peers.lock();
         for (node, tokens_at) in nodes {
             if node != self.inner.node {
                 peers.entry(node).or_default().token_address = tokens_at;
@@ -315,7 +316,7 @@ impl Quota {
         let mut indexes = Vec::new();
         let mut forwarded = Vec::new();
         {
-            let mut leases = lock_ignoring_poison(&self.inner.leases);
+            let mut leases = self.inner.leases.lock();
             for (index, demand) in demands.iter().enumerate() {
                 let mut demand = demand.clone();
                 let is_plain = matches!(
@@ -372,7 +373,7 @@ impl Quota {
         if let Some(NodeResponse::Granted(leader_grants)) = reply
             && now_ms() <= requested_ms + TOKEN_LIFETIME_MS
         {
-            let mut leases = lock_ignoring_poison(&self.inner.leases);
+            let mut leases = self.inner.leases.lock();
             for ((index, demand), grant) in indexes.into_iter().zip(&forwarded).zip(leader_grants) {
                 grants[index] = grant;
                 if grant.status == Status::Ok && matches!(demand.tokens, TokenKind::Flow { .. }) {

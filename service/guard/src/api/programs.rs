@@ -3,11 +3,12 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use diwan_core_clock::unix_ms;
 use diwan_service_role::LocalMetrics;
 use diwan_wire_sentinel::rules::RuleLists;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
@@ -15,7 +16,7 @@ use super::java;
 use super::nodes::NodeRequest as NodeMessage;
 use super::recordings::ReportedCalls;
 use super::report_totals::ReportTotals;
-use super::{Quota, lock_ignoring_poison, now_ms};
+use super::{Quota, now_ms};
 use crate::state::{RuleText, StoredRuleKind};
 
 const PROCESSES_MAX: usize = 10_000;
@@ -64,7 +65,7 @@ impl Quota {
         self.inner.recordings.add(&name, &program, message.recorded);
         let recorded_resources = self.inner.recordings.active_resources();
 
-        let mut programs = lock_ignoring_poison(&self.inner.programs.by_process);
+        let mut programs = self.inner.programs.by_process.lock();
         programs.retain(|_, program| now_ms < program.seen_ms + REPORT_TIMEOUT_MS);
         let key = (name.clone(), from, message.process);
 
@@ -139,9 +140,7 @@ impl Quota {
     /// Returns the resource metrics of the processes that report to this node.
     pub(super) fn local_resource_metrics(&self) -> Vec<Json> {
         let mut reports = Vec::new();
-        for ((app, ip, process), program) in
-            lock_ignoring_poison(&self.inner.programs.by_process).iter()
-        {
+        for ((app, ip, process), program) in self.inner.programs.by_process.lock().iter() {
             if now_ms() < program.seen_ms + REPORT_TIMEOUT_MS {
                 let local = program.resources.iter().cloned().map(|mut resource| {
                     resource["app"] = app.as_str().into();

@@ -2,14 +2,14 @@
 //! which may go to any node.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 
 use diwan_wire_admin::quota::RecordedCalls;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::nodes::NodeRequest;
-use super::{Quota, lock_ignoring_poison, now_ms};
+use super::{Quota, now_ms};
 
 /// Maximum number of resources that are recorded concurrently.
 const RESOURCES_MAX: usize = 16;
@@ -42,7 +42,7 @@ pub(super) struct Recordings(Mutex<HashMap<String, Recording>>);
 impl Recordings {
     fn start(&self, resource: &str, until_ms: u64) -> Result<(), String> {
         let now_ms = now_ms();
-        let mut recordings = lock_ignoring_poison(&self.0);
+        let mut recordings = self.0.lock();
         recordings.retain(|_, recording| now_ms < recording.until_ms + RETENTION_MS);
         if recordings.len() >= RESOURCES_MAX && !recordings.contains_key(resource) {
             return Err(format!(
@@ -56,7 +56,7 @@ impl Recordings {
     /// Returns the resources that are currently being recorded.
     pub(super) fn active_resources(&self) -> Vec<String> {
         let now_ms = now_ms();
-        let recordings = lock_ignoring_poison(&self.0);
+        let recordings = self.0.lock();
         let active = recordings
             .iter()
             .filter(|(_, recording)| now_ms < recording.until_ms);
@@ -66,7 +66,7 @@ impl Recordings {
     }
 
     pub(super) fn add(&self, app: &str, program: &str, reported: Vec<ReportedCalls>) {
-        let mut recordings = lock_ignoring_poison(&self.0);
+        let mut recordings = self.0.lock();
         for mut reported in reported {
             let Some(recording) = recordings.get_mut(&reported.resource) else {
                 continue;
@@ -84,7 +84,7 @@ impl Recordings {
     }
 
     fn take_calls(&self, resource: &str) -> Vec<Json> {
-        let mut recordings = lock_ignoring_poison(&self.0);
+        let mut recordings = self.0.lock();
         let Some(recording) = recordings.get_mut(resource) else {
             return Vec::new();
         };

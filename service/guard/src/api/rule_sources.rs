@@ -1,12 +1,13 @@
 //! Keeps the rule set current while the log and the configuration store change.
 
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_service_role::LocalConfig;
 use diwan_storage_service_host::State;
+use parking_lot::{Mutex, RwLock};
 
-use super::{Quota, lock_ignoring_poison};
+use super::Quota;
 use crate::state::{Quotas, Ruleset, StoreRules};
 
 /// Minimum interval between reads of the store, whose revision increases with every change of any
@@ -33,15 +34,15 @@ impl RuleSources {
 
     pub(super) fn current(&self) -> Arc<Ruleset> {
         let current = self.current.read();
-        current.unwrap_or_else(PoisonError::into_inner).clone()
+        current.clone()
     }
 
     pub(super) fn store_rules(&self) -> StoreRules {
-        lock_ignoring_poison(&self.store).clone()
+        self.store.lock().clone()
     }
 
     pub(super) fn rebuild_after_log_change(&self) {
-        self.rebuild(&lock_ignoring_poison(&self.store));
+        self.rebuild(&self.store.lock());
     }
 
     fn rebuild(&self, store: &StoreRules) {
@@ -53,7 +54,7 @@ impl RuleSources {
                 tracing::warn!("cluster rules: {problem}");
             }
         }
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(rebuilt);
+        *self.current.write() = Arc::new(rebuilt);
     }
 }
 
@@ -67,7 +68,7 @@ impl Quota {
                 let revision = service.revision();
 
                 {
-                    let mut store = lock_ignoring_poison(&sources.store);
+                    let mut store = sources.store.lock();
                     if store.update(service.group(&namespace, &group)) {
                         sources.rebuild(&store);
                     }

@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::{Quota, lock_ignoring_poison};
+use super::Quota;
 use crate::share::{TokenDemand, TokenKind};
 
 const CONNECTIONS_MAX: usize = 20_000;
@@ -99,7 +99,7 @@ impl TokenClient {
                 Ok(Some(request)) => request,
                 Ok(None) => break,
                 Err(error) => {
-                    lock_ignoring_poison(&self.quota.inner.totals).malformed += 1;
+                    self.quota.inner.totals.lock().malformed += 1;
                     return Err(std::io::Error::other(error));
                 }
             };
@@ -174,7 +174,7 @@ impl TokenClient {
     fn join_namespace(&mut self, namespace: &str) -> i32 {
         if self.namespace.as_deref() != Some(namespace) {
             self.leave_namespace();
-            let mut clients = lock_ignoring_poison(&self.quota.inner.clients);
+            let mut clients = self.quota.inner.clients.lock();
             *clients.entry(namespace.to_owned()).or_default() += 1;
             drop(clients);
             self.namespace = Some(namespace.to_owned());
@@ -187,7 +187,7 @@ impl TokenClient {
         let Some(namespace) = self.namespace.take() else {
             return;
         };
-        let mut clients = lock_ignoring_poison(&self.quota.inner.clients);
+        let mut clients = self.quota.inner.clients.lock();
         if let Some(count) = clients.get_mut(&namespace) {
             *count -= 1;
             if *count == 0 {

@@ -2,8 +2,9 @@
 //! descriptor.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 /// Maximum number of concurrent calls to all peers.
@@ -93,7 +94,7 @@ impl LimiterState {
 
 impl CallLimiter {
     fn lock(&self) -> MutexGuard<'_, LimiterState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn new_permit(&self, peer: Arc<str>) -> Permit {

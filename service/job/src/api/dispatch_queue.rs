@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::state::{Route, RunDispatch, RunState};
@@ -67,7 +68,7 @@ fn queue_key(trigger: &RunDispatch) -> QueueKey {
 
 impl DispatchQueues {
     fn lock(&self) -> MutexGuard<'_, QueuedRuns> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Queues a run. Returns `None` if this node is already handling it.

@@ -3,12 +3,13 @@
 //! Source: xuxueli/xxl-job:xxl-job-core/src/main/java/com/xxl/job/core/openapi/ExecutorBiz.java
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use diwan_core_http::header::{HeaderName, HeaderValue};
 use diwan_core_http::{Request, StatusCode};
 use diwan_wire_xxl::rpc;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -144,7 +145,7 @@ impl ExecutorClient {
     }
 
     pub(super) fn executor<'a>(&'a self, app: &'a str, address: &'a str) -> ExecutorHandle<'a> {
-        let mut peers = self.0.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.0.peers.lock();
         let peer = peers.get(address).cloned().unwrap_or_else(|| {
             if peers.len() >= PEERS_MAX {
                 peers.clear();
@@ -175,12 +176,7 @@ impl ExecutorHandle<'_> {
         run: Option<(u64, u64)>,
         body: &impl Serialize,
     ) -> Result<ExecutorResponse, CallError> {
-        let peer_protocol = || {
-            self.peer
-                .protocol
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
+        let peer_protocol = || self.peer.protocol.lock();
 
         let mut protocol = *peer_protocol();
         let mut changes = 0;

@@ -3,7 +3,6 @@
 use diwan_core_metrics::Readings;
 
 use crate::Metrics;
-use crate::service::lock_ignoring_poison;
 
 pub(super) async fn collect_readings(metrics: &Metrics, readings: &Readings) {
     let reader = metrics.clone();
@@ -66,10 +65,7 @@ pub(super) async fn collect_readings(metrics: &Metrics, readings: &Readings) {
     }
 
     for result in ["ok", "error", "limit", "timeout"] {
-        let count = lock_ignoring_poison(&metrics.queries)
-            .get(result)
-            .copied()
-            .unwrap_or(0);
+        let count = metrics.queries.lock().get(result).copied().unwrap_or(0);
         readings.add(
             "diwan_metrics_queries_total",
             "Finished queries, by result",

@@ -17,7 +17,7 @@ use super::leader::Leader;
 use super::state::{Alert, Alerts, Rejection, StringPairs, fingerprint};
 use super::template::{TemplateEnvironment, TemplateError, VectorElement};
 use crate::evaluate::{EvaluationTimes, QueryContext};
-use crate::service::{lock_ignoring_poison, now_ms};
+use crate::service::now_ms;
 
 /// Maximum number of series in the result of an alerting rule or of a template's query.
 const ALERTS_PER_RULE_MAX: usize = 2_000;
@@ -251,7 +251,7 @@ impl Leader {
                 };
                 counter.fetch_add(1, Relaxed);
 
-                let mut rules = lock_ignoring_poison(&self.rules);
+                let mut rules = self.rules.lock();
                 let last_evaluation = rules.entry(key.to_owned()).or_default();
                 if let (None, Some(error)) = (&last_evaluation.error, &error) {
                     tracing::warn!(
@@ -302,7 +302,9 @@ impl Leader {
             .run_query(&self.evaluators, self.metrics.options.query_timeout, read)
             .await?;
 
-        let last_evaluation = lock_ignoring_poison(&self.rules)
+        let last_evaluation = self
+            .rules
+            .lock()
             .get(key)
             .map(|last| (last.tracked.clone(), last.series.clone()));
         let (mut tracked, mut previous) = last_evaluation.unwrap_or_default();
@@ -353,7 +355,7 @@ impl Leader {
 
         mark_stale(&previous, &current, query_ms, &mut batch);
         {
-            let mut rules = lock_ignoring_poison(&self.rules);
+            let mut rules = self.rules.lock();
             let last_evaluation = rules.entry(key.to_owned()).or_default();
             (last_evaluation.tracked, last_evaluation.series) = (tracked, Arc::new(current));
         }

@@ -1,13 +1,14 @@
 //! The tasks of the leader: one for each group, one for each receiver, and one that probes nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_core_promql::{METRIC_NAME, STALE_MARKER, Sample};
 use diwan_storage_service_host::Host;
 use diwan_wire_admin::alerts::{Delivery, ReceiverSettings};
 use diwan_wire_samples::Batch;
+use parking_lot::Mutex;
 use serde::de::IgnoredAny;
 use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
@@ -19,7 +20,7 @@ use super::state::{Alerts, Command, RulesLedger, Transition};
 use super::{RuleError, RuleIntervals};
 use crate::Metrics;
 use crate::peers::PeerRequest;
-use crate::service::{lock_ignoring_poison, now_ms};
+use crate::service::now_ms;
 
 /// Maximum number of rules that are evaluated at the same time.
 const CONCURRENT_EVALUATIONS_MAX: usize = 2;
@@ -110,7 +111,7 @@ impl Leader {
 
         for (name, (_, task)) in running.extract_if(.., is_obsolete) {
             task.abort();
-            lock_ignoring_poison(&self.deliveries).remove(&name);
+            self.deliveries.lock().remove(&name);
         }
 
         while tasks.try_join_next().is_some() {}
@@ -135,8 +136,10 @@ impl Leader {
 
         let time_ms = now_ms();
         let mut batch = Batch::default();
-        for (_, last_evaluation) in
-            lock_ignoring_poison(&self.rules).extract_if(.., |key, _| !keys.contains(&**key))
+        for (_, last_evaluation) in self
+            .rules
+            .lock()
+            .extract_if(.., |key, _| !keys.contains(&**key))
         {
             last_evaluation.mark_all_stale(time_ms, &mut batch);
         }

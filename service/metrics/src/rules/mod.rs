@@ -21,17 +21,17 @@ mod template;
 mod tests;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use diwan_core_promql::QueryError;
 use diwan_service_role::{LogSpec, Node};
 use diwan_storage_service_host::{Caller, Host, Options, Signal, Signals, State, SubmitError};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::Metrics;
-use crate::service::lock_ignoring_poison;
 use catalog::RuleCatalog;
 pub use file::{RuleFileError, check_rule_file};
 use leader::Leader;
@@ -172,11 +172,11 @@ impl UnopenedLog {
                     ));
                     leader_tasks = JoinSet::new();
                     leader_tasks.spawn(leader.clone().run());
-                    *lock_ignoring_poison(&rules.leadership) = Leadership::Local(leader);
+                    *rules.leadership.lock() = Leadership::Local(leader);
                 }
                 Signal::Follows(leader) => {
                     leader_tasks.abort_all();
-                    *lock_ignoring_poison(&rules.leadership) =
+                    *rules.leadership.lock() =
                         leader.as_ref().map_or(Leadership::Unknown, |leader| {
                             Leadership::Remote(leader.node.clone())
                         });
@@ -193,7 +193,7 @@ impl UnopenedLog {
             let _ = forward.send(signal);
         }
 
-        *lock_ignoring_poison(&rules.leadership) = Leadership::Unknown;
+        *rules.leadership.lock() = Leadership::Unknown;
     }
 }
 

@@ -14,7 +14,6 @@ use super::file::Rule;
 use super::state::{Alert, Alerts};
 use super::{Leadership, LogMembership, RuleError};
 use crate::Metrics;
-use crate::service::lock_ignoring_poison;
 
 const NO_LEADER_WARNING: &str = "the leader of the log `metrics` is unknown or has not responded, so the \
                          alerts may be outdated";
@@ -93,7 +92,7 @@ impl Metrics {
     /// Returns the leader's report, or this node's copy of the log with a warning.
     pub(super) async fn rules_report(&self) -> Result<RulesReport, RuleError> {
         let member = self.rules.member()?;
-        let leadership = lock_ignoring_poison(&self.rules.leadership).clone();
+        let leadership = self.rules.leadership.lock().clone();
         if let Leadership::Remote(leader) = leadership {
             let response = member.caller.request(&leader, Bytes::new()).await;
             if let Some(report) = response
@@ -133,16 +132,18 @@ impl Metrics {
             ledger.alerts.clone()
         };
 
-        let leadership = lock_ignoring_poison(&self.rules.leadership).clone();
+        let leadership = self.rules.leadership.lock().clone();
         let last_evaluations = if let Leadership::Local(leader) = &leadership {
             report.leader = Some(self.peers.own_name.clone());
             for receiver in &mut report.receivers {
-                receiver.delivery = lock_ignoring_poison(&leader.deliveries)
+                receiver.delivery = leader
+                    .deliveries
+                    .lock()
                     .get(&receiver.name)
                     .cloned()
                     .unwrap_or_default();
             }
-            Some(lock_ignoring_poison(&leader.rules))
+            Some(leader.rules.lock())
         } else {
             report.warnings.push(NO_LEADER_WARNING.to_owned());
             None
@@ -172,7 +173,7 @@ impl Metrics {
     /// Adds the metrics of rules and notifications. The gauges are zero except on the leader.
     pub(crate) fn read_rule_metrics(&self, readings: &Readings) {
         let counters = &self.rules.counters;
-        let leadership = lock_ignoring_poison(&self.rules.leadership).clone();
+        let leadership = self.rules.leadership.lock().clone();
 
         let mut pending = 0;
         let mut firing = 0;
@@ -180,11 +181,15 @@ impl Metrics {
         let mut failing_rules = 0;
         let mut failing_receivers = 0;
         if let Leadership::Local(leader) = leadership {
-            failing_rules = lock_ignoring_poison(&leader.rules)
+            failing_rules = leader
+                .rules
+                .lock()
                 .values()
                 .filter(|it| it.error.is_some())
                 .count() as u64;
-            failing_receivers = lock_ignoring_poison(&leader.deliveries)
+            failing_receivers = leader
+                .deliveries
+                .lock()
                 .values()
                 .filter(|it| it.error.is_some())
                 .count() as u64;

@@ -18,7 +18,6 @@ use twox_hash::XxHash32;
 
 use crate::Metrics;
 use crate::peers::PeerRequest;
-use crate::service::lock_ignoring_poison;
 pub use discovery::StaticTarget;
 use target::{ScrapeSource, ScrapeTarget, StopReason};
 
@@ -98,9 +97,7 @@ impl Metrics {
             // If the registry cannot be read, its targets stay as they are.
             if let Some(mut targets) = discovery::discover_targets(&options, &registry).await {
                 let configured = BTreeSet::from_iter(targets.keys().copied());
-                lock_ignoring_poison(&self.targets)
-                    .configured
-                    .clone_from(&configured);
+                self.targets.lock().configured.clone_from(&configured);
 
                 let (nodes, _) = self
                     .gather_from_all_nodes::<BTreeSet<u64>>(PeerRequest::TargetIds)

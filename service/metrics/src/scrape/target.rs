@@ -19,7 +19,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::{TargetReport, stable_hash};
 use crate::Metrics;
 use crate::ingest::from_decode_error;
-use crate::service::{lock_ignoring_poison, now_ms};
+use crate::service::now_ms;
 
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_OWN_SCRAPE_MS: i64 = 2_000;
@@ -316,7 +316,9 @@ impl ScrapeTarget {
         let mut stop_reason = std::pin::pin!(stop_reason);
         let mut time_ms = 0;
         let stop_reason = loop {
-            lock_ignoring_poison(&metrics.targets)
+            metrics
+                .targets
+                .lock()
                 .reports
                 .insert(self.id, report.clone());
 
@@ -345,9 +347,7 @@ impl ScrapeTarget {
                 .await;
         };
 
-        lock_ignoring_poison(&metrics.targets)
-            .reports
-            .remove(&self.id);
+        metrics.targets.lock().reports.remove(&self.id);
         if matches!(stop_reason, StopReason::Removed) {
             let time_ms = now_ms().max(time_ms - interval_ms + 1);
             let stale = self.mark_all_stale(time_ms);

@@ -5,13 +5,14 @@
 //! apache/rocketmq-clients:java/client/src/main/java/org/apache/rocketmq/client/java/rpc/Signature.java
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use diwan_core_auth::{AuthError, QueueKey, Right};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use parking_lot::RwLock;
 
 use super::signed_date;
 
@@ -115,7 +116,7 @@ impl Users {
     ) -> Result<(), String> {
         let parsed = Self::parse_definitions(lines)?;
         if let Some(runtime_keys) = &self.runtime_keys {
-            *runtime_keys.write().unwrap_or_else(PoisonError::into_inner) = parsed;
+            *runtime_keys.write() = parsed;
         }
         Ok(())
     }
@@ -150,8 +151,7 @@ impl Users {
             .runtime_keys
             .as_ref()
             .map(|runtime_keys| runtime_keys.read());
-        let runtime_keys =
-            runtime_keys.map(|runtime_keys| runtime_keys.unwrap_or_else(PoisonError::into_inner));
+        let runtime_keys = runtime_keys.map(|runtime_keys| runtime_keys);
         // A static key takes precedence, so it is inserted last.
         let definitions = runtime_keys
             .iter()
@@ -173,7 +173,7 @@ impl Users {
     fn find_key(&self, name: &str) -> Option<Arc<QueueKey>> {
         let runtime_key = || {
             let runtime_keys = self.runtime_keys.as_ref()?.read();
-            let runtime_keys = runtime_keys.unwrap_or_else(PoisonError::into_inner);
+            let runtime_keys = runtime_keys;
             runtime_keys
                 .get(name)
                 .map(|definition| definition.key.clone())

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use diwan_wire_rocketmq::Command;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot};
 
 use super::filter::{FilterError, MessageFilter};
@@ -99,7 +100,7 @@ pub(super) struct RemotingClients(Mutex<GroupMembers>);
 
 impl RemotingClients {
     fn lock(&self) -> MutexGuard<'_, GroupMembers> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds or updates a group member. Returns true if the member is new or its connection or

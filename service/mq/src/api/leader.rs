@@ -1,8 +1,9 @@
 //! Tracking of the log's leader, to which clients are routed first.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use diwan_storage_service_host::{Options, Signal};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::state::Broker;
@@ -25,7 +26,7 @@ pub(super) fn track_leader(
                 _ => None,
             };
             if new_leader.is_some() {
-                *leader.lock().unwrap_or_else(PoisonError::into_inner) = new_leader;
+                *leader.lock() = new_leader;
             }
 
             if forward.send(signal).is_err() {

@@ -44,7 +44,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use diwan_core_net::admission::Admission;
@@ -52,6 +52,7 @@ use diwan_core_net::{PortPolicy, Server, ServerOptions, ServerTls, WithoutTls, W
 use diwan_service_role::RetainedEntries;
 use diwan_storage_log::ProposalError;
 use diwan_storage_service_host::{Host, OnChange, Options, SubmitError};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -366,9 +367,9 @@ impl MessageLog {
         Ok(name_server.into_iter().chain(ports).map(serve).collect())
     }
 
-    fn servers(&self) -> std::sync::MutexGuard<'_, Vec<Server>> {
+    fn servers(&self) -> parking_lot::MutexGuard<'_, Vec<Server>> {
         let servers = self.0.servers.lock();
-        servers.unwrap_or_else(PoisonError::into_inner)
+        servers
     }
 
     fn settings(&self) -> &Settings {
@@ -388,11 +389,7 @@ impl MessageLog {
     }
 
     fn store_host(&self) -> SocketAddr {
-        *self
-            .0
-            .store_host
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        *self.0.store_host.lock()
     }
 
     /// Returns the wall time in milliseconds since the Unix epoch.
@@ -422,7 +419,7 @@ impl MessageLog {
     /// Returns the name of the last known leader.
     pub fn leader(&self) -> Option<String> {
         let leader = self.0.leader.lock();
-        leader.unwrap_or_else(PoisonError::into_inner).clone()
+        leader.clone()
     }
 
     /// Submits a command to the leader and returns its result. A command that was not applied is

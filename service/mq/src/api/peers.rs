@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 
@@ -43,7 +43,7 @@ impl MessageLog {
             .collect();
 
         let unreachable = self.0.unreachable_peers.0.lock();
-        let unreachable = unreachable.unwrap_or_else(PoisonError::into_inner);
+        let unreachable = unreachable;
         nodes.sort_by_key(|(_, addresses)| unreachable.contains(&addresses.broker));
         nodes
     }
@@ -51,7 +51,7 @@ impl MessageLog {
     /// Returns whether a node's broker port passed the last reachability probe.
     pub(super) fn is_reachable(&self, addresses: &Addresses) -> bool {
         let unreachable = self.0.unreachable_peers.0.lock();
-        let unreachable = unreachable.unwrap_or_else(PoisonError::into_inner);
+        let unreachable = unreachable;
         !unreachable.contains(&addresses.broker)
     }
 
@@ -80,14 +80,14 @@ impl MessageLog {
         loop {
             if let Some(first) = self.first_member_address().await {
                 let host = self.0.store_host.lock();
-                *host.unwrap_or_else(PoisonError::into_inner) = first;
+                *host = first;
             }
 
             let others = self.other_members();
             for (_, addresses) in &others {
                 let is_reachable = accepts_clients(&addresses.broker).await;
                 let unreachable = self.0.unreachable_peers.0.lock();
-                let mut unreachable = unreachable.unwrap_or_else(PoisonError::into_inner);
+                let mut unreachable = unreachable;
                 if is_reachable {
                     unreachable.remove(&addresses.broker)
                 } else {

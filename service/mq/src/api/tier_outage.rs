@@ -4,9 +4,10 @@
 //! for its own timeout, the readable messages behind them would be blocked too.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, timeout};
 
 use super::readers::BlockingReadLimit;
@@ -53,7 +54,7 @@ impl TierOutage {
     }
 
     fn next_probe(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn start_outage(&self) {

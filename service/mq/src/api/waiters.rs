@@ -1,8 +1,9 @@
 //! Wake-ups for long polls that wait for new messages.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::state::Name;
@@ -22,7 +23,7 @@ struct WaitingQueues {
 
 impl ArrivalNotifiers {
     fn lock(&self) -> MutexGuard<'_, WaitingQueues> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns the notifier for new messages in a queue, or in any queue of the topic if `queue` is

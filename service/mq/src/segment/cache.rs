@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 use std::hash::Hash;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use foldhash::HashMap;
+use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) struct FifoCache<K, V> {
     bytes_max: usize,
@@ -32,7 +32,7 @@ impl<K: Copy + Eq + Hash, V: Clone> FifoCache<K, V> {
     }
 
     fn lock(&self) -> MutexGuard<'_, CacheItems<K, V>> {
-        self.items.lock().unwrap_or_else(PoisonError::into_inner)
+        self.items.lock()
     }
 
     pub(crate) fn get(&self, key: &K) -> Option<V> {

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use super::cache::FifoCache;
 use super::error::{ErrorCounts, SegmentError};
@@ -143,10 +145,7 @@ impl SegmentStore {
 
         let name = segment.name();
         let io_error = |error| SegmentError::from_io(&name, error);
-        let rename_lock = self
-            .rename_lock
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let rename_lock = self.rename_lock.read();
         let local = File::open(self.file_path("", segment)).or_else(|error| match error.kind() {
             io::ErrorKind::NotFound => File::open(self.file_path(TIERED_PREFIX, segment)),
             _ => Err(error),
@@ -179,10 +178,7 @@ impl SegmentStore {
         key: (u64, u64),
         change: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
-        let _names = self
-            .rename_lock
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _names = self.rename_lock.write();
         self.files.remove(&key);
         change()
     }

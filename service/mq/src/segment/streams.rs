@@ -4,9 +4,10 @@
 //! A *stream* is a series of cache misses at rising, adjacent offsets of one queue. Its first miss
 //! reads nothing ahead, so a single lookup stays small. Each further miss has a larger *window*.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::file::BLOCK_CACHE_BYTES;
@@ -87,7 +88,7 @@ impl Default for StreamDetector {
 
 impl StreamDetector {
     fn lock(&self) -> MutexGuard<'_, Vec<SequentialStream>> {
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner)
+        self.streams.lock()
     }
 
     /// Records a miss, and returns its window unless it starts a stream.

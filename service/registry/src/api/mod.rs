@@ -24,7 +24,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_core_net::admission::Admission;
@@ -35,6 +35,7 @@ use diwan_wire_registry::{
     Answer, Codec, DataBox, MultiReceivedData, MultiSegmentData, Push, ReceivedConfigData,
     ReceivedData,
 };
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
@@ -103,7 +104,7 @@ impl Handle {
     /// serving.
     pub fn addresses(&self) -> Arc<[String]> {
         let addresses = self.addresses.lock();
-        addresses.unwrap_or_else(PoisonError::into_inner).clone()
+        addresses.clone()
     }
 
     /// Returns the replicated settings.
@@ -113,7 +114,7 @@ impl Handle {
 
     /// Returns the number of open client connections.
     pub fn connections(&self) -> usize {
-        let server = self.server.lock().unwrap_or_else(PoisonError::into_inner);
+        let server = self.server.lock();
         server.as_ref().map_or(0, Server::connections)
     }
 
@@ -145,11 +146,7 @@ impl Handle {
     /// Closes all client connections and stops the listener.
     pub async fn stop(&self) {
         self.withdraw_own_instances().await;
-        let server = self
-            .server
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let server = self.server.lock().take();
         if let Some(server) = server {
             server.stop(Duration::from_secs(1)).await;
         }
@@ -217,10 +214,7 @@ pub fn start_registry(options: Options) -> io::Result<Handle> {
 
     let startup_parts = Mutex::new(Some((create_context, task_receiver)));
     let factory: HandlerFactory = Arc::new(move || {
-        let startup_parts = startup_parts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let startup_parts = startup_parts.lock().take();
         // There is only one worker, so the factory is called only once.
         let Some((create_context, task_receiver)) = startup_parts else {
             return Rc::new(bolt::RejectingHandler) as Rc<dyn Handler>;
@@ -414,10 +408,7 @@ impl RegistryContext {
         let closing = registry.take_connections_to_close();
 
         if let Some(addresses) = registry.take_changed_addresses() {
-            let mut published_addresses = self
-                .addresses
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut published_addresses = self.addresses.lock();
             *published_addresses = addresses.into();
         }
 

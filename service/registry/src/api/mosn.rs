@@ -10,7 +10,7 @@ use std::cell::Cell;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -18,6 +18,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use axum::{Json, Router, middleware};
 use diwan_wire_registry::{DataBox, Scope};
+use parking_lot::MutexGuard;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -106,7 +107,7 @@ struct NodeBackend {
 #[derive(Clone)]
 struct LocalApiState {
     services: Arc<dyn LocalServices>,
-    application: Arc<std::sync::Mutex<Application>>,
+    application: Arc<parking_lot::Mutex<Application>>,
 }
 
 /// Returns the local API backed by this node's registry. `ip` is the address at which other hosts
@@ -243,7 +244,7 @@ async fn configure_application(
 impl LocalApiState {
     fn application(&self) -> MutexGuard<'_, Application> {
         let application = self.application.lock();
-        application.unwrap_or_else(PoisonError::into_inner)
+        application
     }
 
     fn zone(&self) -> Option<String> {

@@ -10,8 +10,8 @@ mod services;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -27,6 +27,7 @@ use diwan_storage_log::{Command, LogTime, StateMachine};
 use diwan_storage_service_host::{CallError, barrier_fn, caller_fn, proposer_fn};
 use diwan_testkit::{eventually_value_async, wait_timeout};
 use diwan_wire_nacos::{Failure, Payload, Request};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -92,7 +93,7 @@ impl TestCluster {
         let caller = caller_fn(move |node, request| {
             let (sender, response) = oneshot::channel();
             let respond = |content| drop(sender.send(content));
-            match handles.lock().unwrap().get(node) {
+            match handles.lock().get(node) {
                 Some(handle) if is_admin => handle.handle_admin_request(&request, respond),
                 Some(handle) => handle.handle_node_message(request, respond),
                 None => drop(respond),
@@ -115,7 +116,7 @@ impl TestCluster {
     fn start(&self, name: &str) -> TestNode {
         let (settings, signals) = Settings::new();
         let mut replica = settings.machine();
-        let mut log = self.log.lock().unwrap();
+        let mut log = self.log.lock();
         for (index, entry) in log.entries.iter().enumerate() {
             apply_entry(&mut *replica, index, entry);
         }
@@ -123,7 +124,7 @@ impl TestCluster {
 
         let log = self.log.clone();
         let propose = proposer_fn(move |data: Bytes, _| {
-            let log = &mut *log.lock().unwrap();
+            let log = &mut *log.lock();
             let mut response = Bytes::new();
             for replica in &mut log.replicas {
                 response = apply_entry(&mut **replica, log.entries.len(), &data);
@@ -152,7 +153,7 @@ impl TestCluster {
         http.start_nacos();
 
         let handle = http.registry.clone();
-        self.handles.lock().unwrap().insert(name.to_owned(), handle);
+        self.handles.lock().insert(name.to_owned(), handle);
         TestNode(http)
     }
 

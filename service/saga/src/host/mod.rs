@@ -14,12 +14,13 @@ use std::collections::HashMap;
 use std::future::Future;
 use std::ops::ControlFlow;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_storage_archive::{Archive, ArchiveError};
 use diwan_storage_service_host::{AttemptError, barrier_fn, proposer_fn};
+use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -154,7 +155,7 @@ pub fn start_on(
     let stopped = {
         let waiting = waiting.clone();
         move |id: Arc<str>| {
-            let mut waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut waiting = waiting.lock();
             for waiter in waiting.remove(&id).into_iter().flatten() {
                 let _ = waiter.send(());
             }
@@ -225,7 +226,7 @@ impl Host {
         // Register the waiter first, because the saga may stop immediately.
         let (sender, mut stopped) = oneshot::channel();
         {
-            let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut waiting = self.waiting.lock();
             let waiters = waiting.entry(id.clone()).or_default();
             waiters.push(sender);
         }
@@ -452,7 +453,7 @@ struct WaiterCleanup<'a>(&'a Mutex<StopWaiters>, &'a str);
 
 impl Drop for WaiterCleanup<'_> {
     fn drop(&mut self) {
-        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.0.lock();
         if let Some(waiters) = waiting.get_mut(self.1) {
             waiters.retain(|waiter| !waiter.is_closed());
             if waiters.is_empty() {

@@ -2,7 +2,9 @@
 //! that an earlier release accepted may be rejected by this one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::check::{Severity, Source, check_with, moves_money};
 use crate::failure::Superclasses;
@@ -41,7 +43,7 @@ impl StoredChecks {
             .iter()
             .flat_map(|((tenant, _), machine)| sub_machine_keys(tenant, machine))
             .collect();
-        let mut results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut results = self.results.lock();
         let mut earlier = std::mem::take(&mut *results);
 
         for key in latest.keys().filter(|key| !started.contains(key)) {

@@ -1,10 +1,10 @@
 //! Adaptive limit on the concurrent calls to one service. A "busy" response is not a failure: it
 //! lowers the limit, and the call is retried.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use diwan_app_rpc::{ErrorKind, RpcError};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -92,7 +92,7 @@ impl ConcurrencyLimit {
     }
 
     fn lock_state(&self) -> MutexGuard<'_, LimitState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Lowers the limit after a "busy" response, but only once for calls that were in flight

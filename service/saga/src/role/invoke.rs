@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use diwan_app_generic::{CallError, MethodCall, SignatureCache};
@@ -12,6 +12,7 @@ use diwan_app_rpc::{Binding, ErrorKind, HttpCall, HttpResponse, RpcError};
 use diwan_app_trace::{SpanContext, Tracer, in_span, traced_at};
 use diwan_wire_hessian::{Throwable, Value};
 use diwan_wire_java::{Types, from_value, from_value_legacy};
+use parking_lot::Mutex;
 use serde_json::Value as Json;
 use tokio::time::Instant;
 
@@ -129,11 +130,7 @@ impl Participants {
             return self.get_or_locate(name);
         }
 
-        let resolved_beans = || {
-            self.resolved_beans
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
+        let resolved_beans = || self.resolved_beans.lock();
         let cached = resolved_beans().get(name).cloned();
         let service = match cached {
             Some(cached) => cached,
@@ -149,7 +146,7 @@ impl Participants {
 
     fn get_or_locate(&self, name: &str) -> Result<Arc<Participant>, String> {
         let services = self.services.lock();
-        let mut services = services.unwrap_or_else(PoisonError::into_inner);
+        let mut services = services;
         if let Some(cached) = services.get(name) {
             return Ok(cached.clone());
         }
@@ -175,7 +172,7 @@ impl Participants {
     /// Returns each service with its concurrency limit and the number of calls rejected as busy.
     pub(crate) fn concurrency_counts(&self) -> Vec<(String, (usize, u64))> {
         let services = self.services.lock();
-        let services = services.unwrap_or_else(PoisonError::into_inner);
+        let services = services;
         let entries = services.iter();
         entries
             .map(|(name, participant)| (name.clone(), participant.limit.counts()))

@@ -3,7 +3,6 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use diwan_app_generic::parse_service;
@@ -15,6 +14,7 @@ use diwan_app_rpc::{Binding, Consumer};
 use diwan_service_role::LocalRegistry;
 use diwan_service_role::secrets::read_password_file;
 use diwan_service_role::settings::ConfigError;
+use parking_lot::Mutex;
 
 use super::http::ParticipantTls;
 use crate::failure;
@@ -105,7 +105,7 @@ fn get_or_start_client<T: Clone>(
     slot: &Mutex<Option<T>>,
     start: impl FnOnce() -> Result<T, String>,
 ) -> Result<T, String> {
-    let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut slot = slot.lock();
     let client = slot.take().map_or_else(start, Ok)?;
     Ok(slot.insert(client).clone())
 }

@@ -5,13 +5,13 @@
 //! request also carries the application's call totals and its counts of sent and dropped spans.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::extract::State;
 use diwan_core_clock::unix_ns;
 use diwan_wire_otlp::{from_hex, to_hex};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::TraceService;
@@ -134,7 +134,7 @@ impl Default for KeptTraces {
 
 impl KeptTraces {
     fn lock(&self) -> MutexGuard<'_, KeptTracesState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns the numbers of sent and dropped spans, by application.

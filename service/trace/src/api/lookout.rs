@@ -8,8 +8,8 @@
 //! .../poller/AddressService.java
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -21,6 +21,7 @@ use axum::routing::get;
 use diwan_core_http::server::{content_encoding, decompress};
 use diwan_core_metrics::{Format, Text};
 use diwan_wire_samples::{Batch, METRIC_NAME};
+use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
 use super::{IngestError, IngestProtocol, REQUEST_BYTES_MAX, TraceService};
@@ -271,7 +272,7 @@ impl LookoutMetrics {
         let mut batch = Batch::default();
         objects().try_for_each(|object| add_samples(&object?, instance, &mut batch))?;
 
-        let mut families = self.families.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut families = self.families.lock();
         for object in objects() {
             families.apply_object(&object?);
         }
@@ -279,7 +280,7 @@ impl LookoutMetrics {
     }
 
     pub(super) fn to_prometheus_text(&self) -> String {
-        let mut families = self.families.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut families = self.families.lock();
         families.remove_idle_series();
 
         let mut text = Text::default();

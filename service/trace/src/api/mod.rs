@@ -15,11 +15,12 @@ mod nodes;
 mod times;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 
 use diwan_core_http::server::DecompressError;
 use diwan_service_role::{LocalMetrics, SamplesError};
+use parking_lot::Mutex;
 
 pub use diwan_core_http::server::DECOMPRESSED_BYTES_MAX as REQUEST_BYTES_MAX;
 pub use fuzz::{api_parser_seeds, fuzz_api_parsers};

@@ -2,7 +2,7 @@
 //! forwards it to all other nodes and merges the results.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::HeaderValue;
@@ -234,11 +234,7 @@ impl TraceService {
         let request_body = Bytes::from(serde_json::to_vec(request_body).unwrap_or_default());
         let others = nodes.others.borrow().clone();
         let probe = || Bytes::from(serde_json::to_vec(&PeerRequest::Activity).unwrap_or_default());
-        let unresponsive = || {
-            self.unresponsive_nodes
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
+        let unresponsive = || self.unresponsive_nodes.lock();
 
         let mut calls = JoinSet::new();
         for name in others {

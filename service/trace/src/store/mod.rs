@@ -18,10 +18,11 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use diwan_wire_otlp::ResourceSpans;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
 pub use batch::SpanBatch;
@@ -184,7 +185,7 @@ impl SpanStore {
 
         let (done, written) = oneshot::channel();
         let job = WriteJob { batch, done };
-        let is_queued = match &*self.jobs.lock().unwrap_or_else(PoisonError::into_inner) {
+        let is_queued = match &*self.jobs.lock() {
             Some(jobs) => jobs.send(job).is_ok(),
             None => false,
         };
@@ -206,10 +207,7 @@ impl SpanStore {
 
     /// Stops accepting spans. Spans that are already queued are still written.
     pub fn stop(&self) {
-        self.jobs
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        self.jobs.lock().take();
     }
 
     /// Returns the counters since startup.
@@ -228,13 +226,7 @@ impl SpanStore {
     }
 
     fn with_index<T>(&self, inspect: impl FnOnce(&BlockIndex) -> T) -> T {
-        inspect(
-            &self
-                .shared
-                .index
-                .read()
-                .unwrap_or_else(PoisonError::into_inner),
-        )
+        inspect(&self.shared.index.read())
     }
 
     fn read_block(&self, location: &index::BlockLocation) -> Option<block::BlockColumns> {

@@ -4,9 +4,9 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use diwan_core_clock::unix_ms;
@@ -48,7 +48,7 @@ pub(super) struct SpanWriter {
 
 impl SpanWriter {
     pub(super) fn new(directory: PathBuf, retention: Retention, shared: Arc<StoreState>) -> Self {
-        let index = shared.index.read().unwrap_or_else(PoisonError::into_inner);
+        let index = shared.index.read();
         let last = index.last_number;
         drop(index);
         Self {
@@ -138,11 +138,7 @@ impl SpanWriter {
         }
 
         let end = offset + bytes.len() as u64;
-        let mut index = self
-            .shared
-            .index
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.shared.index.write();
         for block in blocks {
             index.add_block(&segment, block);
         }
@@ -173,11 +169,7 @@ impl SpanWriter {
     /// Rewrites a full segment with larger blocks, which use less disk space and memory and are
     /// faster to search.
     fn merge_small_blocks(&self, segment: &Segment) -> io::Result<()> {
-        let index = self
-            .shared
-            .index
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let index = self.shared.index.read();
         let locations = index
             .segments
             .get(&segment.number)
@@ -236,11 +228,7 @@ impl SpanWriter {
             path: segment.path.clone(),
             file,
         });
-        let mut index = self
-            .shared
-            .index
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.shared.index.write();
         index.segments.remove(&segment.number);
         for block in blocks {
             index.add_block(&merged, block);
@@ -265,11 +253,7 @@ impl SpanWriter {
     /// exceeds its size limit.
     fn delete_expired_segments(&mut self) {
         let oldest_ms = unix_ms().saturating_sub(self.retention.keep.as_millis() as u64);
-        let mut index = self
-            .shared
-            .index
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.shared.index.write();
         let mut bytes = index.size().bytes;
 
         while let Some(first) = index.segments.first_entry() {

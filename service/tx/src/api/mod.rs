@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,6 +24,7 @@ use diwan_core_net::{
 use diwan_storage_service_host::{Barrier, Proposer};
 use diwan_wire_seata::GlobalStatus;
 use diwan_wire_seata::frame::MAGIC;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 
@@ -157,7 +158,7 @@ impl Handle {
 
     /// Returns the number of client connections.
     pub fn connections(&self) -> usize {
-        let server = self.server.lock().unwrap_or_else(PoisonError::into_inner);
+        let server = self.server.lock();
         server.as_ref().map_or(0, Server::connections)
     }
 
@@ -199,7 +200,7 @@ impl Handle {
     /// Closes all connections and stops the coordinator.
     pub async fn stop(&self) {
         let server = self.server.lock();
-        let server = server.unwrap_or_else(PoisonError::into_inner).take();
+        let server = server.take();
         if let Some(server) = server {
             server.stop(Duration::from_secs(1)).await;
         }
@@ -266,11 +267,7 @@ impl Protocol for SeataProtocol {
     }
 
     fn worker(&self) -> Box<dyn ProtocolWorker> {
-        let startup = self
-            .startup
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let startup = self.startup.lock().take();
 
         // There is only one worker, so this runs once.
         let queue = startup.map(|(options, task_receiver, leadership)| {

@@ -3,7 +3,7 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use diwan_service_tx::api::{self, Handle, Options};
@@ -16,6 +16,7 @@ use diwan_wire_seata::frame::{
 use diwan_wire_seata::{
     BranchRegister, BranchType, GlobalStatus, IdentifyRequest, Message as Spoken, Xid, binary,
 };
+use parking_lot::Mutex;
 
 struct Client(TcpStream);
 
@@ -159,7 +160,7 @@ fn start_with_local_log() -> Handle {
     start_with_log(|machine| {
         let log = Mutex::new((0, machine));
         proposer_fn(move |data, _| {
-            let (index, machine) = &mut *log.lock().unwrap();
+            let (index, machine) = &mut *log.lock();
             *index += 1;
             let since_epoch = SystemTime::UNIX_EPOCH.elapsed().unwrap();
             let response = machine.apply(Command {

@@ -10,11 +10,12 @@ mod messages;
 mod transport;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_storage_external_protocol::{Failure, Head, Reply, Request, Seen};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::address::EtcdAddress;
@@ -89,10 +90,7 @@ impl Etcd {
     }
 
     fn keys(&self, log: &str) -> LogKeys {
-        let term_offsets = self
-            .term_offsets
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let term_offsets = self.term_offsets.lock();
         let base = term_offsets.get(log).copied().unwrap_or(0);
         LogKeys(format!("{}/{log}/", self.prefix), base)
     }
@@ -140,10 +138,7 @@ impl Etcd {
             ))
         })?;
 
-        let mut term_offsets = self
-            .term_offsets
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut term_offsets = self.term_offsets.lock();
         term_offsets.insert(log.to_owned(), base);
         Ok(is_new)
     }

@@ -1,11 +1,10 @@
 //! gRPC transport to etcd. It uses one member at a time and switches to the next after a failure.
 
-use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use diwan_storage_external_protocol::Failure;
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -127,7 +126,7 @@ impl EtcdTransport {
     }
 
     fn forget_token(&self) {
-        *self.token.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.token.lock() = None;
     }
 
     async fn call_unary<A, B>(
@@ -160,11 +159,7 @@ impl EtcdTransport {
             return Ok(None);
         };
 
-        let cached_token = self
-            .token
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let cached_token = self.token.lock().clone();
         if cached_token.is_some() {
             return Ok(cached_token);
         }
@@ -179,7 +174,7 @@ impl EtcdTransport {
         let token: MetadataValue<Ascii> = response.token.parse().map_err(|_| {
             Status::unauthenticated("etcd returned an invalid authentication token")
         })?;
-        *self.token.lock().unwrap_or_else(PoisonError::into_inner) = Some(token.clone());
+        *self.token.lock() = Some(token.clone());
         Ok(Some(token))
     }
 

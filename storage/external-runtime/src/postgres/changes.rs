@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_postgres::AsyncMessage;
 
@@ -22,14 +23,10 @@ pub(super) struct ChangeNotifier {
     pending_notifies: Mutex<HashMap<String, bool>>,
 }
 
-fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl ChangeNotifier {
     /// Subscribes to the changes of a log.
     pub(super) fn subscribe(&self, log: &str) -> watch::Receiver<()> {
-        let mut subscribers = lock_ignoring_poison(&self.subscribers);
+        let mut subscribers = self.subscribers.lock();
         let sender = subscribers.entry(log.to_owned()).or_default();
         sender.subscribe()
     }
@@ -40,7 +37,7 @@ impl ChangeNotifier {
     }
 
     fn wake_subscribers(&self, log: &str) {
-        if let Some(sender) = lock_ignoring_poison(&self.subscribers).get(log) {
+        if let Some(sender) = self.subscribers.lock().get(log) {
             sender.send_replace(());
         }
     }
@@ -48,7 +45,7 @@ impl ChangeNotifier {
     /// Returns true if the caller must send a NOTIFY for this log. If one is already in flight,
     /// records that another is needed.
     pub(super) fn claim_notify(&self, log: &str) -> bool {
-        let mut pending_notifies = lock_ignoring_poison(&self.pending_notifies);
+        let mut pending_notifies = self.pending_notifies.lock();
         match pending_notifies.get_mut(log) {
             Some(changed_again) => {
                 *changed_again = true;
@@ -60,7 +57,7 @@ impl ChangeNotifier {
 
     /// Returns whether the log changed again while the last NOTIFY was in flight.
     pub(super) fn has_changed_again(&self, log: &str) -> bool {
-        let mut pending_notifies = lock_ignoring_poison(&self.pending_notifies);
+        let mut pending_notifies = self.pending_notifies.lock();
         let changed_again = pending_notifies.get_mut(log).is_some_and(std::mem::take);
         if !changed_again {
             pending_notifies.remove(log);

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use diwan_storage_external_protocol::Failure;
+use parking_lot::Mutex;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{AsyncMessage, Client, NoTls, SimpleQueryMessage, Statement};
 
@@ -197,11 +197,7 @@ impl Session {
         dialer: &Dialer,
         sql: &'static Sql,
     ) -> Result<Statement, tokio_postgres::Error> {
-        let cache = || {
-            self.statements
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
+        let cache = || self.statements.lock();
 
         let cached = cache().get(sql.0).cloned();
         if let Some(statement) = cached {

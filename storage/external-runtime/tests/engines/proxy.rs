@@ -1,8 +1,9 @@
 //! A TCP proxy between a client and a store that can discard responses on demand.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -28,7 +29,7 @@ impl Proxy {
                 let (client, _) = listener.accept().await.unwrap();
                 let store = TcpStream::connect(("127.0.0.1", store_port)).await.unwrap();
                 let forwarding = forward_connection(client, store, serving.drops_responses.clone());
-                serving.connections.lock().unwrap().spawn(forwarding);
+                serving.connections.lock().spawn(forwarding);
             }
         });
 
@@ -37,7 +38,7 @@ impl Proxy {
 
     /// Closes all connections. New connections work normally.
     pub(crate) fn close_connections(&self) {
-        self.connections.lock().unwrap().abort_all();
+        self.connections.lock().abort_all();
         self.drops_responses.store(false, SeqCst);
     }
 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::handle::NodeHandle;
 
@@ -112,7 +114,7 @@ pub struct DamageList(Arc<Mutex<DamageState>>);
 
 impl DamageList {
     fn lock(&self) -> MutexGuard<'_, DamageState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds a file to the list, and logs it unless it was listed already.

@@ -8,8 +8,8 @@ pub(crate) mod jar;
 pub(crate) mod signature;
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
@@ -174,7 +174,7 @@ impl Types {
     pub fn field_type(&self, class: &str, name: &str) -> Option<&str> {
         let declared = self.lineage(class).find_map(|class| class.fields.get(name));
         let learnt = || {
-            let learnt = self.learnt.lock().unwrap_or_else(PoisonError::into_inner);
+            let learnt = self.learnt.lock();
             learnt.get(&format!("{class}.{name}")).copied()
         };
         declared.map(String::as_str).or_else(learnt)
@@ -204,7 +204,7 @@ impl Types {
     ///
     /// The server accepts the maps, but the application fails later when it uses them.
     pub fn warn_about_untyped_list(&self, class: &str, field: &str) {
-        let mut learnt = self.learnt.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut learnt = self.learnt.lock();
         let name = format!("{class}.{field}");
         if learnt.len() < LEARNED_TYPES_MAX && !learnt.contains_key(&name) {
             tracing::warn!(
@@ -235,7 +235,7 @@ impl Types {
             return false;
         };
 
-        let mut learnt = self.learnt.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut learnt = self.learnt.lock();
         learnt.len() < LEARNED_TYPES_MAX
             && learnt.insert(field.to_owned(), field_type) != Some(*field_type)
     }

@@ -1,7 +1,7 @@
 //! The tasks that turn a registry's entries into provider lists.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value as Json;
@@ -27,7 +27,7 @@ pub(super) async fn maintain_provider_list(
     subject: Subject,
     list: watch::Sender<Arc<[Provider]>>,
 ) {
-    let lists = || shared.lists.lock().unwrap_or_else(PoisonError::into_inner);
+    let lists = || shared.lists.lock();
 
     let publish = async |records: Vec<Record>| {
         // A provider that has registered at both levels appears once.

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use diwan_wire_hessian::Hessian;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
@@ -65,7 +66,7 @@ impl MetadataCache {
         revision: &str,
         metadata: MetadataInfo,
     ) -> Arc<MetadataInfo> {
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock();
         entries.retain(|_, metadata| metadata.strong_count() > 0);
         let entry = entries
             .entry((application.to_owned(), revision.to_owned()))
@@ -76,7 +77,7 @@ impl MetadataCache {
     }
 
     pub(super) fn get(&self, application: &str, revision: &str) -> Option<Arc<MetadataInfo>> {
-        let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.0.lock();
         entries
             .get(&(application.to_owned(), revision.to_owned()))?
             .upgrade()

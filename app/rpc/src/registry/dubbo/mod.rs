@@ -19,10 +19,11 @@ mod store;
 mod zookeeper;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_core_net::Workers;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{Announcement, ZooKeeper};
@@ -203,11 +204,7 @@ impl DubboRegistry {
     }
 
     fn subscribe_list(&self, subject: Subject) -> watch::Receiver<Arc<[Provider]>> {
-        let mut lists = self
-            .shared
-            .lists
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut lists = self.shared.lists.lock();
 
         let list = lists.entry(subject.clone()).or_insert_with(|| {
             let shared = self.shared.clone();
@@ -245,11 +242,7 @@ impl Discovery for DubboRegistry {
     }
 
     fn routing(&self, service: &str) -> Option<Routing> {
-        let lists = self
-            .shared
-            .lists
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let lists = self.shared.lists.lock();
         let list = lists.get(&Subject::Service(service.to_owned()))?;
         Some(Routing(Arc::new(DubboRouter {
             governance: list.governance.subscribe(),

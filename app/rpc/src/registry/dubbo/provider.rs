@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_core_clock::unix_ms;
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::oneshot;
 
@@ -51,11 +52,7 @@ impl RegistryState {
         address: &Address,
         change: impl FnOnce(&mut BTreeMap<String, ServiceInfo>),
     ) {
-        let mut exports = self
-            .exported
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut exports = self.exported.0.lock();
         let export = exports.entry(address.clone()).or_default();
         change(&mut export.services);
         if export.services.is_empty() {
@@ -254,10 +251,7 @@ impl ServiceEntry {
 
     /// Registers the service, or replaces its parameters.
     fn register(&self, parameters: Parameters) {
-        let mut registration = self
-            .registration
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut registration = self.registration.lock();
         let Some(guard) = &mut *registration else {
             return;
         };
@@ -297,10 +291,7 @@ impl ServiceEntry {
     }
 
     fn deregister(&self) {
-        let mut registration = self
-            .registration
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut registration = self.registration.lock();
         *registration = None;
         self.shared.update_instance(&self.address, |services| {
             drop(services.remove(&self.metadata_name()))

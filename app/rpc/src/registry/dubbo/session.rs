@@ -1,7 +1,7 @@
 //! A ZooKeeper session that keeps ephemeral nodes and watches, across reconnects and expiry.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_core_net::Workers;
@@ -9,6 +9,7 @@ use diwan_wire_zookeeper::{
     Acl, Buffer, ConnectRequest, ConnectResponse, CreateRequest, DeleteRequest, ErrorCode,
     PathRequest, Record as _, Request, Response, ServerPacket, SetDataRequest, write_packet,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -59,7 +60,7 @@ struct SharedSession {
 
 impl SharedSession {
     fn lock(&self) -> MutexGuard<'_, SessionState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn update_state<R>(&self, change: impl FnOnce(&mut SessionState) -> R) -> R {

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_app_rpc::client::Discovery as _;
@@ -16,6 +16,7 @@ use diwan_proxy_mesh::Applications;
 use diwan_service_registry::api::{
     LocalError, LocalProvider, LocalResult, LocalServices, local_api,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
 /// Maximum time that an application waits for the first provider list of a service.
@@ -42,9 +43,7 @@ fn strip_default_suffix(service: String) -> String {
 
 impl LocalServiceRegistry {
     fn published(&self) -> MutexGuard<'_, HashMap<String, (LocalProvider, Publication)>> {
-        self.published
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.published.lock()
     }
 
     fn announce(&self, provider: LocalProvider) -> Result<(), String> {

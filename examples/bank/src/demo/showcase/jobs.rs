@@ -1,12 +1,13 @@
 //! Scheduled jobs, and a small XXL-JOB executor that pretends to run them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::routing::post;
 use axum::{Json, Router};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -31,7 +32,7 @@ struct Executor {
 
 impl Executor {
     fn runs(&self) -> MutexGuard<'_, BTreeMap<u64, Run>> {
-        self.runs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.runs.lock()
     }
 
     /// Appends a line to the log of a run. Returns false if the run was killed.

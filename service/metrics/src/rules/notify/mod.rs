@@ -19,7 +19,7 @@ use super::leader::{Leader, RETRY_INTERVAL};
 use super::state::{Alert, Command, Notification};
 use super::{RuleError, alerting};
 use crate::Metrics;
-use crate::service::{lock_ignoring_poison, now_ms};
+use crate::service::now_ms;
 use receiver::{Receiver, SendError};
 
 /// The wait for further notifications, so that alerts that fire together share a message.
@@ -146,7 +146,7 @@ impl Leader {
             ledger.alerts.clone()
         };
 
-        let rules = lock_ignoring_poison(&self.rules);
+        let rules = self.rules.lock();
         let mut firing = Vec::new();
         for (key, alerts) in &logged {
             for (id, alert) in alerts.iter().filter(|(_, it)| it.fired_ms.is_some()) {
@@ -194,7 +194,7 @@ impl Leader {
 
     /// Records the result of an attempt, and logs when a receiver starts or stops failing.
     fn record_attempt(&self, receiver: &str, error: Option<String>) {
-        let mut deliveries = lock_ignoring_poison(&self.deliveries);
+        let mut deliveries = self.deliveries.lock();
         let delivery = deliveries.entry(receiver.to_owned()).or_default();
         match (&delivery.error, &error) {
             (None, Some(error)) => tracing::warn!(receiver, error, "cannot deliver a notification"),

@@ -8,16 +8,17 @@
 //! apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/topic/TopicRouteInfoManager.java
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_wire_rocketmq::{Route, check_topic};
+use parking_lot::Mutex;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
+use super::Federation;
 use super::connection::{NameServerConnection, NameServerError};
-use super::{Federation, lock_ignoring_poison};
 use crate::api::MessageLog;
 
 /// Maximum age of a cached route.
@@ -65,7 +66,7 @@ impl Default for RouteCache {
 impl RouteCache {
     /// Returns the entry of a topic. Concurrent requests share it, so they cause one lookup.
     fn entry(&self, topic: &str) -> Arc<OnceCell<Route>> {
-        let mut generation = lock_ignoring_poison(&self.generation);
+        let mut generation = self.generation.lock();
         if generation.started.elapsed() >= CACHE_TIME || generation.routes.len() >= ROUTES_MAX {
             *generation = CacheGeneration::new();
         }

@@ -14,11 +14,12 @@ mod registrar;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use diwan_core_auth::AllowList;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinHandle;
 
 use super::MessageLog;
@@ -77,10 +78,6 @@ impl fmt::Debug for Federation {
     }
 }
 
-fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Federation {
     /// Returns whether clients may get this cluster's routes from the name servers of other broker
     /// groups, or the other way round.
@@ -89,18 +86,18 @@ impl Federation {
     }
 
     pub(super) fn directory(&self) -> MutexGuard<'_, BrokerDirectory> {
-        lock_ignoring_poison(&self.shared.directory)
+        self.shared.directory.lock()
     }
 
     /// Returns the broker names for which this node's routes have no write permission.
     pub(super) fn read_only_brokers(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        lock_ignoring_poison(&self.shared.read_only)
+        self.shared.read_only.lock()
     }
 
     /// Counts a rejected request, and returns whether it should also be audited.
     pub(super) fn count_rejection(&self, error: &RegistrationError) -> bool {
         self.shared.rejected[error.reason_index()].fetch_add(1, Relaxed);
-        let mut last_audit = lock_ignoring_poison(&self.shared.rejection_audited);
+        let mut last_audit = self.shared.rejection_audited.lock();
         let is_due = last_audit.is_none_or(|time| time.elapsed() >= REJECTION_AUDIT_INTERVAL);
         if is_due {
             *last_audit = Some(Instant::now());
@@ -129,7 +126,7 @@ impl Federation {
 
     /// Returns the number of external name servers that have accepted all `logs` logs.
     pub(crate) fn joined_count(&self, logs: usize) -> usize {
-        let registered = lock_ignoring_poison(&self.shared.registered);
+        let registered = self.shared.registered.lock();
         let count = |address: &String| {
             registered
                 .iter()
@@ -146,7 +143,7 @@ impl Federation {
     /// address. An explicit request is not sent, because RocketMQ 4 would apply it to the broker
     /// ID, which another node may have by then.
     pub(crate) async fn stop_registering(&self) {
-        let tasks = std::mem::take(&mut *lock_ignoring_poison(&self.shared.tasks));
+        let tasks = std::mem::take(&mut *self.shared.tasks.lock());
         for task in tasks {
             task.abort();
             // The only possible result is the cancellation.
@@ -164,7 +161,7 @@ impl MessageLog {
     /// expired brokers.
     pub(crate) fn start_federation_tasks(&self) {
         let federation = self.federation();
-        let mut tasks = lock_ignoring_poison(&federation.shared.tasks);
+        let mut tasks = federation.shared.tasks.lock();
         for address in &federation.register_with {
             tasks.push(tokio::spawn(registrar::run_registrar(
                 self.clone(),

@@ -17,10 +17,10 @@ use diwan_wire_rocketmq::name_server::{DataVersion, MEMBERS_FIELD, Queues, Topic
 use diwan_wire_rocketmq::{Command, body_crc};
 use tokio::time::{Instant, sleep};
 
+use super::MASTER_ID;
 use super::automatic_topics::AutomaticTopics;
 use super::connection::{NameServerConnection, NameServerError};
 use super::join::JoinProgress;
-use super::{MASTER_ID, lock_ignoring_poison};
 use crate::api::MessageLog;
 
 /// Minimum interval between checks for a change of the leader or the topics.
@@ -324,14 +324,14 @@ impl Registrar {
         let broker = &settings.broker_name;
         let key = (settings.number, name_server.clone());
         let Some(error) = error else {
-            if lock_ignoring_poison(&shared.registered).insert(key) {
+            if shared.registered.lock().insert(key) {
                 tracing::info!(name_server, broker, "registered with a name server");
             }
             *last_error = None;
             return;
         };
 
-        lock_ignoring_poison(&shared.registered).remove(&key);
+        shared.registered.lock().remove(&key);
         let counter = match error {
             NameServerError::NameInUse { .. } => &shared.name_conflicts,
             _ => &shared.failures,

@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use diwan_core_auth::{QueueKey, Right};
 use diwan_wire_rocketmq::proto::{Code, Status};
 use http::HeaderMap;
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::body::Responder;
 use super::build_status;
@@ -197,7 +198,7 @@ pub(in crate::api) struct GrpcSessions(Mutex<HashMap<String, GrpcSession>>);
 
 impl GrpcSessions {
     pub(super) fn lock(&self) -> MutexGuard<'_, HashMap<String, GrpcSession>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Removes the session of a client that has announced its termination. Clients choose their own

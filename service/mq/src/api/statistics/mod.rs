@@ -7,9 +7,9 @@ mod latency;
 mod series;
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 use super::MessageLog;
@@ -182,7 +182,7 @@ impl CounterSet {
 impl MessageLog {
     fn counters(&self) -> MutexGuard<'_, CounterSet> {
         let counters = self.0.statistics.counters.lock();
-        counters.unwrap_or_else(PoisonError::into_inner)
+        counters
     }
 
     /// Returns the time since this log was started on this node.

@@ -6,9 +6,9 @@ mod review;
 mod seal;
 
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::MessageLog;
@@ -61,7 +61,7 @@ impl MessageLog {
     }
 
     fn lock_usage(&self) -> MutexGuard<'_, StorageUsage> {
-        self.0.usage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.usage.lock()
     }
 
     fn is_leader(&self) -> bool {
