@@ -23,8 +23,6 @@ mod metrics;
 mod migrate;
 mod mq;
 mod new;
-mod observe;
-mod quota;
 mod raft;
 mod registry;
 mod saga;
@@ -116,14 +114,14 @@ static COMMAND_GROUPS: [(&str, &[CommandEntry]); 12] = [
     ("Configuration and service discovery (Nacos, Apollo, SOFARegistry)", entries!["config" config::Config, "registry" registry::Registry]),
     ("Messages and jobs (RocketMQ, XXL-JOB)", entries!["mq" mq::Mq, "job" job::Job]),
     ("Distributed transactions (Seata)", entries!["tx" tx::Tx, "saga" saga::Saga]),
-    ("Flow control (Sentinel)", entries!["guard" guard::Guard, "quota" quota::Quota]),
-    ("Traces and metrics (OTLP, Zipkin, SOFATracer, Prometheus, SOFALookout)", entries!["trace" trace::Trace, "top" top::Top, "observe" observe::Observe, "metrics" metrics::Metrics]),
+    ("Flow control (Sentinel)", entries!["guard" guard::Guard]),
+    ("Traces and metrics (OTLP, Zipkin, SOFATracer, Prometheus, SOFALookout)", entries!["trace" trace::Trace, "top" top::Top, "metrics" metrics::Metrics]),
     ("RPC and proxies (SOFARPC, Dubbo, MOSN, ShardingSphere)", entries!["new" new::New, "generate" generate::Generate, "call" call::Call, "mesh" mesh::Mesh, "db" db::Db ["db"]]),
     ("Cluster and storage", entries!["cluster" cluster::Cluster, "backup" backup::Backup, "restore" backup::Restore, "clock" clock::Clock, "raft" raft::Raft, "log" log::Log]),
     ("Security", entries!["user" user::User, "security" security::Security, "audit" audit::Audit, "cert" cert::Cert]),
     ("Testing", entries!["sim" sim::Sim ["sim"]]),
     ("Shell", entries!["completions" shell::Completions, "version" shell::Version]),
-    ("", entries!["bank" demo::Bank, "command-tree" shell::CommandTree]),
+    ("", entries!["bank" demo::Bank, "command-tree" shell::CommandTree, "quota" guard::Quota, "observe" trace::Observe]),
 ];
 
 pub(crate) fn command_line() -> clap::Command {

@@ -1,4 +1,4 @@
-//! The admin API for traces, which `diwan trace`, `diwan top` and `diwan observe` use.
+//! The admin API for traces, which `diwan trace` and `diwan top` use.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

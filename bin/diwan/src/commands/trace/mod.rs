@@ -1,5 +1,7 @@
 //! `diwan trace`: finds and draws traces.
 
+mod status;
+
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -15,6 +17,7 @@ use serde_json::{Value, json};
 use super::{Result, RunCommand};
 use crate::api::{Api, Request};
 use crate::options::{Node, with_default};
+pub(super) use status::Observe;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of trace IDs that `tail_traces` remembers, so that it prints each trace once.
@@ -47,6 +50,8 @@ enum Command {
     },
     /// Print matching traces as they arrive
     Tail(SpanFilter),
+    /// Show how many spans were received, dropped and stored
+    Status,
     /// Follow SOFATracer's digest logs and send their calls to a node
     Follow {
         /// Directory of the digest logs, usually logs/tracelog
@@ -137,6 +142,7 @@ impl RunCommand for Trace {
             Command::Get { id, attributes } => api
                 .get(&["traces", &id])
                 .print(|trace| draw_waterfall(&trace, attributes)),
+            Command::Status => status::print_status(api),
             Command::Tail(filter) => tail_traces(api, &filter),
             Command::Follow {
                 directory,

@@ -1,4 +1,4 @@
-//! `diwan observe`: shows the status of the trace stores.
+//! `diwan trace status`: shows the status of the trace stores.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -7,11 +7,13 @@ use clap::{Args, Subcommand};
 use diwan_core_terminal::{columns, format_count};
 use diwan_wire_admin::observe::ObserveStatus;
 
-use super::{Result, RunCommand};
+use crate::api::Api;
+use crate::commands::{Result, RunCommand};
 use crate::options::Node;
 
+// `diwan observe status` is the released spelling of `diwan trace status`.
 #[derive(Args)]
-pub(super) struct Observe {
+pub(in crate::commands) struct Observe {
     #[command(flatten)]
     node: Node,
     #[command(subcommand)]
@@ -29,10 +31,13 @@ impl RunCommand for Observe {
 
     fn run(self) -> Result<ExitCode> {
         let Command::Status = self.command;
-        let api = self.node.api("/observe/v1");
-        api.get(&["status"]).print(format_status)?;
+        print_status(self.node.api("/observe/v1"))?;
         Ok(ExitCode::SUCCESS)
     }
+}
+
+pub(super) fn print_status(api: Api<'_>) -> Result {
+    api.get(&["status"]).print(format_status)
 }
 
 /// Formats counts as `busy 3, disk 0`.

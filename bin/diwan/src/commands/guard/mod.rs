@@ -1,4 +1,6 @@
-//! `diwan guard`: the flow rules and circuit breakers that each process enforces itself.
+//! `diwan guard`: flow rules and circuit breakers.
+
+mod cluster;
 
 use std::fs::File;
 use std::io::BufReader;
@@ -18,10 +20,11 @@ use diwan_wire_admin::quota::{
 };
 use serde_json::{Value, json};
 
-use super::quota::{self, Namespace};
 use super::{Result, RunCommand};
 use crate::api::Api;
 use crate::options::{Filter, Node};
+use cluster::{ClusterCommand, Namespace};
+pub(super) use cluster::Quota;
 
 #[derive(Args)]
 pub(super) struct Guard {
@@ -47,6 +50,9 @@ enum Command {
     /// Manage the rules that the node pushes to applications
     #[command(subcommand, alias = "rule")]
     Rules(RulesCommand),
+    /// Manage cluster flow rules, which all instances of an application share
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
     /// Record the calls of a resource, and print one timeline per process for `replay_timelines`
     Record {
         /// Resource name, as `format_top` lists it
@@ -99,7 +105,7 @@ enum RulesCommand {
     /// Print the earlier rules of an application, the newest first
     History(Namespace),
     /// Restore earlier rules of an application
-    Rollback(quota::Rollback),
+    Rollback(cluster::Rollback),
     /// Validate rule files; this needs no node
     Check {
         /// JSON files with rules by kind, with a list, or with an export of the dashboard
@@ -137,13 +143,14 @@ impl FileOptions {
 
 impl RunCommand for Guard {
     const ABOUT: &'static str =
-        "Manage and watch the flow rules and circuit breakers of each process";
+        "Manage and watch flow rules and circuit breakers";
 
     fn run(self) -> Result<ExitCode> {
-        let api = quota::quota_api(&self.node);
+        let api = cluster::quota_api(&self.node);
         match self.command {
             Command::Replay { files, rules } => replay_timelines(&files, rules.as_deref())?,
             Command::Rules(command) => return run_rules_command(api, command),
+            Command::Cluster(command) => command.run(api)?,
             Command::Top { once: true } => api.get(&["guarded"]).print(format_top)?,
             Command::Top { once: false } => loop {
                 let request = api.get(&["guarded"]);
@@ -191,7 +198,7 @@ fn explain_resource(reports: Vec<Value>, resource: &str) -> String {
 
 fn run_rules_command(api: Api<'_>, command: RulesCommand) -> Result<ExitCode> {
     match command {
-        RulesCommand::List(filter) => quota::list_namespaces(api, &filter, |kind| kind == "local"),
+        RulesCommand::List(filter) => cluster::list_namespaces(api, &filter, |kind| kind == "local"),
         RulesCommand::Get(app) => {
             let request = api.get(&["rules", &app.name()]);
             request.print(|entry: NamespaceRules| format!("{:#}\n", local_rules(&entry.rules)))
@@ -209,7 +216,7 @@ fn run_rules_command(api: Api<'_>, command: RulesCommand) -> Result<ExitCode> {
                 .read_rule_file(&file)?
                 .apply_to(local_rules(&fetch_stored_rules(api, &app)?));
             let request = api.put(&["rules", &app]).json(&json!({ "local": rules }));
-            request.print(quota::format_written_rules("Replaced the rules", &app))
+            request.print(cluster::format_written_rules("Replaced the rules", &app))
         }
         RulesCommand::Import {
             app,
@@ -235,7 +242,7 @@ fn run_rules_command(api: Api<'_>, command: RulesCommand) -> Result<ExitCode> {
             let written = request.map(|rules| api.put(&["rules", &app]).json(rules).fetch());
             let written = written
                 .transpose()?
-                .map(quota::format_written_rules("Imported the rules", &app));
+                .map(cluster::format_written_rules("Imported the rules", &app));
 
             let text = || format!("{import}{}", written.unwrap_or_default());
             api.node.print(&json!(import), text);

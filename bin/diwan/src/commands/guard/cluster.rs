@@ -1,4 +1,4 @@
-//! `diwan quota`: manages cluster flow rules, which the token server enforces.
+//! `diwan guard cluster`: manages cluster flow rules, which the token server enforces.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -11,20 +11,21 @@ use diwan_wire_admin::quota::{
 use diwan_wire_sentinel::rules::cluster_request;
 use serde_json::Value;
 
-use super::{Result, RunCommand};
+use crate::commands::{Result, RunCommand};
 use crate::api::Api;
 use crate::options::{Filter, List, Node};
 
+// `diwan quota` is the released spelling of `diwan guard cluster`.
 #[derive(Args)]
-pub(super) struct Quota {
+pub(in crate::commands) struct Quota {
     #[command(flatten)]
     node: Node,
     #[command(subcommand)]
-    command: Command,
+    command: ClusterCommand,
 }
 
 #[derive(Subcommand)]
-enum Command {
+pub(super) enum ClusterCommand {
     /// List the namespaces that have cluster rules
     List(Filter),
     /// Print the current and earlier rules of a namespace as JSON
@@ -89,13 +90,19 @@ impl RunCommand for Quota {
         "Manage cluster flow rules, which all instances of an application share";
 
     fn run(self) -> Result<ExitCode> {
-        let api = quota_api(&self.node);
-        match self.command {
-            Command::List(filter) => list_namespaces(api, &filter, |kind| kind != "local"),
-            Command::Get(namespace) => api
+        self.command.run(quota_api(&self.node))?;
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+impl ClusterCommand {
+    pub(super) fn run(self, api: Api<'_>) -> Result {
+        match self {
+            Self::List(filter) => list_namespaces(api, &filter, |kind| kind != "local"),
+            Self::Get(namespace) => api
                 .get(&["rules", &namespace.name()])
                 .print(|rules: Value| format!("{rules:#}\n")),
-            Command::Put { file, namespace } => {
+            Self::Put { file, namespace } => {
                 let rules = cluster_request(&read_text(&file)?);
                 let rules = rules.map_err(|error| format!("{}: {error}", file.display()))?;
                 let request = api.put(&["rules", &namespace]).json(&rules);
@@ -104,14 +111,13 @@ impl RunCommand for Quota {
                     &namespace,
                 ))
             }
-            Command::Rollback(rollback) => rollback.run(api),
-            Command::Status => api.get(&["status"]).print(format_status),
-            Command::Application(List::List(filter)) | Command::Applications(filter) => api
+            Self::Rollback(rollback) => rollback.run(api),
+            Self::Status => api.get(&["status"]).print(format_status),
+            Self::Application(List::List(filter)) | Self::Applications(filter) => api
                 .get(&["applications"])
                 .query(&filter.query())
                 .print(format_applications),
-        }?;
-        Ok(ExitCode::SUCCESS)
+        }
     }
 }
 
