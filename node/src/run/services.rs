@@ -1,0 +1,201 @@
+//! The state and the background tasks that a node has in addition to its logs and roles.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use diwan_service_role::{Node, Storage};
+use diwan_storage_runtime::{NodeClock, NodeHandle};
+
+use super::replication::Replication;
+use super::{ServeError, io_error};
+use crate::admin::nodes::ProcessInfo;
+use crate::admin::{self, Admin, RoleState};
+use crate::audit::Audit;
+use crate::backup::BackupSources;
+use crate::certificate::{self, ActiveCertificateExpiry};
+use crate::cluster::monitor::{Enforcement, Monitor};
+use crate::console_link::ConsoleLink;
+use crate::meta::Registers;
+use crate::role_ports::RolePorts;
+use crate::settings::Settings;
+use crate::{clock, cluster, login, origin, own_traces, repair, role_cluster};
+
+/// The parts of a node that exist before its logs are opened.
+pub(super) struct LocalState {
+    pub(super) storage: Storage,
+    pub(super) ports: Arc<RolePorts>,
+    pub(super) clock: NodeClock,
+    pub(super) registers: Registers,
+    audit: Audit,
+    process: Arc<ProcessInfo>,
+    version: &'static str,
+    has_login: bool,
+    /// Whether the data directory belonged to no node before this start.
+    is_new: bool,
+}
+
+impl LocalState {
+    pub(super) fn new(
+        settings: &Settings,
+        console_link: ConsoleLink,
+        process: Arc<ProcessInfo>,
+        version: &'static str,
+    ) -> Self {
+        let clock = clock::create_node_clock(&settings.clock);
+        let audit = Audit::new(&settings.data, settings.admin, clock.clone());
+        let is_new = diwan_storage_runtime::node_of(&settings.data).is_none();
+
+        Self {
+            storage: Storage {
+                data: settings.data.clone(),
+                view: Arc::default(),
+                archives: Arc::default(),
+                registry: Arc::default(),
+                metrics: Arc::default(),
+            },
+            ports: Arc::new(RolePorts::new(settings, audit.clone(), console_link)),
+            clock,
+            registers: Registers::default(),
+            audit,
+            process,
+            version,
+            has_login: login::is_login_required(settings),
+            is_new,
+        }
+    }
+}
+
+/// Returns the node as its roles see it.
+pub(super) fn role_context(
+    settings: &Settings,
+    local: &LocalState,
+    node: &NodeHandle,
+) -> Result<Node, ServeError> {
+    let storage = &local.storage;
+    let is_upgraded = origin::is_upgraded(&storage.data, local.is_new, local.version)
+        .map_err(io_error("data directory"))?;
+
+    Ok(Node {
+        name: settings.node.to_string(),
+        host: settings.node.host().to_owned(),
+        data: storage.data.clone(),
+        segment_bytes: settings.wal.segment_bytes,
+        cluster: Arc::new(role_cluster::NodeCluster(node.clone())),
+        view: storage.view.clone(),
+        ports: local.ports.clone(),
+        registry: storage.registry.clone(),
+        config: Arc::default(),
+        metrics: storage.metrics.clone(),
+        traces: Arc::new(own_traces::GlobalTracer),
+        users: diwan_core_auth::Authenticator::default(),
+        has_login: local.has_login,
+        is_upgraded,
+    })
+}
+
+/// Starts the background tasks, and returns the state of the admin API.
+pub(super) async fn start_services(
+    settings: &Settings,
+    local: LocalState,
+    replication: Replication,
+    role_node: &Node,
+    roles: Arc<[RoleState]>,
+) -> Result<Admin, ServeError> {
+    let node = &replication.node;
+    serve_node_port(settings, &local, node);
+
+    let scrub = repair::scrub_options(&settings.storage);
+    repair::start_damage_detection(role_node, node, &local.storage, scrub)
+        .map_err(io_error("starting the scrub"))?;
+    let certificate = start_certificate_reloads(settings);
+    let monitor = start_monitor(settings, &replication, role_node).await?;
+
+    tracing::info!(
+        node = %settings.node,
+        data = %role_node.data.display(),
+        admin_at = %settings.admin,
+        group = settings.raft.group,
+        "started"
+    );
+
+    let admin = Admin {
+        backups: backup_sources(settings, &local, node),
+        node: node.clone(),
+        cluster: role_node.cluster.clone(),
+        monitor,
+        view: role_node.view.clone(),
+        meta_group: settings.raft.group.clone(),
+        registers: local.registers,
+        logs: replication.external_logs,
+        stopping: Arc::default(),
+        roles,
+        certificate,
+        transport: settings.transport.clone(),
+        ports: local.ports,
+        audit: local.audit,
+        pages: Arc::default(),
+        process: local.process,
+        users: role_node.users.clone(),
+    };
+
+    let own_metrics = admin::health::own_metrics_source(admin.clone());
+    let _ = role_node.metrics.own.set(own_metrics);
+    Ok(admin)
+}
+
+/// Registers the handlers for requests from other nodes, and audits the changes that they make.
+fn serve_node_port(settings: &Settings, local: &LocalState, node: &NodeHandle) {
+    cluster::serve_cluster_requests(node);
+    clock::serve_repair_requests(node);
+    local.process.clone().serve(node);
+
+    let host = settings.node.host().parse().unwrap_or([0; 4].into());
+    let own_address = SocketAddr::new(host, settings.node.port());
+    let audit = local.audit.for_listener(settings.listen.unwrap_or(own_address));
+    let record_change = audit.change_recorder("raft");
+    node.on_change(move |client, change, is_done| record_change(client, None, change, is_done));
+}
+
+fn start_certificate_reloads(settings: &Settings) -> ActiveCertificateExpiry {
+    let expiry = ActiveCertificateExpiry::default();
+    if let Some(active_tls) = settings.security.tls.clone() {
+        let files = settings.tls.clone();
+        tokio::spawn(certificate::keep_node_certificate_current(files, active_tls, expiry.clone()));
+    }
+    expiry
+}
+
+async fn start_monitor(
+    settings: &Settings,
+    replication: &Replication,
+    role_node: &Node,
+) -> Result<Monitor, ServeError> {
+    let enforcement = Enforcement::new(
+        role_node.view.clone(),
+        settings.transport.clone(),
+        role_node.users.clone(),
+    );
+
+    Monitor::start(
+        replication.node.clone(),
+        &role_node.data,
+        settings.shared.clone(),
+        replication.static_members.iter().cloned().collect(),
+        enforcement,
+    )
+    .await
+    .map_err(io_error("starting the disk probe"))
+}
+
+fn backup_sources(settings: &Settings, local: &LocalState, node: &NodeHandle) -> BackupSources {
+    BackupSources {
+        node: node.clone(),
+        name: settings.node.to_string(),
+        data: local.storage.data.clone(),
+        archives: local.storage.archives.clone(),
+        engine: settings.external_store_address.as_ref().map(ToString::to_string),
+        settings: Arc::new(settings.shared.0.clone()),
+        version: local.version,
+        is_running: Default::default(),
+    }
+}
