@@ -54,6 +54,11 @@ const OPTIONAL_SETUP_STATEMENTS: [&str; 2] =
 /// Settings for loading, under which every stored value is valid.
 const SET_LOAD_MODE: &str = "SET NAMES utf8mb4, sql_mode = 'ALLOW_INVALID_DATES'";
 
+/// MySQL's SQL mode for a query on copies that hold an invalid date. Under a stricter one, it
+/// replaces that date with zero whenever it materialises a subquery or a derived table.
+const MODE_WITH_INVALID_DATES: &str = "CONCAT('ALLOW_INVALID_DATES,', REPLACE(REPLACE(REPLACE(\
+    @diwan_mode, 'ONLY_FULL_GROUP_BY', ''), 'NO_ZERO_IN_DATE', ''), 'TRADITIONAL', ''))";
+
 const RESTORE_SETTINGS_PREFIX: &str = "SET character_set_client = @diwan_client, character_set_results = @diwan_results, \
     collation_connection = @diwan_collation, sql_mode = ";
 
@@ -72,6 +77,15 @@ fn write_string(text: &[u8], is_binary: bool, out: &mut Vec<u8>) {
         out.extend_from_slice(hex::encode(text).as_bytes());
     }
     out.push(b'\'');
+}
+
+/// The values of a copied row that need special treatment.
+#[derive(Default)]
+struct UnusualValues {
+    /// Number of empty ENUM values. A server stores them unchanged, but with a warning.
+    empty_enums: usize,
+    /// Whether a date other than the zero date does not exist in the calendar.
+    has_invalid_date: bool,
 }
 
 /// Conversion of binary rows to SQL literals.
@@ -133,26 +147,27 @@ impl RowLiterals {
         }
     }
 
-    /// Appends the values of a row, separated by commas. Returns the number of empty ENUM values.
-    /// A server stores them unchanged, but with a warning.
-    fn write_row(&self, row: &[u8], out: &mut Vec<u8>) -> Result<usize, MalformedPacket> {
-        let mut empty_enums = 0;
-        for (index, (column, value)) in self
-            .columns
-            .iter()
-            .zip(read_binary_row(row, &self.types)?)
-            .enumerate()
-        {
+    /// Appends the values of a row, separated by commas.
+    fn write_row(&self, row: &[u8], out: &mut Vec<u8>) -> Result<UnusualValues, MalformedPacket> {
+        let values = read_binary_row(row, &self.types)?;
+        let mut unusual = UnusualValues::default();
+
+        for (index, (column, value)) in self.columns.iter().zip(values).enumerate() {
             if index > 0 {
                 out.push(b',');
             }
+            let start = out.len();
             Self::write_value(column, &value, out);
-            empty_enums += usize::from(
+
+            let literal = &out[start..];
+            unusual.has_invalid_date |=
+                is_invalid_date(column, literal) && !literal.starts_with(b"'0000-00-00");
+            unusual.empty_enums += usize::from(
                 column.flags & ENUM_FLAG != 0
                     && parameter_to_value(&value) == Value::Text(Vec::new()),
             );
         }
-        Ok(empty_enums)
+        Ok(unusual)
     }
 
     /// Returns the literals of a row's values. Strings are left empty unless they are requested.
@@ -193,6 +208,7 @@ pub(crate) struct ScratchConnection {
     /// The start of an INSERT into the current table.
     insert: String,
     is_subquery: bool,
+    has_invalid_date: bool,
     literals: RowLiterals,
     batch: Vec<u8>,
     /// Number of harmless warnings that the batch may cause.
@@ -212,6 +228,7 @@ impl ScratchConnection {
             new_rows: 0,
             insert: String::new(),
             is_subquery: false,
+            has_invalid_date: false,
             literals: RowLiterals::default(),
             batch: Vec::new(),
             batch_warnings: 0,
@@ -263,6 +280,8 @@ impl ScratchConnection {
         // such keys, and preparing the query on the real tables has already applied this rule.
         let mode = if is_mariadb {
             "@diwan_mode"
+        } else if self.has_invalid_date {
+            MODE_WITH_INVALID_DATES
         } else {
             "REPLACE(@diwan_mode, 'ONLY_FULL_GROUP_BY', '')"
         };
@@ -403,14 +422,14 @@ impl ScratchConnection {
                 out.push(b',');
             }
             out.pop();
-            Ok(0)
+            Ok(UnusualValues::default())
         };
         self.append_row(write).await;
     }
 
     async fn append_row(
         &mut self,
-        write: impl FnOnce(&RowLiterals, &mut Vec<u8>) -> Result<usize, MalformedPacket>,
+        write: impl FnOnce(&RowLiterals, &mut Vec<u8>) -> Result<UnusualValues, MalformedPacket>,
     ) -> bool {
         if self.failure.is_some() {
             return false;
@@ -424,7 +443,10 @@ impl ScratchConnection {
         self.batch.extend_from_slice(start);
         self.batch.push(b'(');
         match write(&self.literals, &mut self.batch) {
-            Ok(warnings) => self.batch_warnings += warnings,
+            Ok(unusual) => {
+                self.batch_warnings += unusual.empty_enums;
+                self.has_invalid_date |= unusual.has_invalid_date;
+            }
             Err(error) => self.failure = Some(error.into()),
         }
         self.batch.push(b')');
@@ -510,7 +532,7 @@ impl ScratchConnection {
             if literals
                 .columns
                 .iter()
-                .any(|column| is_invalid_date(column, &literal))
+                .any(|column| is_invalid_date(column, literal.as_bytes()))
             {
                 values = None;
             }

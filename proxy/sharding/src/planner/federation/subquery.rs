@@ -108,7 +108,7 @@ impl Subquery {
             {
                 Some(value.clone())
             }
-            ([value], [column]) if !is_invalid_date(column, value) => {
+            ([value], [column]) if !is_invalid_date(column, value.as_bytes()) => {
                 Some(format!("{}{value}", prefix(column)?))
             }
             _ => None,
@@ -160,11 +160,17 @@ impl Subquery {
 /// Returns whether the quoted value of a column is a date that the calendar lacks, such as
 /// `'2026-02-31'` or the zero date. A server can store it, but whether it accepts or matches the
 /// literal depends on the session's SQL mode.
-pub fn is_invalid_date(column: &Column, literal: &str) -> bool {
-    let has_date = [kind::DATE, kind::DATETIME, kind::TIMESTAMP].contains(&column.kind);
-    let date = literal.strip_prefix('\'').and_then(|text| text.get(..10));
+pub fn is_invalid_date(column: &Column, literal: &[u8]) -> bool {
+    if ![kind::DATE, kind::DATETIME, kind::TIMESTAMP].contains(&column.kind) {
+        return false;
+    }
 
-    has_date && date.is_some_and(|date| date.parse::<jiff::civil::Date>().is_err())
+    let date = literal.strip_prefix(b"'").and_then(|text| text.get(..10));
+    date.is_some_and(|date| {
+        String::from_utf8_lossy(date)
+            .parse::<jiff::civil::Date>()
+            .is_err()
+    })
 }
 
 impl PlanRequest<'_> {
