@@ -123,19 +123,7 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
     let mut signals = ShutdownSignals::new()?;
     let within = Duration::from_millis(app.framework.server.stop_ms);
 
-    if let Some(node) = &app.framework.trace.node {
-        let options = diwan_app_trace::Options {
-            logs: app.framework.trace.logs.clone(),
-            ..diwan_app_trace::Options::new(node, &app.framework.app.name)
-        };
-        let tracer = diwan_app_trace::Tracer::global();
-        tracer.set_log_format(app.framework.trace.log_format);
-        tracer
-            .connect(options)
-            .map_err(|error| format!("trace.node = {node:?}: {error}"))?;
-    } else if app.framework.trace.logs.is_some() {
-        tracing::warn!("trace.logs is ignored because trace.node is not set");
-    }
+    connect_tracer(&app.framework)?;
 
     let watchdog = tokio::spawn(exit_if_start_blocks(ShutdownSignals::new()?, within));
     let app = tokio::select! {
@@ -234,10 +222,8 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
     };
 
     if let Ok(true) = was_started {
-        let (at, admin) = (
-            server.local_addr(),
-            admin_address.map(|at| format!("http://{at}/actuator/health")),
-        );
+        let at = server.local_addr();
+        let admin = admin_address.map(|address| format!("http://{address}/actuator/health"));
         tracing::info!(app = framework.app.name, listen = %at, admin, ms = began.elapsed().as_millis() as u64, "ready");
         tokio::select! {
             () = follow_health_checks(&checks, &server) => {}
@@ -247,21 +233,7 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
 
     phase.send_replace(Phase::Stopping);
     tracing::info!(app = framework.app.name, "stopping");
-    let stop = async {
-        // Reserve time for the `on_stop` callbacks, in case the registry is unresponsive or a call
-        // never finishes.
-        let share = within * if stopped.is_empty() { 4 } else { 3 } / 4;
-        let stopping = tokio::spawn(stop_server(server, share));
-        if timeout(share, stopping).await.is_err() {
-            tracing::warn!(within = ?share, "the RPC server did not stop in time; continuing shutdown");
-        }
-        for (name, callback) in stopped.into_iter().rev() {
-            if let Err(error) = run_callback(callback).await {
-                tracing::warn!(name, %error, "on_stop callback failed");
-            }
-        }
-    };
-
+    let stop = stop_application(server, stopped, within);
     tokio::select! {
         ended = timeout(within, stop) => if ended.is_err() {
             tracing::warn!(?within, "shutdown timed out with work still in progress");
@@ -272,6 +244,40 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
     // Blocking is acceptable here, because this thread has no other work left.
     diwan_app_trace::Tracer::global().close(TRACE_FLUSH_TIMEOUT);
     was_started.map(drop).map_err(Into::into)
+}
+
+fn connect_tracer(framework: &Framework) -> Result<()> {
+    if let Some(node) = &framework.trace.node {
+        let options = diwan_app_trace::Options {
+            logs: framework.trace.logs.clone(),
+            ..diwan_app_trace::Options::new(node, &framework.app.name)
+        };
+        let tracer = diwan_app_trace::Tracer::global();
+        tracer.set_log_format(framework.trace.log_format);
+        tracer
+            .connect(options)
+            .map_err(|error| format!("trace.node = {node:?}: {error}"))?;
+    } else if framework.trace.logs.is_some() {
+        tracing::warn!("trace.logs is ignored because trace.node is not set");
+    }
+    Ok(())
+}
+
+/// Stops the RPC server, and then runs the `on_stop` callbacks in reverse order.
+async fn stop_application(server: Arc<Server>, stopped: Vec<(String, Callback)>, within: Duration) {
+    // Reserve time for the `on_stop` callbacks, in case the registry is unresponsive or a call
+    // never finishes.
+    let share = within * if stopped.is_empty() { 4 } else { 3 } / 4;
+    let stopping = tokio::spawn(stop_server(server, share));
+    if timeout(share, stopping).await.is_err() {
+        tracing::warn!(within = ?share, "the RPC server did not stop in time; continuing shutdown");
+    }
+
+    for (name, callback) in stopped.into_iter().rev() {
+        if let Err(error) = run_callback(callback).await {
+            tracing::warn!(name, %error, "on_stop callback failed");
+        }
+    }
 }
 
 /// Exits the process if a shutdown signal arrives while the application's start function is

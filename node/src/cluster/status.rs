@@ -79,40 +79,13 @@ pub(crate) async fn collect_cluster_status(
     let mut problems = Vec::new();
     let mut members = BTreeMap::<String, MemberHealth>::new();
     let mut memberships = BTreeSet::new();
+
     for (group, known_voters, report) in query_leaders(node).await {
         match report {
             Ok(report) => {
-                let status = report.status.unwrap_or_default();
-                let alive = report
-                    .answer
-                    .and_then(|entry| entry.peers)
-                    .unwrap_or_default();
-
-                for voter in &status.peers {
-                    let member = members.entry(voter.clone()).or_default();
-                    *member.is_alive.get_or_insert(true) &= alive.contains(voter);
-                    if let Some(follower) =
-                        status.followers.iter().find(|entry| entry.peer == *voter)
-                    {
-                        member.lag += follower.lag;
-                        member.silent_ms = member.silent_ms.max(follower.silent_ms);
-                        member.is_fetching_snapshot |= follower.state == "snapshot";
-                    }
-                    if status.leader.as_ref() == Some(voter) {
-                        member.led_groups.push(group.clone());
-                    }
-                }
-
-                memberships.insert(status.peers.iter().cloned().collect::<BTreeSet<String>>());
-                rows.push(ClusterGroup {
-                    group,
-                    leader: status.leader,
-                    voters: status.peers,
-                    alive: Some(alive),
-                    learners: Some(status.learners),
-                    clock_ahead_s: Some(status.clock_ahead_s),
-                    ..ClusterGroup::default()
-                });
+                let row = group_row(group, report, &mut members);
+                memberships.insert(row.voters.iter().cloned().collect::<BTreeSet<String>>());
+                rows.push(row);
             }
             Err(reason) => {
                 for voter in &known_voters {
@@ -213,6 +186,42 @@ pub(crate) async fn collect_cluster_status(
         troubles: problems,
         nodes: nodes.collect(),
         groups: rows,
+    }
+}
+
+/// Converts a leader's report, and adds what it shows about the voters to `members`.
+fn group_row(
+    group: String,
+    report: GroupReport,
+    members: &mut BTreeMap<String, MemberHealth>,
+) -> ClusterGroup {
+    let status = report.status.unwrap_or_default();
+    let alive = report
+        .answer
+        .and_then(|entry| entry.peers)
+        .unwrap_or_default();
+
+    for voter in &status.peers {
+        let member = members.entry(voter.clone()).or_default();
+        *member.is_alive.get_or_insert(true) &= alive.contains(voter);
+        if let Some(follower) = status.followers.iter().find(|entry| entry.peer == *voter) {
+            member.lag += follower.lag;
+            member.silent_ms = member.silent_ms.max(follower.silent_ms);
+            member.is_fetching_snapshot |= follower.state == "snapshot";
+        }
+        if status.leader.as_ref() == Some(voter) {
+            member.led_groups.push(group.clone());
+        }
+    }
+
+    ClusterGroup {
+        group,
+        leader: status.leader,
+        voters: status.peers,
+        alive: Some(alive),
+        learners: Some(status.learners),
+        clock_ahead_s: Some(status.clock_ahead_s),
+        ..ClusterGroup::default()
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub mod help;
 mod host;
+mod ranges;
 pub(crate) mod restored;
 mod sections;
 pub(crate) mod shared;
@@ -21,7 +22,7 @@ use crate::probe::ProbeAccess;
 use crate::security::Security;
 use crate::transport::{self, NodePorts, Transport};
 use crate::{ROLES, console_port, environment};
-use diwan_service_role::settings::{ConfigError, Keys, check_in_range, redacted_toml_error};
+use diwan_service_role::settings::{ConfigError, Keys, redacted_toml_error};
 use diwan_service_role::{Role, RoleDescriptor};
 use sections::TABLES;
 pub(crate) use sections::{
@@ -29,6 +30,9 @@ pub(crate) use sections::{
     Probe, Raft, Storage, Tls, Wal,
 };
 use shared::SharedSettings;
+
+/// A role with its settings, or with `None` if it is disabled.
+type ConfiguredRole = (&'static RoleDescriptor, Option<Box<dyn Role>>);
 
 /// Settings from the command line. They take precedence over the file and the environment.
 #[derive(Debug, Default)]
@@ -85,7 +89,7 @@ pub(crate) struct Settings {
     pub(crate) storage: Storage,
     pub(crate) limits: Limits,
     /// All roles, each with its settings if it is enabled.
-    pub(crate) roles: Vec<(&'static RoleDescriptor, Option<Box<dyn Role>>)>,
+    pub(crate) roles: Vec<ConfiguredRole>,
     pub(crate) clock: Clock,
     pub(crate) engine: Engine,
     /// Address and access rules of the probe port.
@@ -183,17 +187,7 @@ impl Settings {
             text
         };
 
-        let config_error = |what: &dyn fmt::Display| ConfigError(what.to_string());
-        let node = match (&arguments.node, &file.node) {
-            (Some(node), _) => node.clone(),
-            (None, Some(node)) => node.parse().map_err(|error| config_error(&error))?,
-            (None, None) => match (host, diwan_storage_runtime::node_of(&data)) {
-                (Some(host), _) => host::default_node_name(host),
-                (None, Some(node)) => node.parse().map_err(|error| config_error(&error))?,
-                (None, None) => PeerId::new("127.0.0.1", host::NODE_PORT),
-            },
-        };
-
+        let node = node_name(arguments, &file, host, &data)?;
         let join = arguments.join || file.join && arguments.peers.is_empty();
         let peers = if arguments.peers.is_empty() {
             &file.peers
@@ -215,130 +209,18 @@ impl Settings {
         }
 
         check_group_name(&file.raft.group)?;
-        check_in_range(
-            "raft.election_timeout_ms",
-            file.raft.election_timeout_ms,
-            50,
-            60_000,
-        )?;
-        check_in_range(
-            "raft.snapshot_log_bytes",
-            file.raft.snapshot_log_bytes,
-            1 << 10,
-            1 << 40,
-        )?;
-        // The largest batch must fit into a segment.
-        check_in_range(
-            "wal.segment_bytes",
-            file.wal.segment_bytes.into(),
-            16 << 20,
-            1 << 30,
-        )?;
-        if !file.wal.segment_bytes.is_multiple_of(4096) {
-            return Err(ConfigError(
-                "wal.segment_bytes: must be a multiple of 4096".to_owned(),
-            ));
-        }
-        check_in_range(
-            "limits.connections_max",
-            file.limits.connections_max as u64,
-            1,
-            1 << 24,
-        )?;
-        check_in_range(
-            "limits.in_flight_max",
-            file.limits.in_flight_max as u64,
-            1,
-            1 << 30,
-        )?;
-        check_in_range(
-            "limits.request_memory_bytes_max",
-            file.limits.request_memory_bytes_max as u64,
-            16 << 20,
-            1 << 40,
-        )?;
-        check_in_range(
-            "limits.cache_bytes_max",
-            file.limits.cache_bytes_max as u64,
-            1 << 20,
-            1 << 40,
-        )?;
-        check_in_range(
-            "archive.keep_hours",
-            file.archive.keep_hours,
-            1,
-            24 * 36_500,
-        )?;
-        check_in_range(
-            "clock.skew_ms_max",
-            file.clock.skew_ms_max,
-            1_000,
-            86_400_000,
-        )?;
-        check_in_range(
-            "clock.jump_minutes_max",
-            file.clock.jump_minutes_max,
-            1,
-            1 << 30,
-        )?;
-        check_in_range("archive.entries_max", file.archive.entries_max, 1, 1 << 40)?;
-        check_in_range(
-            "storage.scrub_interval_s",
-            file.storage.scrub_interval_s,
-            0,
-            1 << 30,
-        )?;
-        check_in_range(
-            "storage.scrub_bytes_per_second",
-            file.storage.scrub_bytes_per_second,
-            1 << 20,
-            1 << 40,
-        )?;
-        check_in_range("limits.stop_ms", file.limits.stop_ms, 0, 600_000)?;
-        check_in_range("engine.lease_ms", file.engine.lease_ms, 100, 600_000)?;
-        check_in_range("engine.timeout_ms", file.engine.timeout_ms, 50, 600_000)?;
-        check_in_range(
-            "engine.snapshot_log_bytes",
-            file.engine.snapshot_log_bytes,
-            1 << 10,
-            1 << 40,
-        )?;
+        ranges::check_ranges(&file)?;
 
-        let url = arguments.log.as_ref().or(file.engine.url.as_ref());
-        let external_store_address = url.map(|url| url.parse()).transpose();
-        let external_store_address = external_store_address
-            .map_err(|error: AddressError| ConfigError(format!("engine.url or --log: {error}")))?;
-        if external_store_address.is_some() && join {
-            return Err(ConfigError(
-                "join cannot be used with an external log store; list all nodes in peers instead"
-                    .to_owned(),
-            ));
-        }
-
+        let external_store_address = parse_external_store(arguments, &file, join)?;
         let jraft = file.raft.jraft.iter().map(|address| address.parse());
         let jraft: Result<_, _> = jraft.collect();
         let jraft = jraft.map_err(|error: diwan_storage_runtime::JraftAddressError| {
             ConfigError(format!("raft.jraft: {error}"))
         })?;
 
-        let mut roles = Vec::new();
-        let mut disabled_by_external_store = Vec::new();
-        for role in ROLES {
-            let config = (role.read)(text)?;
-            let mut is_enabled = config.is_enabled() && !arguments.off.contains(&role.name);
-            if is_enabled && external_store_address.is_some() && role.keeps_entries {
-                let name = role.name;
-                if explicit_keys.contains(&format!("{name}.enabled")) {
-                    return Err(ConfigError(format!(
-                        "{name}.enabled = true: this role retains log entries, which requires \
-                         logs on local disk instead of an external log store"
-                    )));
-                }
-                is_enabled = false;
-                disabled_by_external_store.push(name);
-            }
-            roles.push((role, is_enabled.then_some(config)));
-        }
+        let has_external_store = external_store_address.is_some();
+        let (roles, disabled_by_external_store) =
+            read_roles(arguments, text, &explicit_keys, has_external_store)?;
 
         if file.console.certificate.is_none() && file.console.key.is_none() {
             file.console.certificate = file.security.certificate.clone();
@@ -389,6 +271,76 @@ impl Settings {
             external_store_address,
         })
     }
+}
+
+/// Returns the configured name, or else the one of the host or of the data directory.
+fn node_name(
+    arguments: &Overrides,
+    file: &File,
+    host: Option<IpAddr>,
+    data: &Path,
+) -> Result<PeerId, ConfigError> {
+    let config_error = |what: &dyn fmt::Display| ConfigError(what.to_string());
+    let node = match (&arguments.node, &file.node) {
+        (Some(node), _) => node.clone(),
+        (None, Some(node)) => node.parse().map_err(|error| config_error(&error))?,
+        (None, None) => match (host, diwan_storage_runtime::node_of(data)) {
+            (Some(host), _) => host::default_node_name(host),
+            (None, Some(node)) => node.parse().map_err(|error| config_error(&error))?,
+            (None, None) => PeerId::new("127.0.0.1", host::NODE_PORT),
+        },
+    };
+    Ok(node)
+}
+
+fn parse_external_store(
+    arguments: &Overrides,
+    file: &File,
+    join: bool,
+) -> Result<Option<Address>, ConfigError> {
+    let url = arguments.log.as_ref().or(file.engine.url.as_ref());
+    let address = url.map(|url| url.parse()).transpose();
+    let address = address
+        .map_err(|error: AddressError| ConfigError(format!("engine.url or --log: {error}")))?;
+
+    if address.is_some() && join {
+        return Err(ConfigError(
+            "join cannot be used with an external log store; list all nodes in peers instead"
+                .to_owned(),
+        ));
+    }
+    Ok(address)
+}
+
+/// Reads the settings of all roles. Also returns the names of the roles that are disabled only
+/// because the logs are in an external store.
+fn read_roles(
+    arguments: &Overrides,
+    text: &str,
+    explicit_keys: &BTreeSet<String>,
+    has_external_store: bool,
+) -> Result<(Vec<ConfiguredRole>, Vec<&'static str>), ConfigError> {
+    let mut roles = Vec::new();
+    let mut disabled_by_external_store = Vec::new();
+
+    for role in ROLES {
+        let config = (role.read)(text)?;
+        let mut is_enabled = config.is_enabled() && !arguments.off.contains(&role.name);
+        if is_enabled && has_external_store && role.keeps_entries {
+            let name = role.name;
+            if explicit_keys.contains(&format!("{name}.enabled")) {
+                return Err(ConfigError(format!(
+                    "{name}.enabled = true: this role retains log entries, which requires \
+                         logs on local disk instead of an external log store"
+                )));
+            }
+            is_enabled = false;
+            disabled_by_external_store.push(name);
+        }
+        roles.push((role, is_enabled.then_some(config)));
+    }
+
+    Ok((roles, disabled_by_external_store))
 }
 
 /// Reads the cluster token and the TLS configuration from a node's settings file, for a process

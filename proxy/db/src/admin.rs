@@ -14,6 +14,7 @@ use diwan_wire_admin::db::{
 use diwan_wire_admin::server::{ApiRequest, Handlers, Reply, with_total};
 use diwan_wire_admin::{ApiError, ErrorCode};
 
+use crate::cluster::Cluster;
 use crate::{Proxy, ResolveError};
 
 /// Returns the routes of the admin port.
@@ -132,6 +133,16 @@ async fn get_metrics(State(proxy): State<Proxy>) -> String {
     ];
 
     readings.add_all("diwan_db_", client_metrics);
+    add_database_metrics(&proxy, &readings);
+    if let Some(cluster) = proxy.cluster() {
+        add_transaction_metrics(&proxy, &readings);
+        add_cluster_metrics(&cluster, &readings);
+    }
+
+    readings.text(Format::Text, &[])
+}
+
+fn add_database_metrics(proxy: &Proxy, readings: &Readings) {
     let databases = proxy.databases();
     for database in &databases {
         let pool = &database.connections;
@@ -166,64 +177,62 @@ async fn get_metrics(State(proxy): State<Proxy>) -> String {
             readings.add(&format!("diwan_db_{name}"), help, &labels, value as f64);
         }
     }
+}
 
-    if let Some(cluster) = proxy.cluster() {
-        add_transaction_metrics(&proxy, &readings);
-        let counters = &cluster.counters;
-        let unfinished: usize = cluster
-            .databases
-            .iter()
-            .map(|database| database.unfinished_ddl_count())
-            .sum();
+/// Adds the metrics that exist only with pooling or sharding.
+fn add_cluster_metrics(cluster: &Cluster, readings: &Readings) {
+    let counters = &cluster.counters;
+    let unfinished: usize = cluster
+        .databases
+        .iter()
+        .map(|database| database.unfinished_ddl_count())
+        .sum();
 
-        readings.add_all(
-            "diwan_db_",
-            [
-                (
-                    "federated_queries_total",
-                    "Number of queries that ran on temporary copies of their rows",
-                    counters.federations.load(Relaxed),
-                ),
-                (
-                    "federated_rows_total",
-                    "Number of rows that were copied into temporary tables",
-                    counters.copied_rows.load(Relaxed),
-                ),
-                (
-                    "federation_budget_exceeded_total",
-                    "Number of queries that needed more temporary rows or bytes than allowed",
-                    counters.over_budget.load(Relaxed),
-                ),
-                (
-                    "primary_changes_total",
-                    "Number of times that the proxy has followed a new primary",
-                    counters.primary_changes.load(Relaxed),
-                ),
-                (
-                    "failed_changes_total",
-                    "Number of configuration changes that were rejected or not confirmed",
-                    counters.failed_changes.load(Relaxed),
-                ),
-                (
-                    "snapshots_total",
-                    "Number of consistent snapshots of several data sources",
-                    counters.snapshots.load(Relaxed),
-                ),
-                (
-                    "snapshot_pause_microseconds_total",
-                    "Time for which the consistent snapshots have paused two-phase commits",
-                    counters.pause_us.load(Relaxed),
-                ),
-                (
-                    "unfinished_ddl",
-                    "Number of DDL statements that have changed only some of their shards",
-                    unfinished as u64,
-                ),
-            ],
-        );
-    }
-
-    readings.text(Format::Text, &[])
+    readings.add_all(
+        "diwan_db_",
+        [
+            (
+                "federated_queries_total",
+                "Number of queries that ran on temporary copies of their rows",
+                counters.federations.load(Relaxed),
+            ),
+            (
+                "federated_rows_total",
+                "Number of rows that were copied into temporary tables",
+                counters.copied_rows.load(Relaxed),
+            ),
+            (
+                "federation_budget_exceeded_total",
+                "Number of queries that needed more temporary rows or bytes than allowed",
+                counters.over_budget.load(Relaxed),
+            ),
+            (
+                "primary_changes_total",
+                "Number of times that the proxy has followed a new primary",
+                counters.primary_changes.load(Relaxed),
+            ),
+            (
+                "failed_changes_total",
+                "Number of configuration changes that were rejected or not confirmed",
+                counters.failed_changes.load(Relaxed),
+            ),
+            (
+                "snapshots_total",
+                "Number of consistent snapshots of several data sources",
+                counters.snapshots.load(Relaxed),
+            ),
+            (
+                "snapshot_pause_microseconds_total",
+                "Time for which the consistent snapshots have paused two-phase commits",
+                counters.pause_us.load(Relaxed),
+            ),
+            (
+                "unfinished_ddl",
+                "Number of DDL statements that have changed only some of their shards",
+                unfinished as u64,
+            ),
+        ],
+    );
 }
 
 fn add_transaction_metrics(proxy: &Proxy, readings: &Readings) {

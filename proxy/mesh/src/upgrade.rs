@@ -317,8 +317,10 @@ impl HandoverChannel {
                 };
 
                 let address = parse_address(part()?)?;
-                let handover_id = |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<u64>().ok();
-                let (handover_id, length) = (handover_id(part()?), handover_id(part()?));
+                let parse_number =
+                    |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<u64>().ok();
+                let handover_id = parse_number(part()?);
+                let length = parse_number(part()?);
                 let bytes = part()?;
                 let (Some(handover_id), Some((unread, upstream_unread))) = (
                     handover_id,

@@ -45,7 +45,8 @@ impl Logs {
 
         node.run(move |node| {
             // Use weak references so that this task does not keep the node alive.
-            let (node, node_to_fail) = (Rc::downgrade(node), Rc::downgrade(node));
+            let node_to_fail = Rc::downgrade(node);
+            let node = Rc::downgrade(node);
             tokio::task::spawn_local(async move {
                 let logs = groups.into_iter().map(|group| LogOptions {
                     name: group.name,

@@ -18,6 +18,14 @@ const TOPICS_MAX: usize = 500;
 
 /// Reports the queue's metrics, aggregated over all logs.
 pub(crate) async fn collect_readings(logs: &[MessageLog], readings: &Readings) {
+    collect_totals(logs, readings);
+    collect_segment_errors(logs, readings);
+    collect_topic_readings(logs, readings);
+    collect_lag_readings(logs, readings).await;
+}
+
+/// Reports the metrics that have no labels.
+fn collect_totals(logs: &[MessageLog], readings: &Readings) {
     let sum = |value_of: &dyn Fn(&MessageLog) -> u64| logs.iter().map(value_of).sum::<u64>();
     let total = |value_of: fn(&Totals) -> u64| sum(&|log| value_of(log.state().lock().totals()));
     let traffic = |kind: usize| sum(&|log| log.traffic_totals()[kind]);
@@ -205,7 +213,9 @@ pub(crate) async fn collect_readings(logs: &[MessageLog], readings: &Readings) {
         ),
     ];
     readings.add_all("", figures);
+}
 
+fn collect_segment_errors(logs: &[MessageLog], readings: &Readings) {
     let mut errors = BTreeMap::<&str, u64>::new();
     for (kind, count) in logs
         .iter()
@@ -213,6 +223,7 @@ pub(crate) async fn collect_readings(logs: &[MessageLog], readings: &Readings) {
     {
         *errors.entry(kind).or_default() += count;
     }
+
     for (kind, count) in errors {
         let help = "Reads that failed because a segment is missing, corrupt or unavailable";
         readings.add(
@@ -222,9 +233,10 @@ pub(crate) async fn collect_readings(logs: &[MessageLog], readings: &Readings) {
             count as f64,
         );
     }
+}
 
-    collect_topic_readings(logs, readings);
-
+/// Reports the lag of each consumer group in each topic.
+async fn collect_lag_readings(logs: &[MessageLog], readings: &Readings) {
     let mut lags = BTreeMap::<(Name, Name), Lag>::new();
     for log in logs {
         for (key, lag) in log.lags().await {
