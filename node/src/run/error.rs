@@ -61,4 +61,3 @@ pub(crate) fn io_error(what: impl ToString) -> impl FnOnce(std::io::Error) -> Se
     let what = what.to_string();
     move |error| ServeError::Io(what, error)
 }
-

@@ -20,8 +20,8 @@ pub(crate) use error::io_error;
 use listeners::NodeListeners;
 use roles::PreparedRoles;
 use services::LocalState;
-pub use shutdown::end_of_input;
 use shutdown::ShutdownSignals;
+pub use shutdown::end_of_input;
 
 /// Runs a node until it is stopped or fails. `version` is recorded in backups.
 pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeError> {

@@ -36,7 +36,15 @@ pub(super) async fn start_replication(
 
     let members = Vec::from_iter(settings.initial.peers.iter().map(PeerId::to_string));
     let node = start_node(settings, local.clock.clone(), Vec::new())?;
-    let logs = engine::start_external_logs(&node, &settings.node, members.clone(), address, &settings.engine, groups).await?;
+    let logs = engine::start_external_logs(
+        &node,
+        &settings.node,
+        members.clone(),
+        address,
+        &settings.engine,
+        groups,
+    )
+    .await?;
 
     Ok(Replication {
         node,
@@ -108,4 +116,3 @@ fn start_node(
     options.server.in_flight_max = settings.limits.in_flight_max;
     diwan_storage_runtime::start(options, groups)
 }
-

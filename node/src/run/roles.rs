@@ -43,7 +43,12 @@ impl PreparedRoles {
             };
 
             let prepared = config.prepare(storage)?;
-            logs.extend(prepared.logs.into_iter().map(|log| (log, role.keeps_entries)));
+            logs.extend(
+                prepared
+                    .logs
+                    .into_iter()
+                    .map(|log| (log, role.keeps_entries)),
+            );
             starts.push((states.len(), prepared.start));
             states.push(RoleState::new(role, Some(prepared.reads)));
         }
@@ -78,27 +83,27 @@ pub(super) async fn start_roles(
         });
     }
 
-        let all_started = async {
-            while let Some(started) = starting.join_next().await {
-                started.map_err(|error| io_error("starting a role")(error.into()))??;
-            }
-            Ok::<(), ServeError>(())
-        };
-        tokio::pin!(all_started);
-
-        // A node that waits to be added to a cluster also counts as running.
-        match tokio::time::timeout(START_TIMEOUT, &mut all_started).await {
-            Ok(started) => {
-                started?;
-                banner.print(&admin.ports.unopened_keys(), true);
-                notify_status("READY=1\nSTATUS=ready");
-            }
-            Err(_) => {
-                banner.print(&admin.ports.unopened_keys(), false);
-                notify_status("READY=1\nSTATUS=waiting for the other members");
-                all_started.await?;
-                notify_status("STATUS=ready");
-            }
+    let all_started = async {
+        while let Some(started) = starting.join_next().await {
+            started.map_err(|error| io_error("starting a role")(error.into()))??;
         }
+        Ok::<(), ServeError>(())
+    };
+    tokio::pin!(all_started);
+
+    // A node that waits to be added to a cluster also counts as running.
+    match tokio::time::timeout(START_TIMEOUT, &mut all_started).await {
+        Ok(started) => {
+            started?;
+            banner.print(&admin.ports.unopened_keys(), true);
+            notify_status("READY=1\nSTATUS=ready");
+        }
+        Err(_) => {
+            banner.print(&admin.ports.unopened_keys(), false);
+            notify_status("READY=1\nSTATUS=waiting for the other members");
+            all_started.await?;
+            notify_status("STATUS=ready");
+        }
+    }
     Ok(())
 }

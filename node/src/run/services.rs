@@ -151,7 +151,9 @@ fn serve_node_port(settings: &Settings, local: &LocalState, node: &NodeHandle) {
 
     let host = settings.node.host().parse().unwrap_or([0; 4].into());
     let own_address = SocketAddr::new(host, settings.node.port());
-    let audit = local.audit.for_listener(settings.listen.unwrap_or(own_address));
+    let audit = local
+        .audit
+        .for_listener(settings.listen.unwrap_or(own_address));
     let record_change = audit.change_recorder("raft");
     node.on_change(move |client, change, is_done| record_change(client, None, change, is_done));
 }
@@ -160,7 +162,11 @@ fn start_certificate_reloads(settings: &Settings) -> ActiveCertificateExpiry {
     let expiry = ActiveCertificateExpiry::default();
     if let Some(active_tls) = settings.security.tls.clone() {
         let files = settings.tls.clone();
-        tokio::spawn(certificate::keep_node_certificate_current(files, active_tls, expiry.clone()));
+        tokio::spawn(certificate::keep_node_certificate_current(
+            files,
+            active_tls,
+            expiry.clone(),
+        ));
     }
     expiry
 }
@@ -193,7 +199,10 @@ fn backup_sources(settings: &Settings, local: &LocalState, node: &NodeHandle) ->
         name: settings.node.to_string(),
         data: local.storage.data.clone(),
         archives: local.storage.archives.clone(),
-        engine: settings.external_store_address.as_ref().map(ToString::to_string),
+        engine: settings
+            .external_store_address
+            .as_ref()
+            .map(ToString::to_string),
         settings: Arc::new(settings.shared.0.clone()),
         version: local.version,
         is_running: Default::default(),

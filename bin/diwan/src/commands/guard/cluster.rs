@@ -11,8 +11,8 @@ use diwan_wire_admin::quota::{
 use diwan_wire_sentinel::rules::cluster_request;
 use serde_json::Value;
 
-use crate::commands::{Result, RunCommand};
 use crate::api::Api;
+use crate::commands::{Result, RunCommand};
 use crate::options::{Filter, List, Node};
 
 // `diwan quota` is the released spelling of `diwan guard cluster`.

@@ -23,8 +23,8 @@ use serde_json::{Value, json};
 use super::{Result, RunCommand};
 use crate::api::Api;
 use crate::options::{Filter, Node};
-use cluster::{ClusterCommand, Namespace};
 pub(super) use cluster::Quota;
+use cluster::{ClusterCommand, Namespace};
 
 #[derive(Args)]
 pub(super) struct Guard {
@@ -142,8 +142,7 @@ impl FileOptions {
 }
 
 impl RunCommand for Guard {
-    const ABOUT: &'static str =
-        "Manage and watch flow rules and circuit breakers";
+    const ABOUT: &'static str = "Manage and watch flow rules and circuit breakers";
 
     fn run(self) -> Result<ExitCode> {
         let api = cluster::quota_api(&self.node);
@@ -198,7 +197,9 @@ fn explain_resource(reports: Vec<Value>, resource: &str) -> String {
 
 fn run_rules_command(api: Api<'_>, command: RulesCommand) -> Result<ExitCode> {
     match command {
-        RulesCommand::List(filter) => cluster::list_namespaces(api, &filter, |kind| kind == "local"),
+        RulesCommand::List(filter) => {
+            cluster::list_namespaces(api, &filter, |kind| kind == "local")
+        }
         RulesCommand::Get(app) => {
             let request = api.get(&["rules", &app.name()]);
             request.print(|entry: NamespaceRules| format!("{:#}\n", local_rules(&entry.rules)))
