@@ -106,8 +106,7 @@ impl BackupSources {
         let (sender, mut chunks) = mpsc::channel(BUFFERED_CHUNKS_MAX);
         let thread = std::thread::Builder::new().name("backup".to_owned());
         let spawn_result = thread.spawn(move || {
-            let archives = self.archives.lock();
-            let archives = archives.clone();
+            let archives = self.archives.lock().clone();
             let started_ms = diwan_core_clock::unix_time().as_millis();
 
             let written = files.and_then(|files| {

@@ -125,7 +125,7 @@ pub fn lock_fixed_port(port: u16) -> File {
         .or_else(|_| File::open(&path))
         .unwrap();
 
-    file.lock();
+    file.lock().unwrap();
     file
 }
 

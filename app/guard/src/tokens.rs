@@ -201,11 +201,10 @@ fn fetch_tokens_from(server: &str, namespace: &str) -> io::Result<()> {
     let client = global_client();
     loop {
         set_served(true);
-        let wanted = client.wanted.lock();
+        let mut wanted = client.wanted.lock();
         let waited = client
             .wake
-            .wait_timeout_while(wanted, RETRY_DELAY, |wanted| !*wanted);
-        let (mut wanted, waited) = waited;
+            .wait_while_for(&mut wanted, |wanted| !*wanted, RETRY_DELAY);
         *wanted = false;
         drop(wanted);
 

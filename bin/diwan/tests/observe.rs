@@ -450,7 +450,7 @@ fn acknowledged_spans_survive_kills() {
         is_finished.store(true, Relaxed);
     });
 
-    let acknowledged = acknowledged.into_inner().unwrap();
+    let acknowledged = acknowledged.into_inner();
     let first = &acknowledged[0];
     node.wait_for_ok(&format!("GET /observe/v1/traces/{first}"), "");
     let lost = acknowledged.iter().filter(|trace| {

@@ -155,7 +155,7 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
         wait_for_progress(&acknowledged);
     });
 
-    let acknowledged = acknowledged.into_inner().unwrap();
+    let acknowledged = acknowledged.into_inner();
     for node in nodes.iter() {
         assert_eq!(
             node.get("/cluster")["cluster_id"],

@@ -133,8 +133,7 @@ impl PortPolicy {
     #[must_use = "the address is removed when the binding is dropped"]
     pub fn register(&self, address: SocketAddr) -> Binding {
         let address = Arc::new(address);
-        let bindings = self.0.bindings.lock();
-        let mut bindings = bindings;
+        let mut bindings = self.0.bindings.lock();
         bindings.push(Arc::downgrade(&address));
         Binding(address)
     }
@@ -142,7 +141,6 @@ impl PortPolicy {
     /// Returns the addresses of the open listeners that have this policy.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let bindings = self.0.bindings.lock();
-        let bindings = bindings;
         let open = bindings.iter().filter_map(Weak::upgrade);
         open.map(|address| *address).collect()
     }

@@ -162,8 +162,7 @@ impl ServerTls {
     }
 
     fn configs(&self) -> ServerConfigs {
-        let configs = self.configs.read();
-        configs.clone()
+        self.configs.read().clone()
     }
 
     /// Performs the server handshake on a connection that was accepted elsewhere.
@@ -472,8 +471,7 @@ impl ClientTls {
     }
 
     pub(crate) fn connector(&self) -> TlsConnector {
-        let connector = self.connector.read();
-        connector.clone()
+        self.connector.read().clone()
     }
 
     /// Performs the client handshake on a connection that was opened elsewhere.

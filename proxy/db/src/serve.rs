@@ -144,8 +144,7 @@ impl Proxy {
     }
 
     fn mode(&self) -> ProxyMode {
-        let mode = self.mode.read();
-        mode.clone()
+        self.mode.read().clone()
     }
 
     /// Returns the client counters.

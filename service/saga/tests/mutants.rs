@@ -152,7 +152,7 @@ fn unsafe_mutants_are_rejected() {
         }
     });
 
-    let judged = judged.into_inner().unwrap();
+    let judged = judged.into_inner();
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     let mut missed = Vec::new();
     for (mutant, (verdict, violation, findings)) in &judged {

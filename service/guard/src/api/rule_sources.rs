@@ -33,8 +33,7 @@ impl RuleSources {
     }
 
     pub(super) fn current(&self) -> Arc<Ruleset> {
-        let current = self.current.read();
-        current.clone()
+        self.current.read().clone()
     }
 
     pub(super) fn store_rules(&self) -> StoreRules {

@@ -151,7 +151,6 @@ impl Users {
             .runtime_keys
             .as_ref()
             .map(|runtime_keys| runtime_keys.read());
-        let runtime_keys = runtime_keys.map(|runtime_keys| runtime_keys);
         // A static key takes precedence, so it is inserted last.
         let definitions = runtime_keys
             .iter()
@@ -173,7 +172,6 @@ impl Users {
     fn find_key(&self, name: &str) -> Option<Arc<QueueKey>> {
         let runtime_key = || {
             let runtime_keys = self.runtime_keys.as_ref()?.read();
-            let runtime_keys = runtime_keys;
             runtime_keys
                 .get(name)
                 .map(|definition| definition.key.clone())

@@ -43,7 +43,6 @@ impl MessageLog {
             .collect();
 
         let unreachable = self.0.unreachable_peers.0.lock();
-        let unreachable = unreachable;
         nodes.sort_by_key(|(_, addresses)| unreachable.contains(&addresses.broker));
         nodes
     }
@@ -51,7 +50,6 @@ impl MessageLog {
     /// Returns whether a node's broker port passed the last reachability probe.
     pub(super) fn is_reachable(&self, addresses: &Addresses) -> bool {
         let unreachable = self.0.unreachable_peers.0.lock();
-        let unreachable = unreachable;
         !unreachable.contains(&addresses.broker)
     }
 
@@ -79,15 +77,13 @@ impl MessageLog {
     pub(super) async fn probe_peers(self) {
         loop {
             if let Some(first) = self.first_member_address().await {
-                let host = self.0.store_host.lock();
-                *host = first;
+                *self.0.store_host.lock() = first;
             }
 
             let others = self.other_members();
             for (_, addresses) in &others {
                 let is_reachable = accepts_clients(&addresses.broker).await;
-                let unreachable = self.0.unreachable_peers.0.lock();
-                let mut unreachable = unreachable;
+                let mut unreachable = self.0.unreachable_peers.0.lock();
                 if is_reachable {
                     unreachable.remove(&addresses.broker)
                 } else {

@@ -8,7 +8,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::TryLockError;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread;
 
@@ -70,13 +69,10 @@ impl SegmentFile {
             return Ok(());
         };
 
-        let _fetching = match window.fetching.try_lock() {
-            Err(TryLockError::WouldBlock) => {
-                // The window that another consumer is fetching probably has this block.
-                drop(window.fetching.lock());
-                return Ok(());
-            }
-            fetching => fetching,
+        let Some(_fetching) = window.fetching.try_lock() else {
+            // The window that another consumer is fetching probably has this block.
+            drop(window.fetching.lock());
+            return Ok(());
         };
 
         let index_bytes = window.bytes / INDEX_SHARE;

@@ -103,8 +103,7 @@ impl Handle {
     /// Returns the client addresses (`ip:port`) of this node and of the other nodes that are
     /// serving.
     pub fn addresses(&self) -> Arc<[String]> {
-        let addresses = self.addresses.lock();
-        addresses.clone()
+        self.addresses.lock().clone()
     }
 
     /// Returns the replicated settings.

@@ -243,8 +243,7 @@ async fn configure_application(
 
 impl LocalApiState {
     fn application(&self) -> MutexGuard<'_, Application> {
-        let application = self.application.lock();
-        application
+        self.application.lock()
     }
 
     fn zone(&self) -> Option<String> {

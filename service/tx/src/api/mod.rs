@@ -158,8 +158,7 @@ impl Handle {
 
     /// Returns the number of client connections.
     pub fn connections(&self) -> usize {
-        let server = self.server.lock();
-        server.as_ref().map_or(0, Server::connections)
+        self.server.lock().as_ref().map_or(0, Server::connections)
     }
 
     /// Returns the current statistics.
@@ -199,8 +198,7 @@ impl Handle {
 
     /// Closes all connections and stops the coordinator.
     pub async fn stop(&self) {
-        let server = self.server.lock();
-        let server = server.take();
+        let server = self.server.lock().take();
         if let Some(server) = server {
             server.stop(Duration::from_secs(1)).await;
         }

@@ -181,8 +181,7 @@ impl CounterSet {
 
 impl MessageLog {
     fn counters(&self) -> MutexGuard<'_, CounterSet> {
-        let counters = self.0.statistics.counters.lock();
-        counters
+        self.0.statistics.counters.lock()
     }
 
     /// Returns the time since this log was started on this node.
@@ -340,7 +339,7 @@ mod tests {
 
     #[test]
     fn daily_totals_start_at_the_replayed_total_and_advance_at_midnight() {
-        let mut counters = Statistics::default().counters.into_inner().unwrap();
+        let mut counters = Statistics::default().counters.into_inner();
         for (wall_ms, stored, expected) in [
             (DAY_MS - 2, 100, (100, 100)),
             (DAY_MS - 1, 130, (100, 100)),
@@ -355,7 +354,7 @@ mod tests {
 
     #[test]
     fn the_number_of_series_is_bounded() {
-        let mut counters = Statistics::default().counters.into_inner().unwrap();
+        let mut counters = Statistics::default().counters.into_inner();
         for number in 0..SERIES_MAX + 10 {
             counters.add(
                 CounterKey::TopicBytes(number.to_string().as_str().into()),
