@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_wire_samples::fuzz::run(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| diwan_wire_samples::fuzz::fuzz_decoders(data));

@@ -187,9 +187,9 @@ fn with_writer(write: impl FnOnce(&mut ThreadWriter)) {
 
 /// Reports an ended span. Returns false if the ring is full or the thread is exiting.
 #[inline]
-pub(crate) fn report_span(context: &SpanContext, report_span: &mut SpanEnd) -> bool {
+pub(crate) fn report_span(context: &SpanContext, end: &mut SpanEnd) -> bool {
     let mut is_written = false;
-    with_writer(|writer| is_written = writer.write_span(context, report_span));
+    with_writer(|writer| is_written = writer.write_span(context, end));
     is_written
 }
 

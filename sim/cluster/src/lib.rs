@@ -1,7 +1,7 @@
 //! Deterministic simulator for Raft groups.
 //!
 //! The production Raft core, groups and wire codecs run unchanged on a simulated network, disks and
-//! clocks that are derived from a seed. Start at [`run`], which executes one simulation run and
+//! clocks that are derived from a seed. Start at [`run_simulation`], which executes one run and
 //! returns its [`Report`]. The same seed always produces the same report, including the digest.
 
 mod check;

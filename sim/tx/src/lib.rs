@@ -3,8 +3,8 @@
 //!
 //! The saga engine, the coordinator, their log command encoding, their snapshots and the
 //! participants' fence are production code. Nodes, messages, the banks' stores and the clock are
-//! simulated from a seed. Start at [`run`], which executes one run. The same seed always produces
-//! the same report, including the digest.
+//! simulated from a seed. Start at [`run_simulation`], which executes one run. The same seed always
+//! produces the same report, including the digest.
 //!
 //! A payee may spend a credit immediately, so undoing a credit overdraws the account.
 

@@ -1,7 +1,7 @@
 //! Backup and restore of a node's logs and archives.
 //!
-//! [`write`] produces a backup as one stream. [`restore`] turns it into a data directory from which
-//! a new cluster starts. [`verify`] checks a backup without restoring it.
+//! [`write`] produces a backup as one stream. [`restore_backup`] turns it into a data directory
+//! from which a new cluster starts. [`verify_backup`] checks a backup without restoring it.
 //!
 //! # Design
 //!

@@ -279,8 +279,8 @@ impl<'de> Deserialize<'de> for Fields {
 struct AppendToString<'a>(&'a mut String);
 
 impl AppendToString<'_> {
-    fn append_json<E>(self, append_json: impl Into<serde_json::Value>) -> Result<bool, E> {
-        self.0.push_str(&append_json.into().to_string());
+    fn append_json<E>(self, value: impl Into<serde_json::Value>) -> Result<bool, E> {
+        self.0.push_str(&value.into().to_string());
         Ok(true)
     }
 }

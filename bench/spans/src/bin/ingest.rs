@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_load::spans::SERVICES;
-use diwan_service_trace::store::{Batch, Retention, Store};
+use diwan_service_trace::store::{Retention, SpanBatch, SpanStore};
 use prost::Message as _;
 use rustix::time::{ClockId, clock_gettime};
 
@@ -27,7 +27,7 @@ const ROUNDS: usize = 7;
 /// Builds the same request as `traceload`.
 fn request(number: u64) -> Bytes {
     let traces = number * TRACES..(number + 1) * TRACES;
-    diwan_load::spans::request(traces, 1_700_000_000_000_000_000 + number).encode_to_vec().into()
+    diwan_load::spans::export_request(traces, 1_700_000_000_000_000_000 + number).encode_to_vec().into()
 }
 
 /// Returns the CPU time of all threads of this process, in nanoseconds.
@@ -48,15 +48,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for round in 0..rounds {
         let began = cpu_ns();
         for one in &requests {
-            black_box(Batch::read(one)?);
+            black_box(SpanBatch::from_protobuf(one)?);
         }
         decoded.push((cpu_ns() - began) / spans);
-        let store = Store::open(directory.join(round.to_string()), retention)?;
+        let store = SpanStore::open(directory.join(round.to_string()), retention)?;
         let began = cpu_ns();
         for turn in requests.chunks(REQUESTS as usize) {
             let mut adding = tokio::task::JoinSet::new();
             for one in turn {
-                let batch = Batch::read(one)?;
+                let batch = SpanBatch::from_protobuf(one)?;
                 let store = store.clone();
                 adding.spawn(async move { store.add_batch(batch).await });
             }

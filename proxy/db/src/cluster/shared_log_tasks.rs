@@ -36,7 +36,7 @@ pub(super) async fn start_shared_log_tasks(logs: &Arc<DecisionLogs>, keys: Keys)
     tokio::spawn(async move {
         loop {
             sleep(CHECK_INTERVAL).await;
-            // One reference belongs to this task and one to `keep_own`.
+            // One reference belongs to this task and one to `reacquire_when_lost`.
             let Some(logs) = logs.upgrade().filter(|logs| Arc::strong_count(logs) > 2) else {
                 return keep_alive_task.abort();
             };

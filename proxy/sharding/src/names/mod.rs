@@ -237,10 +237,10 @@ impl<'s, 'l> NameResolver<'s, 'l> {
     pub(crate) fn resolve_column(
         &self,
         mut block: usize,
-        resolve_column: &Column,
+        column: &Column,
     ) -> Option<(usize, String)> {
-        let name = self.lexed.unquoted_name(resolve_column.name).to_lowercase();
-        let qualifier = resolve_column
+        let name = self.lexed.unquoted_name(column.name).to_lowercase();
+        let qualifier = column
             .table
             .map(|index| self.lexed.unquoted_name(index).to_lowercase());
 

@@ -327,13 +327,13 @@ impl<'a> PlanRequest<'a> {
                     explains: true,
                     ..*self
                 };
-                let mut plan_statement = request.plan_statement(statement)?;
-                if let Action::Run { parts, merge } = &mut plan_statement.action
+                let mut plan = request.plan_statement(statement)?;
+                if let Action::Run { parts, merge } = &mut plan.action
                     && parts.len() > 1
                 {
                     *merge = Merge::Rows(Arc::new(RowMerge::default()));
                 }
-                Ok(Plan::new(plan_statement.action, Access::Read))
+                Ok(Plan::new(plan.action, Access::Read))
             }
         }
     }

@@ -27,7 +27,7 @@ pub(crate) struct Parser<'a> {
     depth: u32,
 }
 
-/// Parses a statement that is not a session [`command`].
+/// Parses a statement that is not a session command.
 pub(crate) fn parse_statement(lexed: &Lexed<'_>) -> Result<Statement, Rejection> {
     let mut parser = Parser {
         lexed,

@@ -114,7 +114,7 @@ impl SegmentFile {
         };
 
         let tail_start = bytes.saturating_sub(TAIL_BYTES);
-        let tail = file.result(tail_start..bytes)?;
+        let tail = file.read_range(tail_start..bytes)?;
         let footer = &tail[tail.len().saturating_sub(FOOTER_BYTES as usize)..];
         let extent = directory_extent(bytes, footer)
             .ok_or_else(|| file.corruption_error("invalid footer"))?;
@@ -145,7 +145,7 @@ impl SegmentFile {
         SegmentError::Corrupt(self.directory.name.clone(), reason)
     }
 
-    pub(super) fn result(&self, range: Range<u64>) -> Result<Bytes, SegmentError> {
+    pub(super) fn read_range(&self, range: Range<u64>) -> Result<Bytes, SegmentError> {
         let result = self.source.read_range(range);
         result.map_err(|error| SegmentError::from_io(&self.directory.name, error))
     }
@@ -173,7 +173,7 @@ impl SegmentFile {
     }
 
     fn read_chunk(&self, extent: Extent) -> Result<Bytes, SegmentError> {
-        self.verify_chunk(&self.result(self.chunk_range(extent)?)?, extent)
+        self.verify_chunk(&self.read_range(self.chunk_range(extent)?)?, extent)
     }
 
     fn cache_for(&self, (offset, _): Extent) -> &FifoCache<(u64, u64), Bytes> {

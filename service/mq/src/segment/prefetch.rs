@@ -204,7 +204,7 @@ impl SegmentFile {
     }
 
     fn execute_request(&self, request: &RangeRequest) -> Result<(), SegmentError> {
-        let response = self.result(request.range.clone())?;
+        let response = self.read_range(request.range.clone())?;
         for &extent in &request.extents {
             let start = (extent.0 - request.range.start) as usize;
             if let Ok(chunk) = self.verify_chunk(&response.slice(start..), extent) {

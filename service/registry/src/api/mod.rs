@@ -433,7 +433,7 @@ impl RegistryContext {
         }
 
         for push in outgoing {
-            self.outgoing(push);
+            self.send_push(push);
         }
 
         self.send_replication_messages();
@@ -444,7 +444,7 @@ impl RegistryContext {
         }
     }
 
-    fn outgoing(self: &Rc<Self>, outgoing: OutgoingPush) {
+    fn send_push(self: &Rc<Self>, outgoing: OutgoingPush) {
         if self.is_local(outgoing.connection) {
             self.update_registry(|registry, now| {
                 registry.acknowledge_push(outgoing.connection, outgoing.push, true, now);

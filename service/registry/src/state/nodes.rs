@@ -349,7 +349,7 @@ impl Registry {
         let has_no_contact_since = |origin: &Origin| {
             origin
                 .last_direct_contact
-                .is_none_or(|update_peer_status| update_peer_status < time)
+                .is_none_or(|met_at| met_at < time)
         };
         let mut origins = self.origins.iter();
         live_nodes.all(|node| node.caught_up_at >= time && node.reported_caught_up_at >= time)
@@ -372,7 +372,7 @@ impl Registry {
             let origin = self.origins.get(id);
             let is_unresponsive = origin
                 .last_direct_contact
-                .is_none_or(|update_peer_status| update_peer_status < recently);
+                .is_none_or(|met_at| met_at < recently);
             id != OWN && (is_unresponsive || self.origins.is_superseded(&origin.incarnation()))
         };
 
@@ -696,7 +696,7 @@ impl Registry {
             if origin != from
                 && origin_state
                     .last_direct_contact
-                    .is_some_and(|update_peer_status| update_peer_status >= recently)
+                    .is_some_and(|met_at| met_at >= recently)
             {
                 continue;
             }

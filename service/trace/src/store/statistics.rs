@@ -6,7 +6,7 @@ use diwan_core_call::log_buckets;
 use diwan_wire_admin::observe::OperationStatistics;
 use serde::{Deserialize, Serialize};
 
-/// The highest bucket that [`log_buckets::range`] supports.
+/// The highest bucket that [`log_buckets::bucket_range`] supports.
 const BUCKET_MAX: usize = 239;
 
 #[derive(Debug, Default, Serialize, Deserialize)]

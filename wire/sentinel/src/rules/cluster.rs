@@ -35,7 +35,7 @@ impl ClusterConfig {
     /// Reads the settings of a cluster rule. Fails if the rule has no valid flow ID or window.
     ///
     /// Other invalid fields get their defaults, because earlier releases stored such rules.
-    /// [`mistakes`](super::mistakes) reports them.
+    /// [`find_rule_errors`](super::mistakes) reports them.
     pub fn read(rule: &Fields<'_>) -> Result<Self, RuleError> {
         let config = rule.object("clusterConfig")?;
         let config = config.ok_or_else(|| rule.missing(FLOW_ID))?;

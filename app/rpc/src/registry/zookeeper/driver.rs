@@ -223,7 +223,8 @@ impl Driver {
                 let servers = self.servers.clone();
                 tokio::task::spawn_local(async move {
                     let names = servers.iter().map(String::as_str).collect();
-                    let _ = inputs.send(Input::Servers(resolve_servers(names).await));
+                    let result = resolve_servers(names).await;
+                    let _ = inputs.send(Input::Servers(result.map_err(|error| error.to_string())));
                 });
                 self.link = LinkState::Asking;
             }
@@ -266,7 +267,7 @@ impl Driver {
     }
 
     /// Handles received data or the loss of the connection.
-    fn on_io(&mut self, on_io: Result<(), String>) {
+    fn on_io(&mut self, io_result: Result<(), String>) {
         let now = self.now();
         let LinkState::Connected(connection) = &mut self.link else {
             return;
@@ -274,7 +275,7 @@ impl Driver {
 
         let was_open = self.state.is_open();
         let state = &mut self.state;
-        let read = on_io.and_then(|()| {
+        let read = io_result.and_then(|()| {
             connection.drain_packets(|packet| {
                 state
                     .on_packet(packet, now)
