@@ -1,6 +1,7 @@
 //! Parser for RocketMQ's non-standard JSON, in which keys may be bare words, numbers or objects.
 //! The result is standard JSON with string keys.
 
+use diwan_wire_lenient_json::quoted_length;
 use serde_json::{Map, Number, Value};
 
 /// Maximum nesting depth.
@@ -160,19 +161,12 @@ impl<'a> LenientParser<'a> {
     }
 
     fn read_string(&mut self) -> Result<String, JsonError> {
-        let mut end = self.position + 1;
-        loop {
-            match self.text.get(end) {
-                Some(b'\\') => end += 2,
-                Some(b'"') => break,
-                Some(_) => end += 1,
-                None => return Err(self.syntax_error("unterminated string")),
-            }
-        }
+        let rest = &self.text[self.position..];
+        let length = quoted_length(rest).ok_or_else(|| self.syntax_error("unterminated string"))?;
 
-        let string = serde_json::from_slice(&self.text[self.position..=end]);
+        let string = serde_json::from_slice(&rest[..length]);
         let string = string.map_err(|_| self.syntax_error("invalid string"))?;
-        self.position = end + 1;
+        self.position += length;
         Ok(string)
     }
 }

@@ -4,6 +4,8 @@
 //! kinds of literals. Jackson ignores the text after the first value. No Rust library implements
 //! this dialect, so the check is limited to the errors on which these parsers agree.
 
+use diwan_wire_lenient_json::{Comment, leading_comment, quoted_length};
+
 /// The byte offset and the description of an error.
 type SyntaxError = (usize, &'static str);
 
@@ -49,12 +51,11 @@ impl<'a> Tokenizer<'a> {
             self.rest = self.rest.trim_start_matches(is_space);
 
             let offset = self.content.len() - self.rest.len();
-            if let Some(comment) = self.rest.strip_prefix("//") {
-                self.rest = comment.split_once('\n').map_or("", |(_, rest)| rest);
-                continue;
-            }
-            if let Some(comment) = self.rest.strip_prefix("/*") {
-                self.rest = comment.split_once("*/").map_or("", |(_, rest)| rest);
+            if let Some(comment) = leading_comment(self.rest) {
+                self.rest = match comment {
+                    Comment::Complete(length) => &self.rest[length..],
+                    Comment::Unterminated => "",
+                };
                 continue;
             }
 
@@ -115,15 +116,6 @@ impl<'a> Tokenizer<'a> {
             .starts_with(|character: char| character.is_ascii_digit() || "+-.".contains(character));
         is_number || LITERALS.iter().any(|literal| word.starts_with(literal))
     }
-}
-
-/// Returns the length of the string at the start of `bytes`, including its quotes.
-fn quoted_length(bytes: &[u8]) -> Option<usize> {
-    let mut offset = 1;
-    while *bytes.get(offset)? != bytes[0] {
-        offset += if bytes[offset] == b'\\' { 2 } else { 1 };
-    }
-    Some(offset + 1)
 }
 
 pub(super) fn check_json(content: &str) -> Result<(), SyntaxError> {

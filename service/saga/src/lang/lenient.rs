@@ -6,6 +6,8 @@
 
 use std::fmt::Write as _;
 
+use diwan_wire_lenient_json::{Comment, leading_comment};
+
 /// Lenient input converted to strict JSON.
 pub(super) struct StrictJson {
     pub json: String,
@@ -118,14 +120,10 @@ impl LenientReader<'_> {
     }
 
     fn skip_comment(&mut self) -> Result<(), SyntaxError> {
-        let rest = self.rest();
-        let length = if rest.starts_with("//") {
-            rest.find('\n').unwrap_or(rest.len())
-        } else if let Some(comment) = rest.strip_prefix("/*") {
-            let end = comment.find("*/");
-            4 + end.ok_or((self.offset, "unterminated comment"))?
-        } else {
-            return Err((self.offset, "unexpected `/` that does not start a comment"));
+        let length = match leading_comment(self.rest()) {
+            Some(Comment::Complete(length)) => length,
+            Some(Comment::Unterminated) => return Err((self.offset, "unterminated comment")),
+            None => return Err((self.offset, "unexpected `/` that does not start a comment")),
         };
 
         self.offset += length;
