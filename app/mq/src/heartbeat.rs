@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use diwan_wire_hash::java_string_hash;
 use serde_json::{Value, json};
 
 use crate::StartAt;
@@ -66,13 +67,10 @@ pub(crate) fn parse_tags(expression: &str) -> Vec<&str> {
 
 /// Returns the tag hashes that RocketMQ brokers filter by, computed like Java's `String.hashCode`.
 fn tag_hashes(expression: &str) -> Vec<i32> {
-    let code = |tag: &str| {
-        let units = tag.encode_utf16();
-        units.fold(0_i32, |code, unit| {
-            code.wrapping_mul(31).wrapping_add(i32::from(unit))
-        })
-    };
-    parse_tags(expression).into_iter().map(code).collect()
+    parse_tags(expression)
+        .into_iter()
+        .map(java_string_hash)
+        .collect()
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 
 use std::fmt::Write as _;
 
+use diwan_wire_hash::java_string_hash;
 use diwan_wire_otlp::{KeyValue, Resource, ResourceSpans, Span, Status, is_success, kind, status};
 use serde_json::Value;
 
@@ -282,9 +283,7 @@ pub(crate) fn sort_in_java_order(tags: &mut [(&str, &str)]) {
         buckets *= 2;
     }
     tags.sort_by_key(|(key, _)| {
-        let hash = key.encode_utf16().fold(0_u32, |hash, unit| {
-            hash.wrapping_mul(31).wrapping_add(unit.into())
-        });
+        let hash = java_string_hash(key).cast_unsigned();
         (hash ^ hash >> 16) as usize & (buckets - 1)
     });
 }

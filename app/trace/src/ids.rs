@@ -9,6 +9,8 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
+use diwan_wire_hash::fnv1a;
+
 /// Maximum length of an ID that is stored inline. SOFATracer's IDs have up to 33 bytes.
 const SHORT_BYTES: usize = 39;
 
@@ -241,8 +243,7 @@ fn local_address() -> Ipv4Addr {
 
 /// FNV-1a, which SOFATracer's Zipkin plugin uses to turn a span ID such as `0.1` into a number.
 fn fnv1a_hash(text: &str) -> u64 {
-    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
+    fnv1a(text.bytes())
 }
 
 /// Converts a trace ID to OpenTelemetry's 16 bytes. A hex ID is zero-padded and any other ID is

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use diwan_load::process;
 use diwan_wire_bolt::{Decoded, FrameWriter, Head, Kind, decode};
+use diwan_wire_hash::fnv1a;
 use diwan_wire_jraft::{GetLeaderRequest, Message};
 
 #[derive(Parser)]
@@ -118,9 +119,7 @@ fn connect_to_leaders(
     let mut keys = vec![Vec::new(); groups];
     for key in (0..KEYS).map(|key| format!("key-{key:012}")) {
         // The members shard keys by their FNV-1a hash.
-        let hash = key.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-        });
+        let hash = fnv1a(key.bytes());
         keys[(hash % groups as u64) as usize].push(key);
     }
 

@@ -22,7 +22,8 @@ pub fn group_name(first: &str, index: usize) -> String {
     }
 }
 
-/// Returns the shard of a key, from its FNV-1a hash.
+/// Returns the shard of a key, from its FNV-1a hash. The hash is written out because an example
+/// uses only the public API.
 fn shard_of(key: &[u8], groups: usize) -> usize {
     let hash = key.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use diwan_wire_hash::java_string_hash;
 use jiff::civil::DateTime;
 
 /// A value with its Java type.
@@ -44,9 +45,7 @@ impl Key {
             Self::Decimal(digits, scale) => hash_big(*digits)
                 .wrapping_mul(31)
                 .wrapping_add(*scale as i32),
-            Self::Text(text) => text.encode_utf16().fold(0i32, |hash, unit| {
-                hash.wrapping_mul(31).wrapping_add(i32::from(unit))
-            }),
+            Self::Text(text) => java_string_hash(text),
             Self::Time(time) => hash_time(*time),
         }
     }

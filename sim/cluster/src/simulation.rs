@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use diwan_storage_raft::{PeerId, Purpose, Token};
+use diwan_wire_hash::{FNV_OFFSET_BASIS, fnv1a_extend};
 
 use crate::client::{Client, History, PendingOperation};
 use crate::fault::{FaultInjector, FaultRates};
@@ -191,7 +192,7 @@ impl Simulation {
             history: History::default(),
             pending_operations: BTreeMap::new(),
             next_operation_id: 1,
-            digest: 0xcbf2_9ce4_8422_2325,
+            digest: FNV_OFFSET_BASIS,
             violation: None,
             fault_free_since: None,
             sync_delay_micros: 0,
@@ -413,9 +414,7 @@ impl Simulation {
     /// Mixes an event and the current time into the digest.
     pub(crate) fn mix_into_digest(&mut self, parts: &[u64]) {
         for part in parts.iter().chain([&self.now]) {
-            for byte in part.to_le_bytes() {
-                self.digest = (self.digest ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
-            }
+            self.digest = fnv1a_extend(self.digest, part.to_le_bytes());
         }
     }
 
@@ -428,9 +427,9 @@ impl Simulation {
         self.violation.get_or_insert(violation);
     }
 
-    pub(crate) fn record_if_violated(&mut self, result: Result<(), String>) {
-        if let Err(description) = result {
-            self.record_violation(description);
+    pub(crate) fn record_if_violated(&mut self, result: Result<(), impl ToString>) {
+        if let Err(violation) = result {
+            self.record_violation(violation.to_string());
         }
     }
 

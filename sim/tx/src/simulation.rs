@@ -15,6 +15,7 @@ use diwan_service_tx::state::{
 use diwan_sim_cluster::service::{Group, NODES, ProposalOutcome, Replicated};
 use diwan_sim_cluster::{Counts, Random, Report, Violation};
 use diwan_storage_log::StateMachine;
+use diwan_wire_hash::{FNV_OFFSET_BASIS, fnv1a_extend};
 use prost::Message as _;
 use serde_json::{Map, Value, json};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -220,7 +221,7 @@ impl Simulation {
             transfers,
             spent: 0,
             counts: Counts::default(),
-            digest: 0xcbf2_9ce4_8422_2325,
+            digest: FNV_OFFSET_BASIS,
             next_tick_us: u64::MAX,
             violation: None,
         }
@@ -235,9 +236,7 @@ impl Simulation {
     }
 
     fn mix_into_digest(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            self.digest = (self.digest ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-        }
+        self.digest = fnv1a_extend(self.digest, bytes.iter().copied());
     }
 
     pub(crate) fn schedule_after(&mut self, us: u64, event: Event) {

@@ -17,6 +17,7 @@ use diwan_storage_log::provider::{
 };
 use diwan_storage_log::{Committed, Event, LogTime, ProposalError, ReadError, StateMachine};
 use diwan_storage_runtime::{NodeClock, clock};
+use diwan_wire_hash::fnv1a;
 use tokio::sync::Notify;
 
 use crate::client::Client;
@@ -669,9 +670,7 @@ pub(crate) fn preceding_nodes<'a>(
         let bytes = log.bytes().chain([0]).chain(member.bytes());
         // FNV-1a with an extra mixing step, because node names often differ only in their last
         // bytes.
-        let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-        });
+        let hash = fnv1a(bytes);
         (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
     };
 

@@ -14,6 +14,7 @@ use diwan_storage_raft::{Configuration, PeerId, SnapshotMeta, Start};
 use diwan_storage_replica::hello::ClusterToken;
 use diwan_storage_replica::store;
 use diwan_storage_wal::{GroupId, OsDirectory, Recovery, Wal};
+use diwan_wire_hash::fnv1a;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
@@ -418,10 +419,7 @@ fn open_wal(
 /// Derives a group's ID in the write-ahead log from its name with FNV-1a, so that no mapping needs
 /// to be stored.
 pub(crate) fn group_id(name: &str) -> GroupId {
-    let hash = name.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
-    GroupId(hash)
+    GroupId(fnv1a(name.bytes()))
 }
 
 /// Checks that all group names map to distinct IDs.

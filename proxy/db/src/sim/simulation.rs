@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_sim_cluster::Random;
+use diwan_wire_hash::{FNV_OFFSET_BASIS, fnv1a_extend};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -215,7 +216,7 @@ impl Simulation {
         let mut report = SimulationReport {
             committed: 0,
             recovered_branches: *self.recovered_branches.lock(),
-            digest: 0xcbf2_9ce4_8422_2325,
+            digest: FNV_OFFSET_BASIS,
         };
 
         for (number, transfer) in (0..).zip(&*self.transfers.lock()) {
@@ -234,8 +235,8 @@ impl Simulation {
             }
 
             report.committed += u64::from(is_committed);
-            let bits = u64::from(is_committed) << 1 | u64::from(transfer.is_committed.is_some());
-            report.digest = (report.digest ^ bits).wrapping_mul(0x0100_0000_01b3);
+            let bits = u8::from(is_committed) << 1 | u8::from(transfer.is_committed.is_some());
+            report.digest = fnv1a_extend(report.digest, [bits]);
         }
         Ok(report)
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use diwan_storage_service_host::Output;
+use diwan_wire_hash::fnv1a;
 use serde::{Deserialize, Serialize};
 
 use super::{AHEAD_MS, Block, Job, Outcome, Route, Run, RunState, Scheduler};
@@ -215,10 +216,7 @@ impl Scheduler {
 /// Returns an FNV-1a hash with a final mixing step. It must be identical on all nodes and in all
 /// releases.
 pub(super) fn stable_hash(parts: &[&[u8]]) -> u64 {
-    let bytes = parts.iter().flat_map(|part| part.iter());
-    let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
-    });
+    let hash = fnv1a(parts.iter().flat_map(|part| part.iter().copied()));
     let hash = (hash ^ (hash >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
     hash ^ (hash >> 33)
 }

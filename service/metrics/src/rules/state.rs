@@ -13,6 +13,7 @@ use bytes::Bytes;
 use diwan_storage_log::{LogTime, SnapshotWriter};
 use diwan_storage_service_host::{Context, Output, Service, State, json};
 use diwan_wire_admin::alerts::ReceiverSettings;
+use diwan_wire_hash::fnv1a;
 use serde::{Deserialize, Serialize};
 
 use super::file::RULES_MAX;
@@ -35,9 +36,7 @@ pub(super) fn fingerprint(labels: &StringPairs) -> u64 {
         .iter()
         .flat_map(|(name, value)| [name, value])
         .flat_map(|text| text.bytes().chain([255]));
-    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
-    })
+    fnv1a(bytes)
 }
 
 /// A pending or firing alert. In the log, the value and annotations are those of its last change of

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use diwan_wire_hash::{FNV_OFFSET_BASIS, fnv1a_extend};
 use diwan_wire_registry::nodes::Incarnation;
 
 /// Number of slots into which services are hashed by name. Nodes compare and repair their state
@@ -173,16 +174,14 @@ pub(super) struct StableHasher(u64);
 
 impl StableHasher {
     pub(super) fn new(seed: u64) -> Self {
-        Self(0xcbf2_9ce4_8422_2325 ^ seed)
+        Self(FNV_OFFSET_BASIS ^ seed)
     }
 
     /// Hashes `part` followed by its length.
     #[must_use]
-    pub(super) fn with(mut self, part: &[u8]) -> Self {
-        for byte in part.iter().chain(&part.len().to_le_bytes()) {
-            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-        }
-        self
+    pub(super) fn with(self, part: &[u8]) -> Self {
+        let bytes = part.iter().copied().chain(part.len().to_le_bytes());
+        Self(fnv1a_extend(self.0, bytes))
     }
 
     pub(super) fn finish(self) -> u64 {

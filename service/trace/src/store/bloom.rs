@@ -1,6 +1,7 @@
 //! Bloom filter over the attributes of a block, so that a search can skip the block without reading
 //! it. The filter uses one byte per key-value pair.
 
+use diwan_wire_hash::fnv1a;
 use diwan_wire_otlp::{KeyValue, Value};
 
 use super::query::{Comparison, Condition};
@@ -38,9 +39,7 @@ fn hash_text(key: &str, text: &str) -> u64 {
 /// Returns an FNV-1a hash with a final mixing step, because the low bits of FNV-1a are poorly
 /// distributed.
 fn mixed_fnv_hash(key: &str, kind: u8, value: &[u8]) -> u64 {
-    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-    let hash = key.as_bytes().iter().fold(0xcbf2_9ce4_8422_2325, step);
-    let hash = value.iter().fold(step(hash, &kind), step);
+    let hash = fnv1a(key.bytes().chain([kind]).chain(value.iter().copied()));
     let hash = (hash ^ hash >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     hash ^ hash >> 29
 }

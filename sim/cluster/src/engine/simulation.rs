@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use diwan_storage_external_protocol::{
     Config, Failure, Leadership, Log, Outcome, Position, Reply, Request, Step,
 };
+use diwan_wire_hash::{FNV_OFFSET_BASIS, FNV_PRIME};
 
 use super::{LogStoreModel, Options, SeededBug};
 use crate::client::{History, PendingOperation};
@@ -178,7 +179,7 @@ impl Simulation {
             acknowledged_in_calm: 0,
             counts: Counts::default(),
             violation: None,
-            digest: 0xcbf2_9ce4_8422_2325,
+            digest: FNV_OFFSET_BASIS,
         }
     }
 
@@ -223,7 +224,8 @@ impl Simulation {
     }
 
     fn mix_into_digest(&mut self, value: u64) {
-        self.digest = (self.digest ^ value).wrapping_mul(0x0100_0000_01b3);
+        // Unlike FNV-1a, this mixes in a whole word per step. Recorded digests depend on that.
+        self.digest = (self.digest ^ value).wrapping_mul(FNV_PRIME);
     }
 
     fn local_time(&self, node: usize) -> Duration {

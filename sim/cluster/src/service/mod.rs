@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use diwan_storage_log::{LogTime, StateMachine};
 use diwan_storage_service_host::{Service, Signal, Signals, State};
+use diwan_wire_hash::{FNV_OFFSET_BASIS, fnv1a_extend};
 
 pub use group::{Group, NODES, ProposalOutcome, Replicated};
 
@@ -129,7 +130,7 @@ pub fn run_simulation<P: Script + Clone>(seed: u64, mut script: P) -> Report {
         reported_clock: (0, 0),
         event_sequence: 0,
         counts: Counts::default(),
-        digest: 0xcbf2_9ce4_8422_2325,
+        digest: FNV_OFFSET_BASIS,
     };
 
     let violation = simulation.run_to_end(&mut script).err();
@@ -278,9 +279,7 @@ impl<P: Script> Simulation<P> {
     }
 
     fn propose(&mut self, entry: Bytes) -> Option<Bytes> {
-        for byte in &entry {
-            self.digest = (self.digest ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-        }
+        self.digest = fnv1a_extend(self.digest, entry.iter().copied());
 
         let leader = self.group.leader()?;
         let is_faulty = self.is_fault_phase();

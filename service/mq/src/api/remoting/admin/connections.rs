@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use diwan_wire_hash::java_string_hash;
 use diwan_wire_rocketmq::codes::response;
 use serde::Serialize;
 
@@ -231,7 +232,7 @@ pub(super) async fn query_consume_queue(messages: &MessageLog, request: &Request
             queue_data.push(Record {
                 physic_offset: position.offset(),
                 physic_size: message.message.bytes,
-                tags_code: java_hash(message.tag().unwrap_or_default()),
+                tags_code: java_string_hash(message.tag().unwrap_or_default()),
                 eval: filter.is_some_and(|filter| filter.matches(&message.properties)),
             });
         }
@@ -245,10 +246,4 @@ pub(super) async fn query_consume_queue(messages: &MessageLog, request: &Request
             .map(|it| SubscriptionData::new(&topic, it)),
         queue_data,
     })
-}
-
-/// Returns Java's `String.hashCode`, by which RocketMQ's index identifies a tag.
-fn java_hash(text: &str) -> i32 {
-    let add = |hash: i32, unit: u16| hash.wrapping_mul(31).wrapping_add(unit.into());
-    text.encode_utf16().fold(0, add)
 }
