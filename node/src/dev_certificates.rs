@@ -140,10 +140,7 @@ fn write_atomically(path: &Path, text: &str, mode: u32) -> CertificateResult<()>
     let file = options.write(true).create(true).truncate(true).mode(mode);
     let written = file.open(&temporary_path).and_then(|mut file| {
         file.write_all(text.as_bytes())?;
-        file.sync_all()
+        diwan_core_directories::replace_atomically(&file, &temporary_path, path)
     });
-    written.map_err(io_error)?;
-
-    fs::rename(&temporary_path, path).map_err(io_error)?;
-    Ok(())
+    written.map_err(io_error)
 }

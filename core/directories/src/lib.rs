@@ -34,6 +34,39 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(parent_of(path))?.sync_all()
 }
 
+/// Renames a file or directory whose content is already synced, and syncs the new name.
+///
+/// # Errors
+///
+/// The rename fails, or the directory of `to` cannot be synced.
+pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    sync_parent(to)
+}
+
+/// Syncs `file`, which is open at `temporary`, and renames it to `path`.
+///
+/// A crash leaves either the old or the new content. A power failure can undo the replacement,
+/// which [`replace_durably`] prevents.
+///
+/// # Errors
+///
+/// The file cannot be synced or renamed.
+pub fn replace_atomically(file: &File, temporary: &Path, path: &Path) -> io::Result<()> {
+    file.sync_all()?;
+    fs::rename(temporary, path)
+}
+
+/// Syncs `file`, which is open at `temporary`, renames it to `path` and syncs the new name.
+///
+/// # Errors
+///
+/// The file cannot be synced or renamed, or its directory cannot be synced.
+pub fn replace_durably(file: &File, temporary: &Path, path: &Path) -> io::Result<()> {
+    replace_atomically(file, temporary, path)?;
+    sync_parent(path)
+}
+
 fn parent_of(path: &Path) -> &Path {
     let parent = path
         .parent()

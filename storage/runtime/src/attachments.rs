@@ -258,8 +258,7 @@ impl Node {
         let name = name.to_owned();
         let move_into_place = move || {
             create_durably(&directory)?;
-            fs::rename(partial_path, directory.join(name))?;
-            File::open(directory)?.sync_all()
+            diwan_core_directories::rename_durably(&partial_path, &directory.join(name))
         };
         Ok(self.run_file_io(move_into_place).await??)
     }

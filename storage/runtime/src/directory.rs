@@ -386,9 +386,7 @@ impl DataDirectory {
         let write = || {
             let mut file = File::create(&temporary)?;
             file.write_all(self.identity_text().as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&temporary, &path)?;
-            File::open(&self.path)?.sync_all()
+            diwan_core_directories::replace_durably(&file, &temporary, &path)
         };
 
         write().map_err(|error| DirectoryError::Io {

@@ -638,8 +638,7 @@ pub(crate) fn commit_snapshot(
         remove_snapshot(directory, index)?;
     }
 
-    fs::rename(&temporary, &path)?;
-    File::open(directory)?.sync_all()
+    diwan_core_directories::rename_durably(&temporary, &path)
 }
 
 /// Syncs a directory and its subdirectories. Does nothing if it does not exist.
@@ -674,7 +673,6 @@ pub(crate) fn remove_snapshot(directory: &Path, index: u64) -> io::Result<()> {
     if deleted.exists() {
         fs::remove_dir_all(&deleted)?;
     }
-    fs::rename(snapshot_path(directory, index), &deleted)?;
-    File::open(directory)?.sync_all()?;
+    diwan_core_directories::rename_durably(&snapshot_path(directory, index), &deleted)?;
     fs::remove_dir_all(deleted)
 }

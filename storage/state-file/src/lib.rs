@@ -68,11 +68,8 @@ fn replace_atomically(path: &Path, json: &str) -> io::Result<()> {
         .mode(0o600)
         .open(&temporary)?;
     write!(file, "{}\n{json}", crc32c::crc32c(json.as_bytes()))?;
-    file.sync_all()?;
 
-    fs::rename(&temporary, path)?;
-    path.parent()
-        .map_or(Ok(()), |directory| File::open(directory)?.sync_all())
+    diwan_core_directories::replace_durably(&file, &temporary, path)
 }
 
 #[cfg(test)]

@@ -151,9 +151,7 @@ impl BlockWriter {
         self.write_section(footer.map(u64::to_le_bytes).as_flattened())?;
 
         self.file.flush()?;
-        self.file.get_ref().sync_all()?;
-        fs::rename(&self.temporary, path)?;
-        diwan_core_directories::sync_parent(path)
+        diwan_core_directories::replace_durably(self.file.get_ref(), &self.temporary, path)
     }
 }
 

@@ -65,9 +65,8 @@ pub(super) fn write_snapshot(
     let mut file = File::create(&temporary)?;
     serde_json::to_writer_pretty(&mut file, &snapshot)?;
     file.flush()?;
-    file.sync_all()?;
 
-    fs::rename(&temporary, path)
+    diwan_core_directories::replace_atomically(&file, &temporary, path)
 }
 
 #[cfg(test)]

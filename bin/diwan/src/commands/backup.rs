@@ -124,10 +124,7 @@ impl Backup {
         let summary = self
             .download(&file)
             .inspect_err(|_| drop(fs::remove_file(&temporary_path)))?;
-        let directory = self.file.parent().filter(|parent| *parent != Path::new(""));
-        file.sync_all()
-            .and_then(|()| fs::rename(&temporary_path, &self.file))
-            .and_then(|()| File::open(directory.unwrap_or(Path::new(".")))?.sync_all())
+        diwan_core_directories::replace_durably(&file, &temporary_path, &self.file)
             .map_err(with_path)?;
         Ok(summary)
     }

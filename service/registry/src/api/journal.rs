@@ -470,11 +470,9 @@ impl JournalWriter {
 
                 // The replacement is synced before the rename, so a crash leaves one complete
                 // journal.
-                replacement.sync_all()?;
                 let from = self.directory.join(REPLACEMENT_FILE);
                 let to = self.directory.join(JOURNAL_FILE);
-                std::fs::rename(from, to)?;
-                File::open(&self.directory)?.sync_all()?;
+                diwan_core_directories::replace_durably(&replacement, &from, &to)?;
                 self.file = replacement;
                 Ok(())
             }

@@ -202,7 +202,7 @@ impl SpanWriter {
         let mut offset = 0;
         let mut builder = BlockBuilder::default();
         for (number, location) in locations.iter().enumerate() {
-            let columns = location.result().map_err(io::Error::other)?;
+            let columns = location.read_columns().map_err(io::Error::other)?;
             for (_, entry) in columns.entries_of_traces(|_| true) {
                 builder.add_entry(entry);
             }
@@ -219,8 +219,7 @@ impl SpanWriter {
         file.sync_data()?;
 
         // The merged file is synced before the rename, so a crash leaves one complete version.
-        std::fs::rename(&path, &segment.path)?;
-        File::open(&self.directory)?.sync_all()?;
+        diwan_core_directories::rename_durably(&path, &segment.path)?;
 
         // Readers of the old file keep their open handle, so the rename does not affect them.
         let merged = Arc::new(Segment {

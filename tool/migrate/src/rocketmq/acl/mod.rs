@@ -178,8 +178,7 @@ fn write_users(path: &Path, lines: &BTreeMap<String, String>) -> io::Result<()> 
     for (name, definition) in lines {
         writeln!(file, "{name} {definition}")?;
     }
-    file.sync_all()?;
-    fs::rename(temporary, path)
+    diwan_core_directories::replace_atomically(&file, Path::new(&temporary), path)
 }
 
 /// Converts `data` as an ACL file and as a broker's list of ACLs. A definition must be one line.
