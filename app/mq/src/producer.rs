@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use diwan_core_timer::Backoff;
 use diwan_wire_rocketmq::codes::{request as code, response};
 use diwan_wire_rocketmq::{Command, OffsetId, key, sys_flag};
 use tokio::sync::mpsc;
@@ -174,7 +175,7 @@ impl Producer {
         message.properties.set(key::UNIQUE_ID, &*id);
 
         let deadline = Instant::now() + self.client.options.send_timeout;
-        let mut backoff = BACKOFF_INITIAL;
+        let mut backoff = Backoff::new(BACKOFF_INITIAL, BACKOFF_MAX);
         let mut failed_brokers = BTreeSet::new();
         loop {
             let result = match self.select_queue(&message, &failed_brokers).await {
@@ -187,7 +188,9 @@ impl Producer {
             };
 
             match result {
-                Err(error) if is_transient(&error) && Instant::now() + backoff < deadline => {
+                Err(error)
+                    if is_transient(&error) && Instant::now() + backoff.peek() < deadline =>
+                {
                     tracing::debug!(%error, topic = message.topic, "failed to send a message; retrying");
                     // The leader may have changed, so refresh the route.
                     self.client.forget_route(&message.topic);
@@ -195,8 +198,7 @@ impl Producer {
                 outcome => return outcome,
             }
 
-            sleep(backoff).await;
-            backoff = BACKOFF_MAX.min(2 * backoff);
+            sleep(backoff.next_delay()).await;
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use diwan_core_timer::Backoff;
 use diwan_wire_nacos::{
     BatchInstance, ConfigListen, ConfigQuery, Instance, InstanceRequest, ListenContext, Subscribe,
 };
@@ -111,7 +112,7 @@ impl ClientState {
 
     pub(crate) async fn run(&self) {
         let servers = &self.options.servers;
-        let mut backoff = BACKOFF.0;
+        let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
         for server in servers
             .iter()
             .cycle()
@@ -126,11 +127,12 @@ impl ClientState {
             };
 
             if self.connection.send_replace(None).is_some() {
-                backoff = BACKOFF.0;
+                backoff.reset();
             }
             self.record_error(&format!("{}:{}", server.0, server.1), error);
-            sleep(backoff.mul_f64(0.5 + (diwan_core_random::random() % 500) as f64 / 1000.0)).await;
-            backoff = (backoff * 2).min(BACKOFF.1);
+
+            let jitter = 0.5 + (diwan_core_random::random() % 500) as f64 / 1000.0;
+            sleep(backoff.next_delay().mul_f64(jitter)).await;
         }
     }
 

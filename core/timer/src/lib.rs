@@ -1,12 +1,16 @@
 //! A hierarchical timer wheel for timeouts that rarely fire. Inserting into or cancelling from a
 //! [`Wheel`] costs a few memory accesses, regardless of its size. It reads no clock, and the owner
-//! chooses the unit of a tick.
+//! chooses the unit of a tick. [`Backoff`] computes the delays between retries.
 //!
 //! # Design
 //!
 //! There are eleven levels of 64 slots, and each slot spans the whole level below it. This covers
 //! every 64-bit tick, so schedules of years and timeouts of milliseconds share one wheel without
 //! clamping. (Varghese and Lauck, "Hashed and Hierarchical Timing Wheels", 1987.)
+
+mod backoff;
+
+pub use backoff::Backoff;
 
 /// Number of tick bits that each level covers.
 const SLOT_BITS: u32 = 6;

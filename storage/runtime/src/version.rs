@@ -8,6 +8,7 @@ use std::rc::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
+use diwan_core_timer::Backoff;
 use diwan_storage_log::provider::{Kind, Versions};
 use diwan_storage_raft::PeerId;
 use tokio::task::JoinSet;
@@ -29,10 +30,9 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) async fn upgrade_log_versions(node: Weak<Node>) {
     // The member that blocks each log's upgrade, so that the warning is logged only once.
     let mut blockers = HashMap::new();
-    let mut pause = FIRST_QUERY_INTERVAL;
+    let mut backoff = Backoff::new(FIRST_QUERY_INTERVAL, QUERY_INTERVAL);
     loop {
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(QUERY_INTERVAL);
+        tokio::time::sleep(backoff.next_delay()).await;
 
         let Some(upgradable) = node.upgrade().map(|node| node.upgradable_logs()) else {
             return;

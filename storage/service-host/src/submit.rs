@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use diwan_core_timer::Backoff;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -110,7 +111,7 @@ impl<S: Service> Submitter<S> {
     ) -> Result<Vec<S::Response>, SubmitError> {
         let stopped = || SubmitError::Unknown("the host has stopped".into());
         let deadline = Instant::now() + timeout;
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
 
         loop {
             let (sender, outcome) = oneshot::channel();
@@ -137,10 +138,7 @@ impl<S: Service> Submitter<S> {
                 _ if has_expired => return Err(error.into()),
                 (AttemptError::Unavailable(_), _) => UNAVAILABLE_PAUSE,
                 (AttemptError::Rejected(_), RetryPolicy::NotApplied) => REJECTED_PAUSE,
-                (_, RetryPolicy::Always) => {
-                    let next = BACKOFF_MAX.min(backoff * 2);
-                    std::mem::replace(&mut backoff, next)
-                }
+                (_, RetryPolicy::Always) => backoff.next_delay(),
                 _ => return Err(error.into()),
             };
             sleep(pause).await;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use diwan_core_http::client::{Client, Limits, ReusePolicy};
 use diwan_core_metrics::Readings;
+use diwan_core_timer::Backoff;
 use http::{HeaderMap, Method, StatusCode, header};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -223,7 +224,7 @@ impl Forwarder {
             idle_timeout: Duration::from_secs(30),
             needs_keep_alive_header: false,
         });
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         let mut delivered = None;
 
         loop {
@@ -248,7 +249,8 @@ impl Forwarder {
                 Ok(Some((body, end))) => {
                     match self.send_request(&client, &endpoint, body.into()).await {
                         Ok(()) => {
-                            (backoff, delivered) = (BACKOFF_MIN, Some(end));
+                            backoff.reset();
+                            delivered = Some(end);
                             continue;
                         }
                         Err(delay) => delay,
@@ -263,11 +265,8 @@ impl Forwarder {
             };
 
             // The jitter keeps the nodes of a cluster from retrying at the same moment.
-            tokio::time::sleep(
-                delay.max(backoff.mul_f64(0.5 + (diwan_core_random::random() % 500) as f64 / 1e3)),
-            )
-            .await;
-            backoff = BACKOFF_MAX.min(backoff * 2);
+            let jitter = 0.5 + (diwan_core_random::random() % 500) as f64 / 1e3;
+            tokio::time::sleep(delay.max(backoff.next_delay().mul_f64(jitter))).await;
         }
     }
 }

@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 
 use diwan_core_net::bolt::{CallError, ClientOptions, PeerState};
 use diwan_core_net::{Dialer, Socket, Workers};
+use diwan_core_timer::Backoff;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
@@ -154,7 +155,7 @@ async fn maintain_connection<J: Job>(
     }
 
     let dialer = Dialer::new(options.limits);
-    let mut backoff = options.reconnect.0;
+    let mut backoff = Backoff::new(options.reconnect.0, options.reconnect.1);
     loop {
         set_state(PeerState::Connecting);
         let reason = match dialer
@@ -167,7 +168,7 @@ async fn maintain_connection<J: Job>(
                 let reason = serve(socket, jobs.clone(), options).await?;
                 // A server that accepts a connection and closes it immediately counts as down.
                 if connected_at.elapsed() > options.connect_timeout {
-                    backoff = options.reconnect.0;
+                    backoff.reset();
                     continue;
                 }
                 reason
@@ -185,7 +186,7 @@ async fn maintain_connection<J: Job>(
 
         // The jitter keeps the consumers of a failed provider from reconnecting in step.
         let jitter = 0.5 + (diwan_core_random::random() % 500) as f64 / 1000.0;
-        timeout(backoff.mul_f64(jitter), fail_jobs).await.err()?;
-        backoff = (backoff * 2).min(options.reconnect.1);
+        let delay = backoff.next_delay().mul_f64(jitter);
+        timeout(delay, fail_jobs).await.err()?;
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use diwan_core_timer::Backoff;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -171,7 +172,7 @@ impl ConnectionTask {
             return self.peer.set_state(PeerState::Closed);
         }
 
-        let mut backoff = self.options.reconnect.0;
+        let mut backoff = Backoff::new(self.options.reconnect.0, self.options.reconnect.1);
         loop {
             self.peer.set_state(PeerState::Connecting);
             let failure = match self.connect().await {
@@ -184,7 +185,7 @@ impl ConnectionTask {
                             // Reset the backoff only if the connection lasted. A server that
                             // accepts and immediately closes counts as a failure.
                             if connected_at.elapsed() > self.options.connect_timeout {
-                                backoff = self.options.reconnect.0;
+                                backoff.reset();
                                 continue;
                             }
                             reason
@@ -200,12 +201,11 @@ impl ConnectionTask {
 
             self.peer.set_state(PeerState::Down);
             if !self
-                .fail_calls_until(Instant::now() + with_jitter(backoff), &failure)
+                .fail_calls_until(Instant::now() + with_jitter(backoff.next_delay()), &failure)
                 .await
             {
                 break;
             }
-            backoff = (backoff * 2).min(self.options.reconnect.1);
         }
         self.peer.set_state(PeerState::Closed);
     }
@@ -321,7 +321,7 @@ impl ConnectionTask {
     }
 }
 
-/// Returns a random delay between `wait / 2` and `backoff`, so that the clients of a failed server do
+/// Returns a random delay between `backoff / 2` and `backoff`, so that the clients of a failed server do
 /// not reconnect in step.
 fn with_jitter(backoff: Duration) -> Duration {
     let fraction = (diwan_core_random::random() >> 48) as u16;

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use diwan_app_rpc::{ErrorKind, RpcError};
+use diwan_core_timer::Backoff;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -61,7 +62,7 @@ impl ConcurrencyLimit {
     where
         F: Future<Output = Result<T, RpcError<E>>>,
     {
-        let mut pause = BACKOFF_RANGE.0;
+        let mut backoff = Backoff::new(BACKOFF_RANGE.0, BACKOFF_RANGE.1);
         loop {
             let permit = timeout_at(deadline, self.free.acquire()).await.ok()?.ok()?;
             let decrease_count = self.lock_state().decrease_count;
@@ -76,12 +77,11 @@ impl ConcurrencyLimit {
             }
             self.release_permit(permit);
 
-            if !busy || Instant::now() + pause >= deadline {
+            if !busy || Instant::now() + backoff.peek() >= deadline {
                 return Some(result);
             }
 
-            sleep(pause).await;
-            pause = (pause * 2).min(BACKOFF_RANGE.1);
+            sleep(backoff.next_delay()).await;
         }
     }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_core_clock::unix_ms;
+use diwan_core_timer::Backoff;
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::oneshot;
@@ -24,7 +25,7 @@ use crate::client::run_on_worker;
 use crate::registry::Announcement;
 use crate::server::{ListedPublication, Registrar};
 
-const MAPPING_BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
+const MAPPING_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 /// Interval at which a mapping is checked. It is lost if the registry loses its data.
 const MAPPING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -142,7 +143,7 @@ impl RegistryState {
 
     /// Keeps this application in the mapping of an interface.
     async fn keep_mapping(&self, interface: &str) {
-        let mut backoff = MAPPING_BACKOFF.0;
+        let mut backoff = Backoff::new(MAPPING_BACKOFF.0, MAPPING_BACKOFF.1);
         loop {
             let wait = match self
                 .store
@@ -150,7 +151,7 @@ impl RegistryState {
                 .await
             {
                 Ok(()) => {
-                    backoff = MAPPING_BACKOFF.0;
+                    backoff.reset();
                     MAPPING_INTERVAL
                 }
                 Err(error) => {
@@ -159,8 +160,7 @@ impl RegistryState {
                         error,
                         "failed to add this application to a mapping; retrying"
                     );
-                    backoff = (backoff * 2).min(MAPPING_BACKOFF.1);
-                    backoff
+                    backoff.next_delay()
                 }
             };
 

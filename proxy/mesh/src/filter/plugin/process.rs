@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
+use diwan_core_timer::Backoff;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
@@ -14,8 +15,19 @@ use super::child::Child;
 /// StartTimeout).
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Initial and maximum backoff before a plugin that exited is restarted.
-const RESTART_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
+const RESTART_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 const LINE_BYTES_MAX: u64 = 4096;
+
+/// The reason why a plugin's process cannot be called.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UnavailableError {
+    #[error("the plugin is disabled")]
+    Disabled,
+    #[error("{0}")]
+    Failed(String),
+    #[error("the plugin was shut down")]
+    ShutDown,
+}
 
 /// A plugin process, started on first use and restarted after it exits.
 pub(crate) struct Process {
@@ -47,7 +59,7 @@ pub(super) struct Address {
 struct ProcessState {
     child: Option<Child>,
     incarnation: u64,
-    backoff: Duration,
+    backoff: Backoff,
     not_before: Option<Instant>,
     /// Whether the plugin has been disabled through the admin API.
     is_disabled: bool,
@@ -62,7 +74,7 @@ impl Process {
             state: Mutex::new(ProcessState {
                 child: None,
                 incarnation: 0,
-                backoff: RESTART_BACKOFF.0,
+                backoff: RESTART_BACKOFF,
                 not_before: None,
                 is_disabled: false,
             }),
@@ -75,9 +87,9 @@ impl Process {
     }
 
     /// Starts the plugin if necessary and waits for its listen address.
-    pub(super) async fn wait_for_address(self: &Arc<Self>) -> Result<Address, String> {
+    pub(super) async fn wait_for_address(self: &Arc<Self>) -> Result<Address, UnavailableError> {
         if self.lock().is_disabled {
-            return Err("the plugin is disabled".into());
+            return Err(UnavailableError::Disabled);
         }
 
         self.start_if_needed();
@@ -85,11 +97,11 @@ impl Process {
         loop {
             match &*status.borrow_and_update() {
                 Status::Running(address) => return Ok(address.clone()),
-                Status::Failed(error) => return Err(error.clone()),
+                Status::Failed(error) => return Err(UnavailableError::Failed(error.clone())),
                 Status::Stopped | Status::Starting => {}
             }
             if status.changed().await.is_err() {
-                return Err("the plugin was shut down".into());
+                return Err(UnavailableError::ShutDown);
             }
         }
     }
@@ -110,8 +122,7 @@ impl Process {
         }
 
         state.incarnation += 1;
-        state.not_before = Some(Instant::now() + state.backoff);
-        state.backoff = (state.backoff * 2).min(RESTART_BACKOFF.1);
+        state.not_before = Some(Instant::now() + state.backoff.next_delay());
         self.status_sender.send_replace(Status::Starting);
 
         match self.spawn() {
@@ -191,7 +202,7 @@ impl Process {
         let fields: Vec<_> = line.unwrap_or_default().trim().split('|').collect();
         let status = match fields.as_slice() {
             ["1", _, network @ ("tcp" | "unix"), address, "grpc", ..] => {
-                state.backoff = RESTART_BACKOFF.0;
+                state.backoff.reset();
                 Status::Running(Address {
                     is_unix: *network == "unix",
                     address: (*address).to_owned(),
@@ -240,7 +251,9 @@ impl Process {
     pub(crate) fn enable(self: &Arc<Self>) {
         {
             let mut state = self.lock();
-            (state.is_disabled, state.not_before, state.backoff) = (false, None, RESTART_BACKOFF.0);
+            state.is_disabled = false;
+            state.not_before = None;
+            state.backoff.reset();
         }
         self.start_if_needed();
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use diwan_core_timer::Backoff;
 use diwan_service_role::{Alarm, Notifier, Task};
 use diwan_storage_service_host::SubmitError;
 use diwan_wire_admin::alerts::{ReceiverKind, ReceiverSettings};
@@ -169,7 +170,7 @@ impl Leader {
     /// Sends one message until the receiver accepts it or rejects it for good.
     async fn send_until_settled(&self, receiver: &Receiver, notifications: &[&Notification]) {
         let counters = &self.metrics.rules.counters;
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         loop {
             let result = receiver.send(notifications).await;
             self.record_attempt(
@@ -187,8 +188,7 @@ impl Leader {
             if !matches!(result, Err(SendError::Unavailable(_))) {
                 return;
             }
-            sleep(backoff).await;
-            backoff = BACKOFF_MAX.min(backoff * 2);
+            sleep(backoff.next_delay()).await;
         }
     }
 
