@@ -15,8 +15,13 @@ mod framing;
 pub mod fuzz;
 pub mod names;
 mod status;
+mod trailers;
 mod wrapper;
 
 pub use framing::{Deframer, FramingError, compress_message, frame_message};
 pub use status::{Code, Status, format_timeout, parse_timeout};
+pub use trailers::{
+    code_for_http_error, http_status_for_code, insert_encoded_status, insert_status, read_status,
+    success_trailers,
+};
 pub use wrapper::{RequestWrapper, ResponseWrapper, WrapperError};

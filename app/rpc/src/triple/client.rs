@@ -12,7 +12,7 @@ use diwan_core_net::bolt::{CallError, ClientOptions, PeerState};
 use diwan_core_net::{Socket, Workers};
 use diwan_wire_hessian::Throwable;
 use diwan_wire_sofarpc::names::{METHOD_NAME, TARGET_SERVICE, codec};
-use diwan_wire_triple::{Code, Status, compress_message, format_timeout, names};
+use diwan_wire_triple::{Code, Status, compress_message, format_timeout, names, read_status};
 use h2::client::ResponseFuture;
 use h2::{Reason, SendStream};
 use http::{HeaderMap, StatusCode};
@@ -23,7 +23,7 @@ use super::key_case;
 use super::status::exception_of;
 use super::transport::{
     CONNECTION_WINDOW_BYTES, IncomingMessages, MemoryBudget, ReadError, STREAM_WINDOW_BYTES,
-    read_status, write_with_flow_control,
+    write_with_flow_control,
 };
 use crate::client::{
     CallFuture, Channel, ClientMethod, Failure, Job, JobQueue, Link, PendingCall, Provider,
@@ -214,7 +214,9 @@ impl Channel for TripleChannel {
             Some(message) => message.map(|message| frame_protobuf(&message)),
             None => {
                 let variant = reader.wrapper.unwrap_or(self.variant);
-                variant.wrap_arguments(call.signatures, call.required_hessian()?)
+                variant
+                    .wrap_arguments(call.signatures, call.required_hessian()?)
+                    .map_err(|error| error.to_string())
             }
         };
 
@@ -497,9 +499,9 @@ impl OpenedStream {
         let types: Vec<Cow<'static, str>> = method.signatures.clone();
         let messages = requests.map(move |request| match (protobuf, wrapper.zip(hessian)) {
             (Some(encode), _) => encode(&request).map(|message| frame_protobuf(&message)),
-            (_, Some((variant, encode))) => {
-                variant.wrap_arguments(&types, &|encoder| encode(&request, encoder))
-            }
+            (_, Some((variant, encode))) => variant
+                .wrap_arguments(&types, &|encoder| encode(&request, encoder))
+                .map_err(|error| error.to_string()),
             _ => Err("Triple needs the codec `hessian` or `protobuf`".to_owned()),
         });
         let messages = if self.is_gzip {

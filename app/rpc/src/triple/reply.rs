@@ -7,14 +7,14 @@ use bytes::Bytes;
 use diwan_core_net::{Connection, Stats};
 use diwan_wire_hessian::Encode;
 use diwan_wire_sofarpc::names::codec;
-use diwan_wire_triple::{Code, Status, compress_message, names};
+use diwan_wire_triple::{Code, Status, compress_message, insert_status, names};
 use h2::SendStream;
 use h2::server::SendResponse;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response};
 
 use super::encoding::{TripleVariant, frame_protobuf};
-use super::transport::{IncomingMessages, WriteError, insert_status, write_with_flow_control};
+use super::transport::{IncomingMessages, WriteError, write_with_flow_control};
 use super::{ServerStreams, key_case};
 use crate::attachments::plain_response_key;
 use crate::headers;
@@ -231,7 +231,10 @@ impl Respond for TripleReply {
 
     fn send_value(&mut self, value: Payload<'_>, entries: &[(String, String)]) -> SendResult {
         let message = match value {
-            Payload::Hessian(value) => self.variant.wrap_result(value, ANY_TYPE)?,
+            Payload::Hessian(value) => self
+                .variant
+                .wrap_result(value, ANY_TYPE)
+                .map_err(|error| error.to_string())?,
             Payload::Content(message) => frame_protobuf(message),
         };
         self.send(response_head(), message, entries)
@@ -249,7 +252,9 @@ impl Respond for TripleReply {
             head.headers_mut().insert(names::EXCEPTION_CODE, code);
             return self.send(
                 head,
-                self.variant.wrap_result(exception, ANY_TYPE)?,
+                self.variant
+                    .wrap_result(exception, ANY_TYPE)
+                    .map_err(|error| error.to_string())?,
                 entries,
             );
         }

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_core_http2::Receiver;
-use diwan_wire_triple::{Deframer, FramingError, Status, names};
+use diwan_wire_triple::{Deframer, FramingError, names};
 use h2::{RecvStream, SendStream};
-use http::{HeaderMap, HeaderValue};
+use http::HeaderMap;
 
 /// Maximum number of unread bytes of one stream.
 pub(super) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
@@ -160,25 +160,4 @@ pub(super) async fn write_with_flow_control(
     // A fast producer must not starve the connection's task and the other calls of this worker.
     tokio::task::coop::consume_budget().await;
     Ok(())
-}
-
-pub(super) fn insert_status(headers: &mut HeaderMap, status: &Status) {
-    let code = match status.code.0 {
-        0 => HeaderValue::from_static("0"),
-        code => u16::from(code).into(),
-    };
-    headers.insert(const { http::HeaderName::from_static(names::STATUS) }, code);
-    if !status.message.is_empty()
-        && let Ok(message) = HeaderValue::try_from(status.encoded_message())
-    {
-        headers.insert(names::MESSAGE, message);
-    }
-}
-
-pub(super) fn read_status(headers: &HeaderMap) -> Option<Status> {
-    let message = headers.get(names::MESSAGE).map(HeaderValue::as_bytes);
-    Some(Status::read(
-        headers.get(names::STATUS)?.as_bytes(),
-        message.unwrap_or_default(),
-    ))
 }

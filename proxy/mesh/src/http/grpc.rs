@@ -1,5 +1,6 @@
-//! gRPC statuses and their HTTP equivalents (`grpc/grpc:doc/statuscodes.md`).
+//! gRPC statuses in the proxy's own header type.
 
+use diwan_wire_triple::{Code, code_for_http_error, http_status_for_code, names};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::failure::Failure;
@@ -13,26 +14,12 @@ pub(crate) fn is_grpc(headers: &Headers) -> bool {
 
 /// Returns the status in trailers, or in the headers of a response without messages.
 pub(crate) fn parse_status(headers: &Headers) -> Option<u64> {
-    headers.number("grpc-status")
+    headers.number(names::STATUS)
 }
 
-/// Returns the HTTP status that corresponds to a gRPC status
-/// (`googleapis/googleapis:google/rpc/code.proto`).
+/// Returns the HTTP status that corresponds to a gRPC status.
 pub(crate) fn http_status(status: u64) -> u16 {
-    match status {
-        0 => 200,
-        1 => 499,
-        3 | 9 | 11 => 400,
-        4 => 504,
-        5 => 404,
-        6 | 10 => 409,
-        7 => 403,
-        8 => 429,
-        12 => 501,
-        14 => 503,
-        16 => 401,
-        _ => 500,
-    }
+    http_status_for_code(u8::try_from(status).map_or(Code::UNKNOWN, Code))
 }
 
 /// Adds the gRPC status and message of a failure to headers or trailers.
@@ -43,27 +30,16 @@ pub(super) fn write_status(headers: &mut Headers, failure: &Failure) {
     let local_response = failure.response.as_deref();
     let status = local_response
         .and_then(|local_response| local_response.grpc_status)
-        .unwrap_or(match failure.cause.code() {
-            400 => 3,
-            401 => 16,
-            403 => 7,
-            404 => 12,
-            413 | 429 | 509 => 8,
-            499 => 1,
-            500 => 13,
-            502 | 503 => 14,
-            504 => 4,
-            _ => 2,
-        });
+        .unwrap_or_else(|| code_for_http_error(failure.cause.code()).0.into());
 
     let message = local_response.map_or(failure.text.as_ref().into(), |local_response| {
         String::from_utf8_lossy(&local_response.body)
     });
     let message = message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].trim();
 
-    headers.set("grpc-status", status.to_string());
+    headers.set(names::STATUS, status.to_string());
     headers.set(
-        "grpc-message",
+        names::MESSAGE,
         utf8_percent_encode(message, ESCAPED).to_string(),
     );
 }

@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes};
 use diwan_wire_nacos::Payload;
+use diwan_wire_triple::{names, success_trailers};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use h2::server::{Builder, SendResponse};
 use h2::{Ping, RecvStream, SendStream};
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, header};
+use http::{HeaderValue, Request, Response, header};
 use http_body::{Body, Frame};
 use prost::Message as _;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -144,11 +145,7 @@ async fn handle_stream(
         Ok(response) => {
             let mut stream = respond.send_response(response_head(), false)?;
             stream.send_data(encode_grpc_message(&response), false)?;
-            let ok = (
-                HeaderName::from_static("grpc-status"),
-                HeaderValue::from_static("0"),
-            );
-            stream.send_trailers(HeaderMap::from_iter([ok]))
+            stream.send_trailers(success_trailers())
         }
         Err(status) => respond.send_response(status.into_http(), true).map(drop),
     }
@@ -188,7 +185,7 @@ async fn forward_pushes(
 
 fn response_head() -> Response<()> {
     let mut head = Response::new(());
-    let kind = HeaderValue::from_static("application/grpc");
+    let kind = HeaderValue::from_static(names::GRPC);
     head.headers_mut().insert(header::CONTENT_TYPE, kind);
     head
 }

@@ -6,12 +6,13 @@
 use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use diwan_core_http::server::decompress;
 use diwan_core_net::admission::{BodyError, CLIENT_MEMORY, GrpcReader};
 use diwan_wire_otlp::{Encoding, RpcStatus};
+use diwan_wire_triple::{frame_message, names, success_trailers};
 use http_body_util::{BodyExt as _, Full};
 use prost::Message;
 use tonic::Status;
@@ -22,7 +23,6 @@ use super::{IngestError, IngestProtocol, REQUEST_BYTES_MAX, TraceService};
 const TRACES_PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 const METRICS_PATH: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
 const LOGS_PATH: &str = "/opentelemetry.proto.collector.logs.v1.LogsService/Export";
-const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 impl TraceService {
     /// Returns the routes of OTLP over gRPC. They read their bodies within the memory budget.
@@ -97,17 +97,11 @@ async fn export_logs(State(observe): State<TraceService>, request: Request) -> R
 }
 
 fn success_response(message: &[u8]) -> Response {
-    let mut framed = vec![0];
-    framed.extend((message.len() as u32).to_be_bytes());
-    framed.extend(message);
-    let mut trailers = HeaderMap::new();
-    trailers.insert(GRPC_STATUS, HeaderValue::from_static("0"));
-    let body = Full::new(Bytes::from(framed)).with_trailers(std::future::ready(Some(Ok(trailers))));
-    (
-        [(header::CONTENT_TYPE, "application/grpc")],
-        Body::new(body),
-    )
-        .into_response()
+    let framed = frame_message(|out| out.extend_from_slice(message));
+    let trailers = std::future::ready(Some(Ok(success_trailers())));
+    let body = Full::new(framed).with_trailers(trailers);
+
+    ([(header::CONTENT_TYPE, names::GRPC)], Body::new(body)).into_response()
 }
 
 /// Returns a gRPC error response, which consists of headers only.

@@ -12,6 +12,7 @@ use diwan_core_http::server::otlp_error;
 use diwan_service_role::Node;
 use diwan_service_role::secrets;
 use diwan_service_role::settings::ConfigError;
+use diwan_wire_triple::{Code, insert_encoded_status, names};
 
 use super::Config;
 
@@ -19,8 +20,6 @@ use super::Config;
 const HEALTH_PATHS: [&str; 2] = ["/health", "/datas"];
 /// The header for the token in SOFALookout's gateway.
 const LOOKOUT_TOKEN: &str = "x-lookout-token";
-/// The gRPC status `UNAUTHENTICATED`.
-const GRPC_UNAUTHENTICATED: &str = "16";
 
 /// Reads `observe.write_token_file`.
 pub(crate) fn write_token(settings: &Config) -> Result<Option<Arc<str>>, ConfigError> {
@@ -82,12 +81,9 @@ async fn check_access(State(access): State<PortAccess>, request: Request, next: 
         format!("{error}: send the header Authorization: Bearer TOKEN (observe.write_token_file)");
     let content_type = request.headers().get(header::CONTENT_TYPE);
     if content_type.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
-        let headers = [
-            ("content-type", "application/grpc"),
-            ("grpc-status", GRPC_UNAUTHENTICATED),
-            ("grpc-message", &message),
-        ];
-        return (headers, ()).into_response();
+        let mut response = ([(header::CONTENT_TYPE, names::GRPC)], ()).into_response();
+        insert_encoded_status(response.headers_mut(), Code::UNAUTHENTICATED, &message);
+        return response;
     }
 
     let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];

@@ -11,7 +11,8 @@ use std::task::{Context, Poll};
 use bytes::{Bytes, BytesMut};
 use diwan_core_net::admission::{CLIENT_MEMORY, GrpcMessage, GrpcReader};
 use diwan_wire_rocketmq::proto::{Code, StatusResponse};
-use http::{HeaderMap, HeaderValue};
+use diwan_wire_triple::{Code as GrpcCode, insert_encoded_status};
+use http::HeaderMap;
 use hyper::body::{Body, Frame, Incoming};
 use prost::Message;
 use tokio::sync::mpsc::{self, error::TrySendError};
@@ -23,17 +24,13 @@ const HEAD_BYTES: usize = 5;
 /// further behind.
 const QUEUED_RESPONSES_MAX: usize = 4_096;
 
-pub(super) const INVALID_ARGUMENT: u8 = 3;
-pub(super) const RESOURCE_EXHAUSTED: u8 = 8;
-pub(super) const UNIMPLEMENTED: u8 = 12;
-
 /// Sender for the response messages of a gRPC call. The call completes when all clones are dropped.
 #[derive(Clone)]
 pub(super) struct Responder {
     chunks: mpsc::Sender<Bytes>,
     /// gRPC status code and message of a failed call. It bypasses the queue, so that it can be set
     /// even when the queue is full.
-    failure: Arc<OnceLock<(u8, String)>>,
+    failure: Arc<OnceLock<(GrpcCode, String)>>,
     /// Counter of error responses.
     error_count: Arc<AtomicU64>,
 }
@@ -59,7 +56,7 @@ impl Responder {
         let result = self.chunks.try_send(out.freeze());
         if let Err(TrySendError::Full(_)) = &result {
             self.fail(
-                RESOURCE_EXHAUSTED,
+                GrpcCode::RESOURCE_EXHAUSTED,
                 "the client is not reading its responses",
             );
         }
@@ -68,7 +65,7 @@ impl Responder {
 
     /// Fails the call with a gRPC status after the messages that are already queued. Only the first
     /// failure takes effect.
-    pub(super) fn fail(&self, code: u8, reason: &str) {
+    pub(super) fn fail(&self, code: GrpcCode, reason: &str) {
         if self.failure.set((code, reason.to_owned())).is_ok() {
             self.error_count.fetch_add(1, Relaxed);
         }
@@ -86,7 +83,7 @@ impl Responder {
 /// The HTTP/2 body of a gRPC response.
 pub(super) struct ResponseBody {
     chunks: mpsc::Receiver<Bytes>,
-    failure: Arc<OnceLock<(u8, String)>>,
+    failure: Arc<OnceLock<(GrpcCode, String)>>,
     ended: bool,
 }
 
@@ -128,15 +125,13 @@ impl Body for ResponseBody {
         }
 
         self.ended = true;
-        let (code, message_text) = self.failure.get().cloned().unwrap_or_default();
+        let (code, message) = self
+            .failure
+            .get()
+            .cloned()
+            .unwrap_or((GrpcCode::OK, String::new()));
         let mut trailers = HeaderMap::new();
-        trailers.insert("grpc-status", HeaderValue::from(u16::from(code)));
-        if !message_text.is_empty()
-            && let Ok(message_text) =
-                HeaderValue::from_str(&message_text.escape_default().to_string())
-        {
-            trailers.insert("grpc-message", message_text);
-        }
+        insert_encoded_status(&mut trailers, code, &message.escape_default().to_string());
         Poll::Ready(Some(Ok(Frame::trailers(trailers))))
     }
 }
@@ -145,7 +140,7 @@ impl Body for ResponseBody {
 pub(super) struct RequestReader(GrpcReader<Incoming>);
 
 /// A gRPC status code and its message.
-pub(super) type RequestError = (u8, String);
+pub(super) type RequestError = (GrpcCode, String);
 
 impl RequestReader {
     pub(super) fn new(body: Incoming) -> Self {
@@ -157,17 +152,19 @@ impl RequestReader {
         /// `SendMessageRequest.messages.body` holds the application's data.
         const MESSAGE_BODY: [u64; 2] = [1, 4];
         let next = self.0.next().await;
-        let Some(message) = next.map_err(|error| (error.grpc_status(), error.to_string()))? else {
+        let Some(message) =
+            next.map_err(|error| (GrpcCode(error.grpc_status()), error.to_string()))?
+        else {
             return Ok(None);
         };
 
         if message.is_compressed {
             let reason = "compressed gRPC messages are not supported";
-            return Err((UNIMPLEMENTED, reason.to_owned()));
+            return Err((GrpcCode::UNIMPLEMENTED, reason.to_owned()));
         }
         if let Err(error) = diwan_wire_limits::check_protobuf(&message.bytes, &MESSAGE_BODY) {
             CLIENT_MEMORY.count_too_large();
-            return Err((RESOURCE_EXHAUSTED, error.to_string()));
+            return Err((GrpcCode::RESOURCE_EXHAUSTED, error.to_string()));
         }
 
         Ok(Some(message))

@@ -11,10 +11,11 @@ use diwan_wire_rocketmq::proto::{
     ForwardMessageToDeadLetterQueueRequest, ReceiveMessageRequest, ReceiveMessageResponse,
     Received, Resource, Status, StatusResponse, Timestamp,
 };
+use diwan_wire_triple::Code as GrpcCode;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::body::{INVALID_ARGUMENT, Responder};
+use super::body::Responder;
 use super::clients::GrpcCaller;
 use super::namespace::{self, CandidateNames};
 use super::{RENEWED_INVISIBLE_MS, build_status, convert, ok_status, receipt, settings};
@@ -35,7 +36,7 @@ pub(super) async fn receive_messages(
 ) {
     let request = match ReceiveMessageRequest::decode(request) {
         Ok(request) => request,
-        Err(error) => return responder.fail(INVALID_ARGUMENT, &error.to_string()),
+        Err(error) => return responder.fail(GrpcCode::INVALID_ARGUMENT, &error.to_string()),
     };
 
     let send = |content| {

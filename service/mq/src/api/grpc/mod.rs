@@ -20,6 +20,7 @@ use diwan_core_auth::Right;
 use diwan_wire_rocketmq::proto::{
     Code, HeartbeatRequest, NotifyClientTerminationRequest, Resource, Status, StatusResponse,
 };
+use diwan_wire_triple::Code as GrpcCode;
 use prost::Message;
 
 use super::{ChangeError, MessageLog};
@@ -149,7 +150,7 @@ async fn dispatch_call(
                 status: Some(build_status(Code::Unsupported, reason)),
             });
         }
-        _ => responder.fail(body::UNIMPLEMENTED, "unknown gRPC method"),
+        _ => responder.fail(GrpcCode::UNIMPLEMENTED, "unknown gRPC method"),
     }
 }
 
@@ -161,7 +162,7 @@ async fn handle_unary<Q: Message + Default, A: Message, F: Future<Output = A>>(
 ) {
     match Q::decode(request) {
         Ok(request) => drop(responder.send(&handle(request).await)),
-        Err(error) => responder.fail(body::INVALID_ARGUMENT, &error.to_string()),
+        Err(error) => responder.fail(GrpcCode::INVALID_ARGUMENT, &error.to_string()),
     }
 }
 

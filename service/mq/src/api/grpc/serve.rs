@@ -10,6 +10,7 @@ use diwan_core_net::{
     Socket,
 };
 use diwan_wire_rocketmq::proto::{SERVICE, StatusResponse};
+use diwan_wire_triple::Code as GrpcCode;
 use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
@@ -17,7 +18,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::time::timeout;
 
-use super::body::{RequestReader, Responder, ResponseBody, UNIMPLEMENTED, response_channel};
+use super::body::{RequestReader, Responder, ResponseBody, response_channel};
 use super::clients::{GrpcCaller, Lease};
 use super::{dispatch_call, telemetry};
 use crate::api::MessageLog;
@@ -124,7 +125,7 @@ async fn handle_call(
     let path = request.uri().path().to_owned();
     let method = path.strip_prefix('/').and_then(|path| path.split_once('/'));
     let Some((SERVICE, method)) = method else {
-        return responder.fail(UNIMPLEMENTED, "unknown gRPC service");
+        return responder.fail(GrpcCode::UNIMPLEMENTED, "unknown gRPC service");
     };
 
     let mut requests = RequestReader::new(request.into_body());
@@ -141,7 +142,7 @@ async fn handle_call(
             }
         }
         Ok(None) => responder.fail(
-            super::body::INVALID_ARGUMENT,
+            GrpcCode::INVALID_ARGUMENT,
             "the gRPC request contains no message",
         ),
         Err((code, reason)) => responder.fail(code, &reason),

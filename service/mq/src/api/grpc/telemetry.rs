@@ -10,9 +10,10 @@ use diwan_wire_rocketmq::proto::{
     Telemetry, TelemetryCommand,
 };
 use diwan_wire_rocketmq::{check_group, proto, sys_flag};
+use diwan_wire_triple::Code as GrpcCode;
 use prost::Message as _;
 
-use super::body::{INVALID_ARGUMENT, RequestReader, Responder};
+use super::body::{RequestReader, Responder};
 use super::clients::{GrpcCaller, GrpcSession, Subscriptions};
 use super::namespace::{self, CandidateNames};
 use super::{build_status, consume, convert, ok_status, settings};
@@ -31,7 +32,10 @@ pub(super) async fn serve_telemetry_stream(
 ) {
     let stream = NEXT_STREAM.fetch_add(1, Relaxed);
     if client.id.is_empty() {
-        return responder.fail(INVALID_ARGUMENT, "the x-mq-client-id header is missing");
+        return responder.fail(
+            GrpcCode::INVALID_ARGUMENT,
+            "the x-mq-client-id header is missing",
+        );
     }
 
     loop {
@@ -52,7 +56,7 @@ pub(super) async fn serve_telemetry_stream(
             // Other commands are responses to requests that this server never sends.
             Ok(_) => {}
             Err(error) => {
-                responder.fail(INVALID_ARGUMENT, &error.to_string());
+                responder.fail(GrpcCode::INVALID_ARGUMENT, &error.to_string());
                 break;
             }
         }
