@@ -20,7 +20,6 @@ pub mod key {
     pub const PRODUCER_GROUP: &str = "PGROUP";
     pub const TRANSACTION_ID: &str = "__transactionId__";
     pub const CHECK_IMMUNITY_SEC: &str = "CHECK_IMMUNITY_TIME_IN_SECONDS";
-    pub const CHECK_TIMES: &str = "TRANSACTION_CHECK_TIMES";
     pub const RETRY_TOPIC: &str = "RETRY_TOPIC";
     pub const REAL_TOPIC: &str = "REAL_TOPIC";
     pub const REAL_QUEUE: &str = "REAL_QID";
@@ -29,8 +28,6 @@ pub mod key {
     pub const DEAD_MESSAGE_ID: &str = "DLQ_ORIGIN_MESSAGE_ID";
     pub const SHARDING_KEY: &str = "__SHARDINGKEY";
     pub const POP_RECEIPT: &str = "POP_CK";
-    pub const FIRST_POP_TIME: &str = "1ST_POP_TIME";
-    pub const INNER_NUMBER: &str = "INNER_NUM";
     pub const REPLY_TO_CLIENT: &str = "REPLY_TO_CLIENT";
     pub const TRACE_CONTEXT: &str = "TRACE_CONTEXT";
     pub const MESSAGE_TYPE: &str = "MSG_TYPE";

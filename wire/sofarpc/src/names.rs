@@ -17,8 +17,6 @@ pub const TARGET_SERVICE: &str = "sofa_head_target_service";
 pub const METHOD_NAME: &str = "sofa_head_method_name";
 /// Header key for the name of the called application.
 pub const TARGET_APP: &str = "sofa_head_target_app";
-/// Header key for the generic call type: 0 for plain, 1 for mixed and 2 for generic objects.
-pub const GENERIC_TYPE: &str = "sofa_head_generic_type";
 /// Header key and response property that is `true` if the response holds an exception or an error.
 pub const RESPONSE_ERROR: &str = "sofa_head_response_error";
 /// Request property with the caller's remaining time, as an int in milliseconds.
