@@ -16,6 +16,15 @@ pub(crate) const ENTRIES_MAX: usize = 1_000;
 pub(crate) const KEY_BYTES_MAX: usize = 200;
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 10;
 
+/// The reason why a key and value cannot be stored.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PutError {
+    #[error("key exceeds {KEY_BYTES_MAX} bytes")]
+    KeyTooLong,
+    #[error("value exceeds {VALUE_BYTES_MAX} bytes")]
+    ValueTooLarge,
+}
+
 /// The store's contents, shared with readers. Readers pass a read barrier first.
 #[derive(Clone, Default)]
 pub(crate) struct Registers(Arc<Mutex<BTreeMap<Bytes, Bytes>>>);
@@ -35,15 +44,15 @@ impl Registers {
 /// # Errors
 ///
 /// Returns an error if the key or the value is too long.
-pub(crate) fn encode_put(key: &str, value: &[u8]) -> Result<Bytes, String> {
+pub(crate) fn encode_put(key: &str, value: &[u8]) -> Result<Bytes, PutError> {
     let key_bytes = u16::try_from(key.len())
         .ok()
         .filter(|_| key.len() <= KEY_BYTES_MAX);
     let Some(key_bytes) = key_bytes else {
-        return Err(format!("key exceeds {KEY_BYTES_MAX} bytes"));
+        return Err(PutError::KeyTooLong);
     };
     if value.len() > VALUE_BYTES_MAX {
-        return Err(format!("value exceeds {VALUE_BYTES_MAX} bytes"));
+        return Err(PutError::ValueTooLarge);
     }
 
     let mut command = BytesMut::with_capacity(3 + key.len() + value.len());

@@ -8,6 +8,27 @@ use diwan_wire_admin::logs::RaftResult;
 use diwan_wire_jraft as jraft;
 use diwan_wire_jraft::Message;
 
+/// Error from parsing the name and the parameters of an [`Operation`].
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ParseOperationError {
+    #[error("unknown operation {0}; expected one of {names}", names = NAMES.join(", "))]
+    UnknownOperation(String),
+    #[error("unknown parameter `{parameter}` for {operation}; expected {allowed:?}")]
+    UnknownParameter {
+        parameter: String,
+        operation: String,
+        allowed: &'static [&'static str],
+    },
+    #[error("{0} needs ?peer=IP:PORT")]
+    MissingPeer(String),
+    #[error("{0} needs ?peers=IP:PORT,..")]
+    MissingPeers(String),
+    #[error(transparent)]
+    InvalidPeer(diwan_storage_raft::PeerParseError),
+    #[error("{RESET_WARNING} Add accept_loss=yes to confirm.")]
+    UnconfirmedReset,
+}
+
 /// An operator's request to a Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
@@ -39,8 +60,11 @@ pub const NAMES: [&str; 10] = [
 
 impl Operation {
     /// Parses an operation from its name and query parameters.
-    pub(crate) fn parse(name: &str, parameters: &BTreeMap<String, String>) -> Result<Self, String> {
-        let allowed: &[&str] = match name {
+    pub(crate) fn parse(
+        name: &str,
+        parameters: &BTreeMap<String, String>,
+    ) -> Result<Self, ParseOperationError> {
+        let allowed: &'static [&str] = match name {
             "add-peer" | "remove-peer" | "transfer-leader" | "promote" => &["peer"],
             "reset-peers" => &["peers", "accept_loss"],
             "snapshot" => &[],
@@ -50,20 +74,20 @@ impl Operation {
             .keys()
             .find(|key| !allowed.contains(&key.as_str()))
         {
-            return Err(format!(
-                "unknown parameter `{unknown}` for {name}; expected {allowed:?}"
-            ));
+            return Err(ParseOperationError::UnknownParameter {
+                parameter: unknown.clone(),
+                operation: name.to_owned(),
+                allowed,
+            });
         }
 
         let peer = || match parameters.get("peer") {
-            Some(peer) => peer
-                .parse()
-                .map_err(|error: diwan_storage_raft::PeerParseError| error.to_string()),
-            None => Err(format!("{name} needs ?peer=IP:PORT")),
+            Some(peer) => peer.parse().map_err(ParseOperationError::InvalidPeer),
+            None => Err(ParseOperationError::MissingPeer(name.to_owned())),
         };
         let peers = || match parameters.get("peers") {
             Some(peers) => parse_peers(peers),
-            None => Err(format!("{name} needs ?peers=IP:PORT,..")),
+            None => Err(ParseOperationError::MissingPeers(name.to_owned())),
         };
 
         Ok(match name {
@@ -79,7 +103,7 @@ impl Operation {
                 Self::ResetPeers(peers()?)
             }
             "reset-peers" => {
-                return Err(format!("{RESET_WARNING} Add accept_loss=yes to confirm."));
+                return Err(ParseOperationError::UnconfirmedReset);
             }
             "transfer-leader" if !parameters.contains_key("peer") => Self::TransferLeader(None),
             "transfer-leader" => Self::TransferLeader(Some(peer()?)),
@@ -88,10 +112,7 @@ impl Operation {
             "remove-learners" => Self::RemoveLearners(peers()?),
             "reset-learners" => Self::ResetLearners(peers()?),
             other => {
-                return Err(format!(
-                    "unknown operation {other}; expected one of {}",
-                    NAMES.join(", ")
-                ));
+                return Err(ParseOperationError::UnknownOperation(other.to_owned()));
             }
         })
     }
@@ -201,13 +222,10 @@ pub const RESET_WARNING: &str = "Reset peers only if a majority of the group is 
      members had is discarded, and the group may split if they return.";
 
 /// Parses a comma-separated list of peers.
-pub(crate) fn parse_peers(text: &str) -> Result<Vec<PeerId>, String> {
+fn parse_peers(text: &str) -> Result<Vec<PeerId>, ParseOperationError> {
     text.split(',')
         .filter(|peer| !peer.is_empty())
-        .map(|peer| {
-            peer.parse()
-                .map_err(|error: diwan_storage_raft::PeerParseError| error.to_string())
-        })
+        .map(|peer| peer.parse().map_err(ParseOperationError::InvalidPeer))
         .collect()
 }
 
@@ -330,7 +348,7 @@ mod tests {
             ("reset-peers", &[("peers", "h:1")], "accept_loss=yes"),
             ("explode", &[], "unknown operation explode"),
         ] {
-            let error = parse(name, parameters).unwrap_err();
+            let error = parse(name, parameters).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
 

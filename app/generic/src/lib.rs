@@ -6,5 +6,5 @@ mod signature;
 mod types_file;
 
 pub use method::{CallError, MethodCall, SignatureCache};
-pub use signature::{parse_method, parse_service};
+pub use signature::{UnclosedSignature, parse_method, parse_service};
 pub use types_file::{TypesFileError, read_types};

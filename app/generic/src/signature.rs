@@ -3,6 +3,11 @@
 use diwan_app_rpc::{Binding, ConsumerOptions, NO_VERSION};
 use diwan_wire_hessian::array_of;
 
+/// A method's parameter list lacks its closing parenthesis.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} has no closing parenthesis")]
+pub struct UnclosedSignature(String);
+
 /// Parses `interface[:version[:group]]` into the interface and the options that select the service.
 /// Without a version, a Bolt service has SOFARPC's default, and any other service has none.
 pub fn parse_service(name: &str, binding: Binding) -> (&str, ConsumerOptions) {
@@ -31,14 +36,14 @@ pub fn parse_service(name: &str, binding: Binding) -> (&str, ConsumerOptions) {
 /// # Errors
 ///
 /// Fails if the list of types is not closed.
-pub fn parse_method(text: &str) -> Result<(&str, Option<Vec<String>>), String> {
+pub fn parse_method(text: &str) -> Result<(&str, Option<Vec<String>>), UnclosedSignature> {
     let Some((name, rest)) = text.split_once('(') else {
         return Ok((text, None));
     };
 
     let types = rest
         .strip_suffix(')')
-        .ok_or_else(|| format!("{text:?} has no closing parenthesis"))?;
+        .ok_or_else(|| UnclosedSignature(text.to_owned()))?;
     let types = types
         .split(',')
         .map(str::trim)

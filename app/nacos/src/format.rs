@@ -8,15 +8,27 @@ use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Vi
 /// Maximum number of parts of a property's key.
 const DEPTH_MAX: usize = 64;
 
-pub(crate) fn parse_config<T: DeserializeOwned>(name: &str, content: &str) -> Result<T, String> {
+/// A configuration is malformed, or does not match the requested type.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct FormatError(String);
+
+pub(crate) fn parse_config<T: DeserializeOwned>(
+    name: &str,
+    content: &str,
+) -> Result<T, FormatError> {
     let tree = match name.rsplit_once('.').map(|(_, extension)| extension) {
-        Some("json") => return serde_json::from_str(content).map_err(|error| error.to_string()),
+        Some("json") => {
+            return serde_json::from_str(content).map_err(|error| FormatError(error.to_string()));
+        }
         // The full message quotes the content, which may be secret.
-        Some("toml") => return toml::from_str(content).map_err(|error| error.message().to_owned()),
+        Some("toml") => {
+            return toml::from_str(content).map_err(|error| FormatError(error.message().to_owned()));
+        }
         Some("yaml" | "yml") => {
             let parsed = diwan_core_document::parse(content, true);
             parsed
-                .map_err(|error| format!("line {}: {}", error.line, error.problem))?
+                .map_err(|error| FormatError(format!("line {}: {}", error.line, error.problem)))?
                 .value
         }
         _ => {
@@ -30,7 +42,7 @@ pub(crate) fn parse_config<T: DeserializeOwned>(name: &str, content: &str) -> Re
         }
     };
 
-    T::deserialize(ValueDeserializer(tree)).map_err(|error| error.to_string())
+    T::deserialize(ValueDeserializer(tree)).map_err(|error| FormatError(error.to_string()))
 }
 
 /// Builds the tree of sorted properties whose keys share their first `depth` parts.

@@ -49,9 +49,9 @@ fn parse_content<T: DeserializeOwned>(
     let content = content.ok_or_else(|| NacosError::Missing(key.clone()))?;
     format::parse_config(&key.name, &content)
         .map(Arc::new)
-        .map_err(|problem| NacosError::Invalid {
+        .map_err(|error| NacosError::Invalid {
             key: key.clone(),
-            problem,
+            problem: error.to_string(),
         })
 }
 

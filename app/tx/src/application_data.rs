@@ -27,21 +27,34 @@ const FRAMEWORK_KEYS: [&str; 8] = [
     "txIsolation",
 ];
 
+/// Error from converting between an action's arguments and a branch's application data.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ApplicationDataError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("the arguments must be a struct or a map, not {0}")]
+    NotAStruct(String),
+    #[error("an argument cannot be named {0:?}")]
+    ReservedName(&'static str),
+    #[error("the data is not a JSON object")]
+    DataNotAnObject,
+    #[error("{ACTION_CONTEXT} is not a JSON object")]
+    ContextNotAnObject,
+}
+
 /// Serializes a branch's arguments as application data.
 pub(crate) fn encode_application_data(
     arguments: &impl Serialize,
     unix_ms: u64,
     trace: Option<SpanContext>,
-) -> Result<String, String> {
-    let value = serde_json::to_value(arguments).map_err(|error| error.to_string())?;
+) -> Result<String, ApplicationDataError> {
+    let value = serde_json::to_value(arguments)?;
 
     let mut context = match value {
         Value::Object(fields) => fields,
         Value::Null => Map::new(),
         other => {
-            return Err(format!(
-                "the arguments must be a struct or a map, not {other}"
-            ));
+            return Err(ApplicationDataError::NotAStruct(other.to_string()));
         }
     };
 
@@ -49,7 +62,7 @@ pub(crate) fn encode_application_data(
         .iter()
         .find(|key| context.contains_key(**key))
     {
-        return Err(format!("an argument cannot be named {key:?}"));
+        return Err(ApplicationDataError::ReservedName(key));
     }
 
     context.insert(ACTION_START_TIME.to_owned(), unix_ms.into());
@@ -67,10 +80,10 @@ pub(crate) fn reserved_span_context(text: &str) -> Option<SpanContext> {
 
 /// Deserializes the arguments from application data. As in Seata, missing data means an empty
 /// context.
-pub(crate) fn decode_arguments<A: DeserializeOwned>(text: &str) -> Result<A, String> {
+pub(crate) fn decode_arguments<A: DeserializeOwned>(text: &str) -> Result<A, ApplicationDataError> {
     let data: Value = match text.trim() {
         "" => Value::Null,
-        text => serde_json::from_str(text).map_err(|error| error.to_string())?,
+        text => serde_json::from_str(text)?,
     };
 
     let mut context = match data {
@@ -78,9 +91,9 @@ pub(crate) fn decode_arguments<A: DeserializeOwned>(text: &str) -> Result<A, Str
         Value::Object(mut data) => match data.remove(ACTION_CONTEXT) {
             None | Some(Value::Null) => Map::new(),
             Some(Value::Object(context)) => context,
-            Some(_) => return Err(format!("{ACTION_CONTEXT} is not a JSON object")),
+            Some(_) => return Err(ApplicationDataError::ContextNotAnObject),
         },
-        _ => return Err("the data is not a JSON object".to_owned()),
+        _ => return Err(ApplicationDataError::DataNotAnObject),
     };
 
     for key in FRAMEWORK_KEYS {
@@ -91,9 +104,9 @@ pub(crate) fn decode_arguments<A: DeserializeOwned>(text: &str) -> Result<A, Str
     from_fields.or_else(|error| {
         if context.is_empty() {
             // An action without arguments uses `()`, which deserializes from null.
-            serde_json::from_value(Value::Null).map_err(|_| error.to_string())
+            serde_json::from_value(Value::Null).map_err(|_| error.into())
         } else {
-            Err(error.to_string())
+            Err(error.into())
         }
     })
 }
@@ -122,11 +135,8 @@ mod tests {
             text,
             r#"{"actionContext":{"account":"A\"1","cents":-9223372036854775808,"action-start-time":7}}"#
         );
-        assert_eq!(decode_arguments::<Payment>(&text), Ok(payment));
-        assert_eq!(
-            decode_arguments::<()>(&encode_application_data(&(), 7, None).unwrap()),
-            Ok(())
-        );
+        assert_eq!(decode_arguments::<Payment>(&text).unwrap(), payment);
+        decode_arguments::<()>(&encode_application_data(&(), 7, None).unwrap()).unwrap();
     }
 
     /// The data is as `seata-all` 2.6.0 writes it for an action with two parameters.
@@ -158,6 +168,7 @@ mod tests {
         assert!(
             encode_application_data(&bad, 7, None)
                 .unwrap_err()
+                .to_string()
                 .contains("actionName")
         );
     }
@@ -168,7 +179,7 @@ mod tests {
         let wanted = span_context.to_text();
         let text = encode_application_data(&(), 7, Some(span_context)).unwrap();
         assert_eq!(reserved_span_context(&text).unwrap().to_text(), wanted);
-        assert_eq!(decode_arguments::<()>(&text), Ok(()));
+        decode_arguments::<()>(&text).unwrap();
         assert!(reserved_span_context("{}").is_none() && reserved_span_context("[").is_none());
     }
 }

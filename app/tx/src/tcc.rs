@@ -141,9 +141,9 @@ impl<A: TccAction> Tcc<A> {
             unix_ms(),
             trace.map(|parent| parent.child()),
         )
-        .map_err(|problem| PrepareError::Arguments {
+        .map_err(|error| PrepareError::Arguments {
             resource: resource.to_owned(),
-            problem,
+            problem: error.to_string(),
         })?;
 
         let registered = self

@@ -20,6 +20,25 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Default time to wait for a new node that is still starting.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Error from parsing a request to change the membership.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ParseChangeError {
+    #[error("{operation} needs ?{key}=IP:PORT")]
+    MissingPeer {
+        operation: String,
+        key: &'static str,
+    },
+    #[error(transparent)]
+    InvalidPeer(diwan_storage_raft::PeerParseError),
+    #[error(
+        "a node cannot replace itself; remove it, restart it with an empty data \
+         directory and --join, then add it again"
+    )]
+    ReplacesItself,
+    #[error("unknown operation {0}; expected add, remove, replace or recover")]
+    UnknownOperation(String),
+}
+
 const ONLY_GOOD_COPY: &str = "all other reachable members have damaged files, so this node may have \
     the only good copy; start it and wait until `diwan cluster status` lists no damaged file, or \
     add --accept-loss if its disk is lost";
@@ -33,31 +52,28 @@ pub(crate) enum MembershipChange {
 }
 
 impl MembershipChange {
-    pub(crate) fn parse(name: &str, query: &MembershipQuery) -> Result<Self, String> {
-        let peer = |key: &str| {
+    pub(crate) fn parse(name: &str, query: &MembershipQuery) -> Result<Self, ParseChangeError> {
+        let peer = |key: &'static str| {
             let text = if key == "with" {
                 &query.with
             } else {
                 &query.peer
             };
             let text = text.as_ref();
-            let text = text.ok_or_else(|| format!("{name} needs ?{key}=IP:PORT"))?;
+            let text = text.ok_or_else(|| ParseChangeError::MissingPeer {
+                operation: name.to_owned(),
+                key,
+            })?;
             let peer: Result<PeerId, _> = text.parse();
-            peer.map_err(|error| error.to_string())
+            peer.map_err(ParseChangeError::InvalidPeer)
         };
 
         match name {
             "add" => Ok(Self::Add(peer("peer")?)),
             "remove" => Ok(Self::Remove(peer("peer")?)),
-            "replace" if peer("peer")? == peer("with")? => Err(
-                "a node cannot replace itself; remove it, restart it with an empty data \
-                 directory and --join, then add it again"
-                    .to_owned(),
-            ),
+            "replace" if peer("peer")? == peer("with")? => Err(ParseChangeError::ReplacesItself),
             "replace" => Ok(Self::Replace(peer("peer")?, peer("with")?)),
-            other => Err(format!(
-                "unknown operation {other}; expected add, remove, replace or recover"
-            )),
+            other => Err(ParseChangeError::UnknownOperation(other.to_owned())),
         }
     }
 

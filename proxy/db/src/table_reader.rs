@@ -31,7 +31,8 @@ impl TableReader {
     /// # Errors
     /// The URL is invalid, or the login fails.
     pub async fn connect(url: &str, user: &str, password: &str) -> Result<Self, ReadError> {
-        let source = DataSource::from_url(url, user, password).map_err(ReadError)?;
+        let source = DataSource::from_url(url, user, password)
+            .map_err(|error| ReadError(error.to_string()))?;
         let mut backend = Backend::connect(0, &source, ConnectionOptions::new(0, UTF8MB4)).await?;
         let start = "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY";
         backend.run_control(&[start]).await?;

@@ -232,7 +232,8 @@ fn explain_action(text: &mut String, route: &Route, request: &dyn Request) {
             let _ = writeln!(text, "  redirected: {}", rule.code);
         }
         Action::Forward(forward) => {
-            if let Err(name) = forward.targets.pick(request) {
+            if let Err(unknown) = forward.targets.pick(request) {
+                let name = unknown.0;
                 let _ = writeln!(text, "  to cluster {name:?}, which does not exist: 404");
             }
 

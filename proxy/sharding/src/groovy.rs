@@ -9,6 +9,17 @@ use crate::key::Key;
 
 pub(crate) use parse::Expression;
 
+/// Error from parsing or evaluating an inline expression.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ExpressionError {
+    #[error("{0}")]
+    Syntax(String),
+    #[error("{0}")]
+    Evaluation(String),
+    #[error("the expression expands to more than {NAMES_MAX} names")]
+    TooManyNames,
+}
+
 /// A string with embedded expressions.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Template {
@@ -37,7 +48,7 @@ const NAMES_MAX: usize = 100_000;
 
 impl Template {
     /// Parses a template of the form `text${..}text$->{..}`.
-    pub(crate) fn read(text: &str) -> Result<Self, String> {
+    pub(crate) fn read(text: &str) -> Result<Self, ExpressionError> {
         let mut parts = Vec::new();
         let mut rest = text;
         while let Some(start) = rest.find("${").or_else(|| rest.find("$->{")) {
@@ -66,13 +77,18 @@ impl Template {
     }
 
     /// Evaluates the template with the given variables.
-    pub(crate) fn evaluate(&self, variables: &[(&str, &Key)]) -> Result<String, String> {
+    pub(crate) fn evaluate(&self, variables: &[(&str, &Key)]) -> Result<String, ExpressionError> {
         let mut text = String::new();
         for part in &self.parts {
             match part {
                 TemplatePart::Text(part) => text.push_str(part),
                 TemplatePart::Expression(expression) => {
-                    text.push_str(&expression.evaluate(variables)?.to_string());
+                    text.push_str(
+                        &expression
+                            .evaluate(variables)
+                            .map_err(ExpressionError::Evaluation)?
+                            .to_string(),
+                    );
                 }
             }
         }
@@ -139,18 +155,20 @@ impl Template {
 }
 
 /// Expands a list of names such as `ds_${0..1}.t_${0..3}, ds_2.t_9`.
-pub(crate) fn expand_names(text: &str) -> Result<Vec<String>, String> {
+pub(crate) fn expand_names(text: &str) -> Result<Vec<String>, ExpressionError> {
     let mut names = Vec::new();
     for part in split_top_level_commas(text) {
         let part = part.trim().trim_matches('"');
         if part.is_empty() {
             continue;
         }
-        names.extend(Template::read(part)?.expand()?);
+        names.extend(
+            Template::read(part)?
+                .expand()
+                .map_err(ExpressionError::Evaluation)?,
+        );
         if names.len() > NAMES_MAX {
-            return Err(format!(
-                "the expression expands to more than {NAMES_MAX} names"
-            ));
+            return Err(ExpressionError::TooManyNames);
         }
     }
 

@@ -7,6 +7,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::Rejection;
+use crate::algorithm::ShardKeyError;
 use crate::algorithm::{Algorithm, NamingScheme};
 use crate::constant::{Constants, KeyMatch, Literal, matching_keys, stored_key};
 use crate::hint::Hint;
@@ -357,7 +358,7 @@ fn choose_by_single_key(
         for value in values {
             let index = match value {
                 KeyMatch::Nothing => continue,
-                KeyMatch::Anything => Err(String::new()),
+                KeyMatch::Anything => Err(ShardKeyError::Missing),
                 KeyMatch::Key(key) => algorithm.target_for_keys(naming, targets, &[(name, key)]),
             };
             match index {

@@ -14,5 +14,5 @@ mod service;
 mod unresponsive;
 
 pub use peers::Peers;
-pub use scrape::{ScrapeOptions, StaticTarget};
+pub use scrape::{ScrapeOptions, StaticTarget, TargetError};
 pub use service::{Metrics, Options};

@@ -9,6 +9,11 @@ use crate::disk_loss::DiskLoss;
 use crate::group;
 use crate::simulation::Simulation;
 
+/// A violation of one of Raft's safety properties.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct SafetyViolation(String);
+
 /// Leaders, committed entries and acknowledged writes observed so far in one Raft group.
 #[derive(Debug, Default)]
 pub(crate) struct SafetyChecker {
@@ -39,13 +44,17 @@ impl SafetyChecker {
     }
 
     /// Checks election safety and leader completeness for a node that became the leader.
-    pub(crate) fn check_new_leader(&mut self, node: usize, raft: &Raft) -> Result<(), String> {
+    pub(crate) fn check_new_leader(
+        &mut self,
+        node: usize,
+        raft: &Raft,
+    ) -> Result<(), SafetyViolation> {
         let term = raft.term();
         let first_leader = *self.leaders.entry(term).or_insert(node);
         if first_leader != node {
-            return Err(format!(
+            return Err(SafetyViolation(format!(
                 "nodes {first_leader} and {node} both lead term {term}"
-            ));
+            )));
         }
 
         let compacted = raft.status().compacted.index;
@@ -57,10 +66,10 @@ impl SafetyChecker {
             }
             let committed = committed_entry.entry.0;
             if raft.term_at(*index) != Some(committed) {
-                return Err(format!(
+                return Err(SafetyViolation(format!(
                     "node {node} leads term {term} without the committed entry {index} of term {committed}: it has {:?}",
                     raft.term_at(*index)
-                ));
+                )));
             }
         }
         Ok(())
@@ -72,7 +81,7 @@ impl SafetyChecker {
         node: usize,
         term: u64,
         entry: &Entry,
-    ) -> Result<(), String> {
+    ) -> Result<(), SafetyViolation> {
         let applied = (entry.id.term, entry_data(entry));
         let existing = &self
             .committed
@@ -86,10 +95,10 @@ impl SafetyChecker {
         if *existing == applied {
             Ok(())
         } else {
-            Err(format!(
+            Err(SafetyViolation(format!(
                 "node {node} applies {applied:?} at {}, others applied {existing:?}",
                 entry.id.index
-            ))
+            )))
         }
     }
 
@@ -99,7 +108,7 @@ impl SafetyChecker {
     }
 
     /// Checks that every acknowledged put was applied at the acknowledged index.
-    pub(crate) fn check_no_put_lost(&self) -> Result<(), String> {
+    pub(crate) fn check_no_put_lost(&self) -> Result<(), SafetyViolation> {
         for (index, value) in &self.acknowledged {
             let applied = self
                 .committed
@@ -109,10 +118,10 @@ impl SafetyChecker {
                 .and_then(|data| data.last_chunk::<8>())
                 .is_none_or(|value_bytes| u64::from_be_bytes(*value_bytes) != *value)
             {
-                return Err(format!(
+                return Err(SafetyViolation(format!(
                     "the acknowledged put of {value} at index {index} is lost: the applied \
                      entry is {applied:?}"
-                ));
+                )));
             }
         }
         Ok(())

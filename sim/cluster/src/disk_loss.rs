@@ -208,7 +208,7 @@ impl Simulation {
         // A restart undoes a reset that is not in the log yet.
         if *raft.configuration() != single_member {
             let result = member.group.raft_mut().reset_peers(single_member);
-            self.record_if_violated(result.map_err(|error| error.to_string()));
+            self.record_if_violated(result);
             self.process_ready(intact, 0);
         } else if raft.leader().is_some() && member.is_settled() {
             self.counts.add("recoveries from the intact node");

@@ -5,6 +5,11 @@ use std::collections::BTreeMap;
 
 use diwan_storage_raft::{HardState, LogId, LogState, Start, Write};
 
+/// A node recovered less than it had reported as durable.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct DurabilityViolation(String);
+
 /// Durable state of one group, and the writes submitted since.
 #[derive(Debug, Default)]
 pub(crate) struct DurabilityChecker {
@@ -58,7 +63,7 @@ impl DurabilityChecker {
 
     /// Checks the recovered state against what was reported as durable, and makes it the new
     /// baseline.
-    pub(crate) fn check_recovery(&mut self, start: &Start) -> Result<(), String> {
+    pub(crate) fn check_recovery(&mut self, start: &Start) -> Result<(), DurabilityViolation> {
         let recovered = Self {
             hard_state: start.hard_state.clone(),
             last: last_log_id(&start.log),
@@ -71,18 +76,18 @@ impl DurabilityChecker {
         let is_preserved = after.term > before.term
             || after.term == before.term && (before.vote.is_none() || after.vote == before.vote);
         if !is_preserved {
-            return Err(format!(
+            return Err(DurabilityViolation(format!(
                 "hard state {before:?} was reported as durable, but {after:?} was recovered"
-            ));
+            )));
         }
 
         // Pending writes may or may not have survived, and may have replaced entries. The end of
         // the log is therefore only known if no write was pending.
         if reported.pending.is_empty() && reported.last != self.last {
-            return Err(format!(
+            return Err(DurabilityViolation(format!(
                 "the durable log ended at {:?}, but the recovered log ends at {:?}",
                 reported.last, self.last
-            ));
+            )));
         }
         Ok(())
     }

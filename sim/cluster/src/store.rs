@@ -14,6 +14,11 @@ use crate::group;
 use crate::random::Random;
 use crate::report::Counts;
 
+/// Error from reading entries back from the write-ahead log.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct ReadBackError(String);
+
 /// A snapshot of the key-value state.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
@@ -209,11 +214,11 @@ impl Store {
         low: u64,
         high: u64,
         bytes_max: usize,
-    ) -> Result<Vec<Entry>, String> {
+    ) -> Result<Vec<Entry>, ReadBackError> {
         let Some((_, reader)) = &self.open else {
             return Ok(Vec::new());
         };
         store::read_back(reader, group::wal_id(group), low, high, bytes_max as u64)
-            .map_err(|error| error.to_string())
+            .map_err(|error| ReadBackError(error.to_string()))
     }
 }

@@ -23,6 +23,16 @@ const PART_BYTES_MAX: u32 = 256 << 20;
 /// Target size of a part.
 pub(crate) const PART_BYTES: usize = 1 << 20;
 
+/// Error from decoding one part of a backup.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PartError {
+    #[error("unknown part kind {0}")]
+    UnknownKind(u8),
+    /// The content is not valid for the part's kind.
+    #[error("{0}")]
+    Content(String),
+}
+
 /// Error from reading a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
@@ -206,36 +216,42 @@ impl Part {
         }
     }
 
-    pub(crate) fn decode(kind: u8, content: Bytes) -> Result<Self, String> {
+    pub(crate) fn decode(kind: u8, content: Bytes) -> Result<Self, PartError> {
         Ok(match kind {
-            HEAD => Self::Head(decode_json(&content)?),
-            LOG => Self::Log(decode_json(&content)?),
+            HEAD => Self::Head(decode_json(&content).map_err(PartError::Content)?),
+            LOG => Self::Log(decode_json(&content).map_err(PartError::Content)?),
             STATE => Self::State(content),
-            ENTRIES => Self::Entries(decode_list(content, |rest| {
-                let index = rest.try_get_u64().ok()?;
-                let term = rest.try_get_u64().ok()?;
-                let has_command = rest.try_get_u8().ok()? != 0;
-                let command = take_with_length(rest)?;
-                Some(Entry {
-                    id: LogId { term, index },
-                    command: has_command.then_some(command),
+            ENTRIES => Self::Entries(
+                decode_list(content, |rest| {
+                    let index = rest.try_get_u64().ok()?;
+                    let term = rest.try_get_u64().ok()?;
+                    let has_command = rest.try_get_u8().ok()? != 0;
+                    let command = take_with_length(rest)?;
+                    Some(Entry {
+                        id: LogId { term, index },
+                        command: has_command.then_some(command),
+                    })
                 })
-            })?),
-            ENDED => Self::Ended(decode_list(content, |rest| {
-                let index = rest.try_get_u64().ok()?;
-                let number = rest.try_get_u32().ok()?;
-                Some(Record {
-                    place: Position { index, number },
-                    ended_ms: rest.try_get_u64().ok()?,
-                    id: String::from_utf8(take_with_length(rest)?.into()).ok()?,
-                    value: take_with_length(rest)?.into(),
+                .map_err(PartError::Content)?,
+            ),
+            ENDED => Self::Ended(
+                decode_list(content, |rest| {
+                    let index = rest.try_get_u64().ok()?;
+                    let number = rest.try_get_u32().ok()?;
+                    Some(Record {
+                        place: Position { index, number },
+                        ended_ms: rest.try_get_u64().ok()?,
+                        id: String::from_utf8(take_with_length(rest)?.into()).ok()?,
+                        value: take_with_length(rest)?.into(),
+                    })
                 })
-            })?),
-            FILE => Self::File(decode_path(content)?),
+                .map_err(PartError::Content)?,
+            ),
+            FILE => Self::File(decode_path(content).map_err(PartError::Content)?),
             DATA => Self::Data(content),
             ABORTED => Self::Aborted(String::from_utf8_lossy(&content).into_owned()),
-            END => Self::End(decode_json(&content)?),
-            other => return Err(format!("unknown part kind {other}")),
+            END => Self::End(decode_json(&content).map_err(PartError::Content)?),
+            other => return Err(PartError::UnknownKind(other)),
         })
     }
 }
@@ -373,7 +389,10 @@ impl<R: Read> PartReader<R> {
         }
 
         let part = Part::decode(head[0], content);
-        part.map_err(|what| BackupError::Malformed { at: from, what })
+        part.map_err(|error| BackupError::Malformed {
+            at: from,
+            what: error.to_string(),
+        })
     }
 
     /// Reads exactly `length` bytes. Memory grows with the data actually read, not with the

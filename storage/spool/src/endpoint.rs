@@ -6,6 +6,20 @@ use diwan_core_http::client::Origin;
 use http::request::Builder;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
+/// Error in the settings of an [`Endpoint`].
+#[derive(Debug, thiserror::Error)]
+pub enum EndpointError {
+    /// The URL is invalid.
+    #[error("{0}")]
+    Url(String),
+    /// A header is malformed. Lines count from 1.
+    #[error("line {line} of the headers is not `Name: value`")]
+    Header { line: usize },
+    /// The node itself listens on this address.
+    #[error("{0} is this node's own port")]
+    OwnPort(String),
+}
+
 /// A remote HTTP endpoint. Its `Debug` output omits the values of its headers.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
@@ -20,9 +34,10 @@ impl Endpoint {
     ///
     /// # Errors
     ///
-    /// Returns a message that does not quote the value of a header.
-    pub fn parse(url: &str, header_lines: &str) -> Result<Self, String> {
-        let (origin, path) = Origin::parse(url).map_err(|error| error.to_string())?;
+    /// The URL or a header is invalid. The error does not quote the value of a header.
+    pub fn parse(url: &str, header_lines: &str) -> Result<Self, EndpointError> {
+        let (origin, path) =
+            Origin::parse(url).map_err(|error| EndpointError::Url(error.to_string()))?;
 
         let mut headers = HeaderMap::new();
         let lines = (1..).zip(header_lines.trim_start_matches('\u{feff}').lines());
@@ -32,8 +47,7 @@ impl Endpoint {
                     .ok()
                     .zip(HeaderValue::try_from(value.trim()).ok())
             });
-            let (name, mut value) = header
-                .ok_or_else(|| format!("line {number} of the headers is not `Name: value`"))?;
+            let (name, mut value) = header.ok_or(EndpointError::Header { line: number })?;
             value.set_sensitive(true);
             headers.append(name, value);
         }
@@ -51,7 +65,7 @@ impl Endpoint {
     /// # Errors
     ///
     /// The endpoint is `own`.
-    pub fn reject_own_port(self, own: SocketAddr) -> Result<Self, String> {
+    pub fn reject_own_port(self, own: SocketAddr) -> Result<Self, EndpointError> {
         let address = self.origin.address().replace("localhost:", "127.0.0.1:");
         let is_own = |socket: SocketAddr| {
             socket == own
@@ -60,7 +74,7 @@ impl Endpoint {
                     && own.ip().is_unspecified()
         };
         if address.parse().is_ok_and(is_own) {
-            return Err(format!("{address} is this node's own port"));
+            return Err(EndpointError::OwnPort(address));
         }
         Ok(self)
     }

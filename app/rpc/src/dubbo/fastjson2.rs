@@ -8,20 +8,27 @@ use diwan_wire_java::fastjson2::{Error, from_hessian, to_hessian};
 
 use crate::value_encoding::ValueEncoding;
 
+/// Error from converting a frame's body to Hessian.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BodyError {
+    #[error("{0}")]
+    Malformed(String),
+    #[error("unsupported serialization {0}: set prefer-serialization to hessian2")]
+    UnsupportedSerialization(u8),
+}
+
 /// Returns the body of a frame in Hessian.
 pub(super) fn hessian_body<'f>(
     frame: &Frame<'f>,
     limits: Limits,
-) -> Result<(ValueEncoding, Cow<'f, [u8]>), String> {
+) -> Result<(ValueEncoding, Cow<'f, [u8]>), BodyError> {
     match frame.head.serialization {
         HESSIAN2 => Ok((ValueEncoding::Hessian(Dialect::Final), frame.body.into())),
         FASTJSON2 => match to_hessian(&with_plain_result_type(frame.body), limits) {
             Ok(body) => Ok((ValueEncoding::Fastjson2, body.into())),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(BodyError::Malformed(error.to_string())),
         },
-        other => Err(format!(
-            "unsupported serialization {other}: set prefer-serialization to hessian2"
-        )),
+        other => Err(BodyError::UnsupportedSerialization(other)),
     }
 }
 

@@ -88,7 +88,7 @@ impl ServerSession {
         let (form, body) = match hessian_body(&frame, self.dispatcher.limits) {
             Ok(converted) => converted,
             Err(reason) => {
-                reply.reject(Rejection::BadRequest, &reason);
+                reply.reject(Rejection::BadRequest, &reason.to_string());
                 return;
             }
         };

@@ -252,7 +252,7 @@ impl Driver {
                             resolve_servers(names.iter().map(String::as_str).collect()).await
                         }
                     };
-                    let _ = inputs.send(Input::Servers(result));
+                    let _ = inputs.send(Input::Servers(result.map_err(|error| error.to_string())));
                 });
                 self.link = LinkState::Asking;
             }

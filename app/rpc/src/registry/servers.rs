@@ -15,11 +15,23 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// sofastack/sofa-registry:client/impl/.../provider/DefaultServerManager.java
 const PATHS: [&str; 2] = ["/api/servers/queryWithWeight", "/api/servers/query"];
 
+/// Error from finding the addresses of a registry's servers.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ServerListError {
+    /// No endpoint returned a list. There is one reason for each endpoint.
+    #[error("{}", .0.join("; "))]
+    Endpoints(Vec<String>),
+    #[error("the server list is empty")]
+    Empty,
+    #[error("{name}: {error}")]
+    Lookup { name: String, error: std::io::Error },
+}
+
 /// Queries the endpoints in order and returns the first non-empty server list.
 pub(super) async fn fetch_server_list(
     endpoints: &[String],
     query: &str,
-) -> Result<Vec<SocketAddr>, String> {
+) -> Result<Vec<SocketAddr>, ServerListError> {
     let mut failures = Vec::new();
     for endpoint in endpoints {
         let result = timeout(QUERY_TIMEOUT, query_endpoint(endpoint, query)).await;
@@ -28,7 +40,7 @@ pub(super) async fn fetch_server_list(
             Err(error_text) => failures.push(format!("{endpoint}: {error_text}")),
         }
     }
-    Err(failures.join("; "))
+    Err(ServerListError::Endpoints(failures))
 }
 
 async fn query_endpoint(endpoint: &str, query: &str) -> Result<Vec<SocketAddr>, String> {
@@ -46,7 +58,8 @@ async fn query_endpoint(endpoint: &str, query: &str) -> Result<Vec<SocketAddr>, 
                 return resolve_servers(parse_server_names(
                     body.map_err(|_| "the response is not UTF-8")?,
                 ))
-                .await;
+                .await
+                .map_err(|error| error.to_string());
             }
             StatusCode::NOT_FOUND => {}
             status => return Err(format!("status {}", status.as_u16())),
@@ -57,19 +70,24 @@ async fn query_endpoint(endpoint: &str, query: &str) -> Result<Vec<SocketAddr>, 
 }
 
 /// Resolves `host:port` names and skips those that fail. Returns an error if none resolves.
-pub(super) async fn resolve_servers(names: Vec<&str>) -> Result<Vec<SocketAddr>, String> {
+pub(super) async fn resolve_servers(names: Vec<&str>) -> Result<Vec<SocketAddr>, ServerListError> {
     let mut servers = Vec::new();
-    let mut error_text = "the server list is empty".to_owned();
+    let mut last_error = ServerListError::Empty;
 
     for name in names {
         match lookup_host(name).await {
             Ok(addrs) => servers.extend(addrs.take(1)),
-            Err(error) => error_text = format!("{name}: {error}"),
+            Err(error) => {
+                last_error = ServerListError::Lookup {
+                    name: name.to_owned(),
+                    error,
+                }
+            }
         }
     }
 
     if servers.is_empty() {
-        Err(error_text)
+        Err(last_error)
     } else {
         Ok(servers)
     }
@@ -152,7 +170,10 @@ mod tests {
             ("", "connection closed"),
         ] {
             let (addr, _) = start_mock_endpoint(Vec::leak(vec![response])).await;
-            let error = fetch_server_list(&[addr], "").await.unwrap_err();
+            let error = fetch_server_list(&[addr], "")
+                .await
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(error_text), "{error}");
         }
 
@@ -162,6 +183,7 @@ mod tests {
             fetch_server_list(&[addr], "")
                 .await
                 .unwrap_err()
+                .to_string()
                 .contains("not found")
         );
     }

@@ -9,6 +9,17 @@ use diwan_wire_triple::{RequestWrapper, ResponseWrapper, frame_message, names};
 
 use crate::value_encoding::ValueEncoding;
 
+/// Error from moving Java values into or out of Triple's wrapper.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WrapError {
+    #[error(transparent)]
+    Wrapper(#[from] diwan_wire_triple::WrapperError),
+    #[error("unsupported serialization {0:?}: use hessian2")]
+    UnsupportedSerialization(String),
+    #[error("{0}")]
+    Value(String),
+}
+
 /// The dialect of Triple that a peer uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TripleVariant {
@@ -43,14 +54,14 @@ impl TripleVariant {
     }
 
     /// Returns the variant of a wrapper that names `serialization`.
-    fn with_serialization(self, serialization: &str) -> Result<Self, String> {
+    fn with_serialization(self, serialization: &str) -> Result<Self, WrapError> {
         match (self, serialization) {
             (Self::Sofa, names::HESSIAN2) => Ok(self),
             (Self::Dubbo | Self::Fastjson2, names::HESSIAN2 | names::HESSIAN4) => Ok(Self::Dubbo),
             (Self::Dubbo | Self::Fastjson2, names::FASTJSON2) => Ok(Self::Fastjson2),
             _ => {
                 let name = &serialization[..serialization.floor_char_boundary(64)];
-                Err(format!("unsupported serialization {name:?}: use hessian2"))
+                Err(WrapError::UnsupportedSerialization(name.to_owned()))
             }
         }
     }
@@ -68,14 +79,15 @@ impl TripleVariant {
         bytes
     }
 
-    fn serialize(self, encode: &dyn Fn(&mut Encoder<'_>)) -> Result<Vec<u8>, String> {
+    fn serialize(self, encode: &dyn Fn(&mut Encoder<'_>)) -> Result<Vec<u8>, WrapError> {
         let hessian = self.to_hessian(encode);
         if self != Self::Fastjson2 {
             return Ok(hessian);
         }
 
         let mut converted = Vec::new();
-        fastjson2::from_hessian(&hessian, &mut converted).map_err(|error| error.to_string())?;
+        fastjson2::from_hessian(&hessian, &mut converted)
+            .map_err(|error| WrapError::Value(error.to_string()))?;
         Ok(converted)
     }
 
@@ -84,7 +96,7 @@ impl TripleVariant {
         self,
         types: &[Cow<'_, str>],
         encode: &dyn Fn(&mut Encoder<'_>),
-    ) -> Result<Bytes, String> {
+    ) -> Result<Bytes, WrapError> {
         let arguments = if types.len() == 1 {
             vec![self.serialize(encode)?]
         } else {
@@ -95,7 +107,7 @@ impl TripleVariant {
             };
             let joined = self.to_hessian(encode);
             let values = Decoder::with(&joined, Some(self.dialect()), limits).values(types.len());
-            let values = values.map_err(|error| error.to_string())?;
+            let values = values.map_err(|error| WrapError::Value(error.to_string()))?;
             let serialized = values
                 .iter()
                 .map(|value| self.serialize(&|encoder| value.encode(encoder)));
@@ -116,8 +128,8 @@ impl TripleVariant {
         &mut self,
         message: &'m [u8],
         limits: Limits,
-    ) -> Result<(RequestWrapper<'m>, Cow<'m, [u8]>), String> {
-        let wrapper = RequestWrapper::read(message).map_err(|error| error.to_string())?;
+    ) -> Result<(RequestWrapper<'m>, Cow<'m, [u8]>), WrapError> {
+        let wrapper = RequestWrapper::read(message)?;
         // An empty message is a valid call of a method without parameters.
         if !wrapper.arguments.is_empty() || !wrapper.serialization.is_empty() {
             *self = self.with_serialization(wrapper.serialization)?;
@@ -125,7 +137,12 @@ impl TripleVariant {
 
         if *self == Self::Fastjson2 {
             let joined = fastjson2::to_hessian(&wrapper.arguments.concat(), limits);
-            return Ok((wrapper, joined.map_err(|error| error.to_string())?.into()));
+            return Ok((
+                wrapper,
+                joined
+                    .map_err(|error| WrapError::Value(error.to_string()))?
+                    .into(),
+            ));
         }
         if let [only] = wrapper.arguments[..] {
             return Ok((wrapper, only.into()));
@@ -136,7 +153,7 @@ impl TripleVariant {
         for argument in &wrapper.arguments {
             let value = Decoder::with(argument, Some(self.dialect()), limits).value();
             value
-                .map_err(|error| error.to_string())?
+                .map_err(|error| WrapError::Value(error.to_string()))?
                 .encode(&mut encoder);
         }
         drop(encoder);
@@ -144,7 +161,11 @@ impl TripleVariant {
     }
 
     /// Returns the framed response for a value of the class `java_type`.
-    pub(super) fn wrap_result(self, value: &dyn Encode, java_type: &str) -> Result<Bytes, String> {
+    pub(super) fn wrap_result(
+        self,
+        value: &dyn Encode,
+        java_type: &str,
+    ) -> Result<Bytes, WrapError> {
         let wrapper = ResponseWrapper {
             serialization: self.serialization(),
             data: &self.serialize(&|encoder| value.encode(encoder))?,
@@ -154,8 +175,11 @@ impl TripleVariant {
     }
 
     /// Returns the value of a response in Hessian.
-    pub(super) fn unwrap_result(self, message: &[u8]) -> Result<(ValueEncoding, Vec<u8>), String> {
-        let wrapper = ResponseWrapper::read(message).map_err(|error| error.to_string())?;
+    pub(super) fn unwrap_result(
+        self,
+        message: &[u8],
+    ) -> Result<(ValueEncoding, Vec<u8>), WrapError> {
+        let wrapper = ResponseWrapper::read(message)?;
         if wrapper.data.is_empty() {
             return Ok((self.form(), b"N".to_vec()));
         }
@@ -165,7 +189,10 @@ impl TripleVariant {
             Self::Fastjson2 => fastjson2::to_hessian(wrapper.data, Limits::default()),
             _ => Ok(wrapper.data.to_vec()),
         };
-        Ok((variant.form(), value.map_err(|error| error.to_string())?))
+        Ok((
+            variant.form(),
+            value.map_err(|error| WrapError::Value(error.to_string()))?,
+        ))
     }
 }
 

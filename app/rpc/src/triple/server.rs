@@ -305,7 +305,7 @@ async fn handle_request(
     let (wrapper, arguments) = match reply.variant.unwrap_arguments(&message, dispatcher.limits) {
         Ok(unwrapped) => unwrapped,
         Err(reason) => {
-            reply.reject(Rejection::BadRequest, &reason);
+            reply.reject(Rejection::BadRequest, &reason.to_string());
             return;
         }
     };

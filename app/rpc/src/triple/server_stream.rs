@@ -120,7 +120,9 @@ where
                 (Some(protobuf), _) => (protobuf.decode_arguments)(message),
                 (_, Some(hessian)) => {
                     let mut variant = variant;
-                    let (_, arguments) = variant.unwrap_arguments(message, limits)?;
+                    let (_, arguments) = variant
+                        .unwrap_arguments(message, limits)
+                        .map_err(|error| error.to_string())?;
                     if variant == TripleVariant::Fastjson2 && !has_fastjson2 {
                         return Err("this service lacks the codec fastjson2".to_owned());
                     }
@@ -170,9 +172,9 @@ where
             (Some(protobuf), _) if is_protobuf => {
                 Ok(frame_protobuf(&(protobuf.encode_value)(item)?))
             }
-            (_, Some(hessian)) => {
-                variant.wrap_result((hessian.encode_value)(item), &self.java_type)
-            }
+            (_, Some(hessian)) => variant
+                .wrap_result((hessian.encode_value)(item), &self.java_type)
+                .map_err(|error| error.to_string()),
             _ => Err("Triple needs the codec `hessian` or `protobuf`".to_owned()),
         }
     }

@@ -102,7 +102,8 @@ fn call_method(arguments: &Call) -> Result<Value<'static>, CommandError> {
         ..options
     };
 
-    let (method, declared) = parse_method(&arguments.method).map_err(usage)?;
+    let (method, declared) =
+        parse_method(&arguments.method).map_err(|error| usage(error.to_string()))?;
     let json: Vec<serde_json::Value> = parse_exact_json(arguments.arguments.as_bytes())
         .and_then(serde_json::from_value)
         .map_err(|error| {

@@ -7,13 +7,27 @@ use diwan_wire_mysql::rsa::PublicKey;
 
 use super::{DataSource, ServerKey};
 
+/// Error in a data source's JDBC URL.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UrlError {
+    #[error("expected jdbc:mysql://HOST:PORT/DATABASE")]
+    Malformed,
+    #[error(
+        "several hosts are not supported; define a data source for each host, and a !READWRITE_SPLITTING group with followPrimary: true"
+    )]
+    SeveralHosts,
+    #[error("{0}")]
+    Tls(String),
+    #[error("{0}")]
+    ServerKey(String),
+}
+
 impl DataSource {
     /// Returns the settings of a single connection to the server of a JDBC URL.
-    pub(crate) fn from_url(url: &str, user: &str, password: &str) -> Result<Self, String> {
-        let (address, database) =
-            parse_location(url).ok_or("expected jdbc:mysql://HOST:PORT/DATABASE")?;
+    pub(crate) fn from_url(url: &str, user: &str, password: &str) -> Result<Self, UrlError> {
+        let (address, database) = parse_location(url).ok_or(UrlError::Malformed)?;
         if address.contains(',') {
-            return Err("several hosts are not supported; define a data source for each host, and a !READWRITE_SPLITTING group with followPrimary: true".into());
+            return Err(UrlError::SeveralHosts);
         }
 
         Ok(Self {
@@ -22,8 +36,8 @@ impl DataSource {
             database,
             user: user.to_owned(),
             password: password.to_owned(),
-            tls: tls_from_url(url)?,
-            server_key: server_key_from_url(url)?,
+            tls: tls_from_url(url).map_err(UrlError::Tls)?,
+            server_key: server_key_from_url(url).map_err(UrlError::ServerKey)?,
             connections_max: 1,
             allows_tls: url_option(url, "useSSL") != Some("false")
                 && url_option(url, "sslMode")
@@ -199,7 +213,7 @@ mod tests {
         );
         assert_eq!(parse_location("jdbc:postgresql://db/x"), None);
         let two_hosts = DataSource::from_url("jdbc:mysql://a:1,b:2/x", "", "");
-        assert!(two_hosts.is_err_and(|reason| reason.contains("followPrimary")));
+        assert!(two_hosts.is_err_and(|reason| reason.to_string().contains("followPrimary")));
 
         let url = |options: &str| format!("jdbc:mysql://db:3306/x?{options}");
         let tls = |options: &str| tls_from_url(&url(options));

@@ -5,7 +5,7 @@ use diwan_core_net::Address;
 
 use super::balance::HostGroup;
 use super::{BalanceInput, Cluster, Host, Metadata};
-use crate::config::{ClientContext, Section};
+use crate::config::{ClientContext, HostTlsError, Section};
 
 /// A snapshot of a cluster's hosts.
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ impl HostOptions {
         &self,
         discovered: DiscoveredHost,
         before: &[Arc<Host>],
-    ) -> Result<Arc<Host>, String> {
+    ) -> Result<Arc<Host>, HostTlsError> {
         let DiscoveredHost {
             address,
             addr,

@@ -108,7 +108,7 @@ impl ClusterReader<'_> {
             .map_or(&[][..], |existing| &existing.hosts);
         let hosts = discovered.into_iter().filter_map(|discovered| {
             let host = host_options.build_host(discovered, existing);
-            host.map_err(|error| section.error("tls_context", error))
+            host.map_err(|error| section.error("tls_context", error.to_string()))
                 .ok()
         });
         let hosts = hosts.collect();

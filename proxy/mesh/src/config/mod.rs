@@ -26,7 +26,9 @@ pub use origin::Origin;
 pub(crate) use restrictions::is_restriction;
 pub use section::Diagnostic;
 pub(crate) use section::{DiagnosticReport, Section};
-pub(crate) use tls::{ClientContext, ServerContext, read_client_tls, read_server_tls};
+pub(crate) use tls::{
+    ClientContext, HostTlsError, ServerContext, read_client_tls, read_server_tls,
+};
 
 use crate::access_log::DigestLogs;
 use crate::cluster::{Cluster, Clusters, Metadata, Registry, read_clusters};

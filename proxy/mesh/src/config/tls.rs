@@ -6,6 +6,11 @@ use super::certificate::host_names;
 use super::{Section, read_file};
 use crate::cluster::{HostTls, stable_hash};
 
+/// Error from setting up TLS for an upstream host.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct HostTlsError(String);
+
 /// TLS settings of a listener.
 #[derive(Clone, Debug)]
 pub(crate) struct ServerContext {
@@ -156,7 +161,7 @@ pub(crate) fn read_client_tls(section: &Section<'_>) -> Option<ClientContext> {
 impl ClientContext {
     /// Returns the TLS settings for a host. The expected name is the cluster's `server_name`, or
     /// else `host_name`.
-    pub(crate) fn for_host(&self, host_name: &str) -> Result<HostTls, String> {
+    pub(crate) fn for_host(&self, host_name: &str) -> Result<HostTls, HostTlsError> {
         let name = self.server_name.as_deref().unwrap_or(host_name);
         let tls = ClientTls::with_curves(&self.pem, name, self.verify, &self.curves);
         let fingerprint = stable_hash(&(
@@ -168,7 +173,7 @@ impl ClientContext {
             format!("{:?}", self.curves),
         ));
         Ok(HostTls {
-            tls: tls.map_err(|error| error.to_string())?,
+            tls: tls.map_err(|error| HostTlsError(error.to_string()))?,
             fingerprint,
         })
     }

@@ -16,6 +16,11 @@ use crate::worker::random_percent;
 /// The default response timeout (`mosn/mosn:pkg/types/const.go`, GlobalTimeout).
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
+/// A request selects a cluster that does not exist.
+#[derive(Debug, thiserror::Error)]
+#[error("unknown cluster {0:?}")]
+pub(crate) struct UnknownCluster(pub(crate) String);
+
 /// The action that a route applies to a request.
 #[derive(Debug)]
 pub(crate) enum Action {
@@ -61,7 +66,10 @@ impl Forward {
             |reason: &str| Failure::new(Cause::NoRoute, format!("{}: {reason}", request.target()));
         let unknown = |name: &str| no_route(&format!("unknown cluster {name}"));
 
-        let target = self.targets.pick(request).map_err(|name| unknown(&name))?;
+        let target = self
+            .targets
+            .pick(request)
+            .map_err(|UnknownCluster(name)| unknown(&name))?;
         let cluster = target
             .cluster
             .as_ref()
@@ -126,13 +134,15 @@ pub(crate) struct Target {
 
 impl Targets {
     /// Selects a target, or returns the value of the variable if no cluster has that name.
-    pub(crate) fn pick(&self, request: &dyn Request) -> Result<&Target, String> {
+    pub(crate) fn pick(&self, request: &dyn Request) -> Result<&Target, UnknownCluster> {
         Ok(match self {
             Self::Named(variable, targets) => {
                 let name = variable
                     .evaluate(Scope::for_request(request))
                     .unwrap_or_default();
-                return targets.get(&*name).ok_or_else(|| name.into_owned());
+                return targets
+                    .get(&*name)
+                    .ok_or_else(|| UnknownCluster(name.into_owned()));
             }
             Self::One(target) => target,
             Self::Weighted { total, parts } => {

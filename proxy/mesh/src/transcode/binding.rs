@@ -7,6 +7,11 @@ use serde_json::{Value as Json, json};
 use super::{Template, invalid_request};
 use crate::failure::Failure;
 
+/// A path template that cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid path template {0:?}")]
+pub(super) struct InvalidTemplate(String);
+
 /// One combination of HTTP method and path at which a gRPC method is reachable.
 #[derive(Debug)]
 pub(super) struct Binding {
@@ -30,7 +35,7 @@ impl Binding {
     }
 
     /// Returns the bindings in a method's annotation. The error is an invalid path template.
-    pub(super) fn from_annotation(method: &MethodDescriptor) -> Result<Vec<Self>, String> {
+    pub(super) fn from_annotation(method: &MethodDescriptor) -> Result<Vec<Self>, InvalidTemplate> {
         let extension = method
             .parent_pool()
             .get_extension_by_name("google.api.http");
@@ -59,7 +64,7 @@ impl Binding {
                 path,
                 body: rule["body"].as_str().map(str::to_owned),
             });
-            Some(binding.ok_or_else(|| template.to_owned()))
+            Some(binding.ok_or_else(|| InvalidTemplate(template.to_owned())))
         });
         bindings.collect()
     }

@@ -69,7 +69,7 @@ impl GrpcGateway {
         {
             for method in service.methods() {
                 let annotated = Binding::from_annotation(&method)
-                    .map_err(|template| fail(format!("invalid path template {template:?}")))
+                    .map_err(|error| fail(error.to_string()))
                     .ok()?;
                 if implicit_paths == "all"
                     || implicit_paths == "unannotated" && annotated.is_empty()

@@ -306,7 +306,7 @@ impl JavaMethod {
         let service = section.required_text("service")?;
         let parsed = parse_method(section.required_text("method")?);
         let (name, declared) = parsed
-            .map_err(|reason| section.error("method", reason))
+            .map_err(|error| section.error("method", error.to_string()))
             .ok()?;
 
         let parameter_types = match (

@@ -58,7 +58,8 @@ impl Instances {
             retired.push(Rc::downgrade(&current.swap_remove(index).1));
         }
 
-        let sandbox = Sandbox::start(Host::new(plugin.clone()))?;
+        let sandbox =
+            Sandbox::start(Host::new(plugin.clone())).map_err(|error| error.to_string())?;
         let instance = Rc::new(Instance {
             sandbox: RefCell::new(sandbox),
             last_context: Cell::new(0),

@@ -25,6 +25,19 @@ const HOST_CALL_FUEL: u64 = 500;
 const TABLE_ELEMENTS_MAX: usize = 1 << 20;
 const ARGUMENTS_MAX: usize = 12;
 
+/// Error from starting a module.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StartError {
+    #[error("{0}")]
+    Instantiate(String),
+    #[error("{export}: {reason}{logged}")]
+    Callback {
+        export: &'static str,
+        reason: String,
+        logged: String,
+    },
+}
+
 /// The functions that a module may export, in the order of [`EXPORTS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Callback {
@@ -380,9 +393,10 @@ pub(super) struct Sandbox {
 
 impl Sandbox {
     /// Instantiates and configures a module. The error describes why that failed.
-    pub(super) fn start(host: Host) -> Result<Self, String> {
+    pub(super) fn start(host: Host) -> Result<Self, StartError> {
         let plugin = host.plugin.clone();
-        let mut guest = Guest::new(host).map_err(|error| describe_error(&error))?;
+        let mut guest =
+            Guest::new(host).map_err(|error| StartError::Instantiate(describe_error(&error)))?;
         let root = plugin.root_context;
         let is_reactor = guest.callbacks[Callback::Initialize as usize].is_some();
 
@@ -416,11 +430,11 @@ impl Sandbox {
                 .last_log
                 .iter()
                 .map(|line| format!(" after logging {line:?}"));
-            return Err(format!(
-                "{}: {reason}{}",
-                EXPORTS[callback as usize],
-                logged.collect::<String>()
-            ));
+            return Err(StartError::Callback {
+                export: EXPORTS[callback as usize],
+                reason,
+                logged: logged.collect(),
+            });
         }
 
         let mut sandbox = Self {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use jiff::civil::DateTime;
 
+use super::ShardKeyError;
 use super::pattern::DateTimePattern;
 use crate::key::Key;
 
@@ -91,8 +92,8 @@ impl Interval {
         &self,
         targets: &[Arc<str>],
         key: &Key,
-    ) -> Result<Option<usize>, String> {
-        let index = self.interval_index(self.parse_key(key)?);
+    ) -> Result<Option<usize>, ShardKeyError> {
+        let index = self.interval_index(self.parse_key(key).map_err(ShardKeyError::Invalid)?);
         Ok(index.and_then(|index| self.target_for_interval(targets, index)))
     }
 
@@ -101,18 +102,22 @@ impl Interval {
         targets: &[Arc<str>],
         low: Bound<&Key>,
         high: Bound<&Key>,
-    ) -> Result<Vec<bool>, String> {
+    ) -> Result<Vec<bool>, ShardKeyError> {
         let mut selected = vec![false; targets.len()];
 
         let first = match low {
-            Bound::Included(key) | Bound::Excluded(key) => {
-                self.interval_index(self.parse_key(key)?).unwrap_or(0)
-            }
+            Bound::Included(key) | Bound::Excluded(key) => self
+                .interval_index(self.parse_key(key).map_err(ShardKeyError::Invalid)?)
+                .unwrap_or(0),
             Bound::Unbounded => 0,
         };
         let end = match high {
-            Bound::Included(key) => Some((self.parse_key(key)?, true)),
-            Bound::Excluded(key) => Some((self.parse_key(key)?, false)),
+            Bound::Included(key) => {
+                Some((self.parse_key(key).map_err(ShardKeyError::Invalid)?, true))
+            }
+            Bound::Excluded(key) => {
+                Some((self.parse_key(key).map_err(ShardKeyError::Invalid)?, false))
+            }
             Bound::Unbounded => None,
         };
 

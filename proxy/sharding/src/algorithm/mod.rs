@@ -8,9 +8,20 @@ mod read;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::groovy::Template;
+use crate::groovy::{ExpressionError, Template};
 use crate::key::Key;
 use interval::Interval;
+
+/// The reason why an algorithm cannot map a shard key to a target.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ShardKeyError {
+    #[error("the shard key value is missing")]
+    Missing,
+    #[error("{0}")]
+    Invalid(String),
+    #[error(transparent)]
+    Expression(#[from] ExpressionError),
+}
 
 /// An algorithm that maps a shard key to a database or table.
 #[derive(Clone, Debug, PartialEq)]
@@ -111,7 +122,7 @@ impl Algorithm {
         naming: &NamingScheme,
         targets: &[Arc<str>],
         keys: Keys<'_>,
-    ) -> Result<Option<usize>, String> {
+    ) -> Result<Option<usize>, ShardKeyError> {
         if let Self::Inline(template) = self {
             let name = template.evaluate(keys)?;
             let position = targets
@@ -121,13 +132,16 @@ impl Algorithm {
         }
 
         let Some((_, key)) = keys.first() else {
-            return Err("the shard key value is missing".to_owned());
+            return Err(ShardKeyError::Missing);
         };
         if let Self::Interval(interval) = self {
             return interval.target_for_key(targets, key);
         }
 
-        let mut number = self.partition(key)?.to_string();
+        let mut number = self
+            .partition(key)
+            .map_err(ShardKeyError::Invalid)?
+            .to_string();
         if let Self::Modulo { padding, .. } = self {
             let padding = *padding;
             number = format!("{number:0>padding$}");
@@ -142,9 +156,12 @@ impl Algorithm {
         targets: &[Arc<str>],
         low: Bound<&Key>,
         high: Bound<&Key>,
-    ) -> Result<Vec<bool>, String> {
+    ) -> Result<Vec<bool>, ShardKeyError> {
         let partition_of_bound = |bound: Bound<&Key>| match bound {
-            Bound::Included(key) | Bound::Excluded(key) => self.partition(key).map(Some),
+            Bound::Included(key) | Bound::Excluded(key) => self
+                .partition(key)
+                .map(Some)
+                .map_err(ShardKeyError::Invalid),
             Bound::Unbounded => Ok(None),
         };
 

@@ -2,6 +2,14 @@
 
 use jiff::civil::DateTime;
 
+/// A date pattern contains a letter that is not supported.
+#[derive(Debug, thiserror::Error)]
+#[error("unsupported letter '{letter}' in the pattern '{pattern}'")]
+pub(super) struct PatternError {
+    letter: char,
+    pattern: String,
+}
+
 /// A parsed date-time pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DateTimePattern {
@@ -19,7 +27,7 @@ enum PatternPart {
 const FIELD_LETTERS: &str = "yuMdHmsS";
 
 impl DateTimePattern {
-    pub(super) fn read(text: &str) -> Result<Self, String> {
+    pub(super) fn read(text: &str) -> Result<Self, PatternError> {
         let mut parts: Vec<PatternPart> = Vec::new();
         let mut is_quoted = false;
 
@@ -34,9 +42,10 @@ impl DateTimePattern {
                     _ => parts.push(PatternPart::Field(letter, 1)),
                 },
                 letter => {
-                    return Err(format!(
-                        "unsupported letter '{letter}' in the pattern '{text}'"
-                    ));
+                    return Err(PatternError {
+                        letter,
+                        pattern: text.to_owned(),
+                    });
                 }
             }
         }

@@ -9,6 +9,11 @@ use crate::key::Key;
 /// Maximum number of partitions of an algorithm.
 const PARTITIONS_MAX: i64 = 100_000;
 
+/// The type or the properties of a sharding algorithm are invalid.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct AlgorithmError(String);
+
 /// The allowed property names of each algorithm type.
 const PROPERTIES: [(&str, &[&str]); 9] = [
     (
@@ -68,7 +73,11 @@ impl Algorithm {
     /// # Errors
     ///
     /// Fails if the type is unknown, or if a property is missing, invalid or unknown.
-    pub(crate) fn read(kind: &str, properties: Properties<'_>) -> Result<Self, String> {
+    pub(crate) fn read(kind: &str, properties: Properties<'_>) -> Result<Self, AlgorithmError> {
+        Self::from_properties(kind, properties).map_err(AlgorithmError)
+    }
+
+    fn from_properties(kind: &str, properties: Properties<'_>) -> Result<Self, String> {
         let kind = kind.to_ascii_uppercase();
         if kind == "CLASS_BASED" {
             let class = find_property(properties, "algorithmClassName").unwrap_or("the class");
@@ -106,6 +115,12 @@ impl Algorithm {
             let value = text(name)?;
             parse_datetime_key(&Key::Text(value.to_owned()))
                 .ok_or_else(|| format!("{name}: '{value}' is not a valid datetime"))
+        };
+
+        let read_inline = |expression: &str| {
+            Template::read(expression.trim())
+                .map(Self::Inline)
+                .map_err(|error| error.to_string())
         };
 
         match &*kind {
@@ -183,7 +198,10 @@ impl Algorithm {
             }
 
             "INTERVAL" => {
-                let pattern = DateTimePattern::read(text("datetime-pattern")?)?;
+                let read_pattern = |name: &str| {
+                    DateTimePattern::read(text(name)?).map_err(|error| error.to_string())
+                };
+                let pattern = read_pattern("datetime-pattern")?;
                 let time = |name: &str| match find_property(properties, name) {
                     Some(value) => {
                         let time = pattern.parse(value);
@@ -211,7 +229,7 @@ impl Algorithm {
                 Ok(Self::Interval(Box::new(Interval {
                     from: time("datetime-lower")?.ok_or("INTERVAL needs datetime-lower")?,
                     to: time("datetime-upper")?,
-                    suffix: DateTimePattern::read(text("sharding-suffix-pattern")?)?,
+                    suffix: read_pattern("sharding-suffix-pattern")?,
                     amount: positive("datetime-interval-amount", Some(1))?,
                     unit,
                     pattern,
@@ -221,11 +239,9 @@ impl Algorithm {
             "HINT_INLINE" => {
                 let expression =
                     find_property(properties, "algorithm-expression").unwrap_or("${value}");
-                Ok(Self::Inline(Template::read(expression.trim())?))
+                read_inline(expression)
             }
-            _ => Ok(Self::Inline(Template::read(
-                text("algorithm-expression")?.trim(),
-            )?)),
+            _ => read_inline(text("algorithm-expression")?),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Parser for the expressions between `${` and `}`.
 
+use super::ExpressionError;
 use super::Value;
 use crate::key::Key;
 
@@ -42,17 +43,19 @@ const OPERATORS: [&[&str]; 11] = [
 impl Expression {
     /// Parses an expression up to its closing brace, and returns it with the number of bytes
     /// consumed.
-    pub(super) fn read(text: &str) -> Result<(Self, usize), String> {
+    pub(super) fn read(text: &str) -> Result<(Self, usize), ExpressionError> {
         let mut parser = ExpressionParser {
             text,
             position: 0,
             depth: 0,
         };
-        let expression = parser.parse_conditional()?;
+        let expression = parser
+            .parse_conditional()
+            .map_err(ExpressionError::Syntax)?;
         if parser.accept("}") {
             Ok((expression, parser.position))
         } else {
-            Err(parser.syntax_error("expected '}'"))
+            Err(ExpressionError::Syntax(parser.syntax_error("expected '}'")))
         }
     }
 

@@ -7,23 +7,36 @@ use std::sync::Arc;
 use super::{ShardedTable, Strategy};
 use crate::algorithm::Algorithm;
 
+/// Two tables cannot be bound because they are sharded differently.
+#[derive(Debug, thiserror::Error)]
+#[error("{first} and {second} have {difference}")]
+pub(super) struct BindingError {
+    first: String,
+    second: String,
+    difference: &'static str,
+}
+
 /// Reorders the nodes of `table` to match those of `first`.
 ///
 /// # Errors
 ///
 /// Returns a description of the difference if the tables are not sharded identically.
-pub(super) fn align_nodes(first: &ShardedTable, table: &mut ShardedTable) -> Result<(), String> {
+pub(super) fn align_nodes(
+    first: &ShardedTable,
+    table: &mut ShardedTable,
+) -> Result<(), BindingError> {
     let node_identity = |table: &ShardedTable, index: usize| {
         let node = &table.nodes[index];
         let suffix = node.table.get(table.table_naming.prefix.len()..);
         (node.source, suffix.unwrap_or_default().to_owned())
     };
 
-    let difference = |description: &str| {
-        Err(format!(
-            "{} and {} have {description}",
-            first.name, table.name
-        ))
+    let difference = |description: &'static str| {
+        Err(BindingError {
+            first: first.name.to_string(),
+            second: table.name.to_string(),
+            difference: description,
+        })
     };
     let index_by_identity: HashMap<_, _> = (0..table.nodes.len())
         .map(|index| (node_identity(table, index), index))

@@ -201,7 +201,11 @@ impl Quota {
             } => {
                 let until_ms = for_ms.map_or(until_ms, |ms| now_ms().saturating_add(ms));
                 if let Err(why) = self.start_local_recording(&resource, until_ms) {
-                    tracing::warn!(resource, why, "cannot start recording calls on this node");
+                    tracing::warn!(
+                        resource,
+                        why = why.to_string(),
+                        "cannot start recording calls on this node"
+                    );
                 }
                 NodeResponse::Done
             }

@@ -19,6 +19,11 @@ const SECONDS_MAX: u64 = 3_600;
 /// Time for which unfetched calls are kept after a recording ends, in milliseconds.
 const RETENTION_MS: u64 = 60_000;
 
+/// No further resource can be recorded.
+#[derive(Debug, thiserror::Error)]
+#[error("too many recordings: at most {RESOURCES_MAX} resources can be recorded at the same time")]
+pub(super) struct TooManyRecordings;
+
 /// The recorded calls of one resource in a process's report.
 #[derive(Deserialize)]
 pub(super) struct ReportedCalls {
@@ -40,14 +45,12 @@ struct Recording {
 pub(super) struct Recordings(Mutex<HashMap<String, Recording>>);
 
 impl Recordings {
-    fn start(&self, resource: &str, until_ms: u64) -> Result<(), String> {
+    fn start(&self, resource: &str, until_ms: u64) -> Result<(), TooManyRecordings> {
         let now_ms = now_ms();
         let mut recordings = self.0.lock();
         recordings.retain(|_, recording| now_ms < recording.until_ms + RETENTION_MS);
         if recordings.len() >= RESOURCES_MAX && !recordings.contains_key(resource) {
-            return Err(format!(
-                "too many recordings: at most {RESOURCES_MAX} resources can be recorded at the same time"
-            ));
+            return Err(TooManyRecordings);
         }
         recordings.entry(resource.to_owned()).or_default().until_ms = until_ms;
         Ok(())
@@ -105,7 +108,11 @@ impl Recordings {
 
 impl Quota {
     /// Starts recording the calls of a resource on all nodes.
-    pub(super) async fn start_recording(&self, resource: &str, seconds: u64) -> Result<(), String> {
+    pub(super) async fn start_recording(
+        &self,
+        resource: &str,
+        seconds: u64,
+    ) -> Result<(), TooManyRecordings> {
         let for_ms = seconds.min(SECONDS_MAX) * 1_000;
         let until_ms = now_ms() + for_ms;
         self.start_local_recording(resource, until_ms)?;
@@ -123,7 +130,7 @@ impl Quota {
         &self,
         resource: &str,
         until_ms: u64,
-    ) -> Result<(), String> {
+    ) -> Result<(), TooManyRecordings> {
         self.inner.recordings.start(resource, until_ms)
     }
 

@@ -12,6 +12,17 @@ use serde_json::value::RawValue;
 use super::xxl_admin::result_to_string;
 use crate::state::Outcome;
 
+/// Error from parsing an executor's callback.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CallbackError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("the callback body is not a list of results")]
+    NotAList,
+    #[error("{0}")]
+    InvalidResult(String),
+}
+
 /// The ID of a run and its outcome.
 type RunResult = (u64, Outcome);
 
@@ -23,8 +34,8 @@ struct WrappedResults<'a> {
 }
 
 /// Returns the results in a callback of any version of XXL-JOB.
-pub(super) fn parse_callback(body: &[u8]) -> Result<Vec<RunResult>, String> {
-    let mut list: &RawValue = serde_json::from_slice(body).map_err(|error| error.to_string())?;
+pub(super) fn parse_callback(body: &[u8]) -> Result<Vec<RunResult>, CallbackError> {
+    let mut list: &RawValue = serde_json::from_slice(body)?;
     if list.get().starts_with('{')
         && let Ok(wrapped) = serde_json::from_str::<WrappedResults<'_>>(list.get())
     {
@@ -32,12 +43,13 @@ pub(super) fn parse_callback(body: &[u8]) -> Result<Vec<RunResult>, String> {
     }
 
     if !list.get().starts_with('[') {
-        return Err("the callback body is not a list of results".to_owned());
+        return Err(CallbackError::NotAList);
     }
 
     let mut invalid = None;
     let results = list.deserialize_seq(ResultsVisitor(&mut invalid));
-    results.map_err(|error| invalid.unwrap_or_else(|| error.to_string()))
+    results
+        .map_err(|error| invalid.map_or(CallbackError::Json(error), CallbackError::InvalidResult))
 }
 
 /// Stops at the first invalid result, and stores the reason without serde's position.
@@ -131,7 +143,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                parse_callback(body.as_bytes()),
+                parse_callback(body.as_bytes()).map_err(|error| error.to_string()),
                 Ok(vec![result(message)]),
                 "{body}"
             );
@@ -143,13 +155,17 @@ mod tests {
             (r#"[{"logId":"x"}]"#, "result 0: logId is not a number"),
             (r#"[{"logId":7}]"#, "result 0: handleCode is not a number"),
         ] {
-            assert_eq!(parse_callback(body.as_bytes()), Err(reason.into()));
+            assert_eq!(
+                parse_callback(body.as_bytes()).map_err(|error| error.to_string()),
+                Err(reason.into())
+            );
         }
 
         let dense = format!(r#"[{{"handleMsg":[{}]}}]"#, vec!["{}"; 200_000].join(","));
         assert!(
             parse_callback(dense.as_bytes())
                 .unwrap_err()
+                .to_string()
                 .contains("too many")
         );
         assert_eq!(Outcome::new(200, "é".repeat(2_000)).message.len(), 2_000);

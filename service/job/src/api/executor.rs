@@ -122,7 +122,7 @@ impl ExecutorClient {
 
     /// Posts JSON to a URL that is not an executor, such as a webhook.
     pub(super) async fn post(&self, url: &str, body: &Value) -> Result<(), CallError> {
-        let endpoint = Endpoint::new(url).map_err(CallError::NotSent)?;
+        let endpoint = Endpoint::new(url).map_err(|error| CallError::NotSent(error.to_string()))?;
         let path = match &*endpoint.path {
             "" => "/",
             path => path,
@@ -151,7 +151,7 @@ impl ExecutorClient {
                 peers.clear();
             }
             let peer = Arc::new(Peer {
-                endpoint: Endpoint::new(address),
+                endpoint: Endpoint::new(address).map_err(|error| error.to_string()),
                 protocol: Mutex::new(Protocol::Run),
             });
             peers.insert(address.to_owned(), peer.clone());

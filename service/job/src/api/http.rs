@@ -22,6 +22,11 @@ const REUSE: ReusePolicy = ReusePolicy {
     needs_keep_alive_header: true,
 };
 
+/// The URL of an executor or a webhook is invalid.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct InvalidAddress(String);
+
 /// The reason why a request has no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum CallError {
@@ -43,8 +48,9 @@ pub(super) struct Endpoint {
 
 impl Endpoint {
     /// Parses an `http://` or `https://` URL. Some executors leave out the scheme.
-    pub(super) fn new(address: &str) -> Result<Self, String> {
-        let (origin, path) = Origin::parse(address).map_err(|error| error.to_string())?;
+    pub(super) fn new(address: &str) -> Result<Self, InvalidAddress> {
+        let (origin, path) =
+            Origin::parse(address).map_err(|error| InvalidAddress(error.to_string()))?;
         let path = path.trim_end_matches('/').to_owned();
         Ok(Self { origin, path })
     }

@@ -3,13 +3,24 @@
 use std::collections::BTreeMap;
 
 use diwan_service_role::{LocalRegistry, RegisteredInstance};
-use diwan_storage_spool::Endpoint;
+use diwan_storage_spool::{Endpoint, EndpointError};
 
 use super::ScrapeOptions;
 use super::target::{ScrapeSource, ScrapeTarget};
 
 /// Maximum number of targets from the registry.
 const DISCOVERED_MAX: usize = 10_000;
+
+/// Error from parsing a [`StaticTarget`].
+#[derive(Debug, thiserror::Error)]
+pub enum TargetError {
+    /// The job name or the `=` is missing.
+    #[error("expected JOB=URL, such as node=http://10.0.0.5:9100/metrics")]
+    Syntax,
+    /// The URL or a header is invalid.
+    #[error(transparent)]
+    Endpoint(#[from] EndpointError),
+}
 
 /// A target from the settings.
 #[derive(Clone, Debug)]
@@ -23,13 +34,12 @@ impl StaticTarget {
     ///
     /// # Errors
     ///
-    /// Returns a message if the target or a header is invalid.
-    pub fn parse(text: &str, headers: &str) -> Result<Self, String> {
+    /// The target or a header is invalid.
+    pub fn parse(text: &str, headers: &str) -> Result<Self, TargetError> {
         let parts = text
             .split_once('=')
             .filter(|(job, _)| !job.trim().is_empty() && !job.contains("://"));
-        let (job, url) =
-            parts.ok_or("expected JOB=URL, such as node=http://10.0.0.5:9100/metrics")?;
+        let (job, url) = parts.ok_or(TargetError::Syntax)?;
 
         let mut endpoint = Endpoint::parse(url.trim(), headers)?;
         if endpoint.path.len() <= 1 {

@@ -18,7 +18,7 @@ use twox_hash::XxHash32;
 
 use crate::Metrics;
 use crate::peers::PeerRequest;
-pub use discovery::StaticTarget;
+pub use discovery::{StaticTarget, TargetError};
 use target::{ScrapeSource, ScrapeTarget, StopReason};
 
 /// Maximum time between two rounds of discovery.

@@ -19,6 +19,17 @@ use crate::state::{Counts, NodeState, ServiceName};
 /// Class name of the admin requests between registry nodes.
 pub const OPERATE_CLASS: &str = "diwan.RegistryOperate";
 
+/// Error from running an admin request on one node.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NodeRequestError {
+    #[error("node {0} is not a member of the registry")]
+    NotAMember(String),
+    #[error("{0}")]
+    Transport(String),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+}
+
 /// An admin query or action for one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -205,22 +216,22 @@ impl RegistryHttp {
         &self,
         node: &str,
         request: &AdminRequest,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, NodeRequestError> {
         if node == self.own_name() {
             return Ok(self.registry.run_locally(request.clone()).await);
         }
 
         let Some(nodes) = &self.nodes else {
-            return Err(format!("node {node} is not a member of the registry"));
+            return Err(NodeRequestError::NotAMember(node.to_owned()));
         };
         if !nodes.members.borrow().iter().any(|name| name == node) {
-            return Err(format!("node {node} is not a member of the registry"));
+            return Err(NodeRequestError::NotAMember(node.to_owned()));
         }
 
-        let content = serde_json::to_vec(request).map_err(|error| error.to_string())?;
+        let content = serde_json::to_vec(request)?;
         let response = nodes.caller.request(node, content.into()).await;
-        let response = response.map_err(|error| error.to_string())?;
-        serde_json::from_slice(&response).map_err(|error| error.to_string())
+        let response = response.map_err(|error| NodeRequestError::Transport(error.to_string()))?;
+        Ok(serde_json::from_slice(&response)?)
     }
 
     /// Runs an admin request on all nodes concurrently.
@@ -231,7 +242,7 @@ impl RegistryHttp {
             let request = request.clone();
             requests.spawn(async move {
                 let result = http.run_on_node(&node, &request).await;
-                (index, node, result)
+                (index, node, result.map_err(|error| error.to_string()))
             });
         }
 

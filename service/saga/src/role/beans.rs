@@ -17,6 +17,22 @@ const LIST_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of service names listed in an error message.
 const LISTED_MAX: usize = 20;
 
+const MAPPING_HINT: &str = "map the bean to a service in saga.services or in the definition's \
+    `\"Extensions\": {\"services\": ..}`";
+
+/// The reason why a bean name does not resolve to one service.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BeanError {
+    #[error("cannot resolve bean `{bean}`: {reason}; {MAPPING_HINT}")]
+    Registry { bean: String, reason: String },
+    #[error(
+        "cannot resolve bean `{bean}`: no service ends with that name (registered: {registered}); {MAPPING_HINT}"
+    )]
+    NotFound { bean: String, registered: String },
+    #[error("bean `{bean}` is ambiguous, matching {matches}; {MAPPING_HINT}")]
+    Ambiguous { bean: String, matches: String },
+}
+
 /// Resolver for bean names.
 #[derive(Clone)]
 pub(crate) struct BeanResolver {
@@ -37,23 +53,24 @@ impl BeanResolver {
     }
 
     /// Finds the single registered service whose interface name ends with the bean's name.
-    pub(crate) async fn find_service(&self, name: &str) -> Result<String, String> {
-        let hint = "map the bean to a service in saga.services or in the definition's `\"Extensions\": \
-             {\"services\": ..}`";
+    pub(crate) async fn find_service(&self, name: &str) -> Result<String, BeanError> {
+        let bean = || name.to_owned();
         let services = self.registered_services().await;
-        let services =
-            services.map_err(|error| format!("cannot resolve bean `{name}`: {error}; {hint}"))?;
+        let services = services.map_err(|error| BeanError::Registry {
+            bean: bean(),
+            reason: error.to_string(),
+        })?;
 
         match services_matching_bean(name, &services).as_slice() {
             [service] => Ok((*service).clone()),
-            [] => Err(format!(
-                "cannot resolve bean `{name}`: no service ends with that name (registered: {}); {hint}",
-                format_service_list(&services.iter().collect::<Vec<_>>())
-            )),
-            several => Err(format!(
-                "bean `{name}` is ambiguous, matching {}; {hint}",
-                format_service_list(several)
-            )),
+            [] => Err(BeanError::NotFound {
+                bean: bean(),
+                registered: format_service_list(&services.iter().collect::<Vec<_>>()),
+            }),
+            several => Err(BeanError::Ambiguous {
+                bean: bean(),
+                matches: format_service_list(several),
+            }),
         }
     }
 

@@ -18,6 +18,19 @@ const COMPENSATES: &str = "Diwan-Compensates";
 /// The ASCII characters of a saga ID that are escaped in its header.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 
+/// Error from setting up TLS for a participant.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct HostTlsError(String);
+
+/// The expression of a header cannot be evaluated.
+#[derive(Debug, thiserror::Error)]
+#[error("header {name}: {reason}")]
+pub(super) struct HeaderError {
+    name: String,
+    reason: String,
+}
+
 type Headers = Vec<(String, String)>;
 
 /// Returns the route of a `ServiceMethod` below the service's context path.
@@ -28,7 +41,7 @@ pub(crate) fn http_route(method: &str, prefix: &str) -> String {
 }
 
 /// Returns the headers that identify a call, and those that its state defines.
-pub(super) fn call_headers(call: &Call, context: &CallContext<'_>) -> Result<Headers, String> {
+pub(super) fn call_headers(call: &Call, context: &CallContext<'_>) -> Result<Headers, HeaderError> {
     let saga_id = utf8_percent_encode(&call.saga, ESCAPED).to_string();
     let mut headers = vec![
         (IDEMPOTENCY_KEY.to_owned(), context.idempotency_key()),
@@ -41,7 +54,10 @@ pub(super) fn call_headers(call: &Call, context: &CallContext<'_>) -> Result<Hea
     );
 
     let defined = context.headers();
-    let defined = defined.map_err(|(name, error)| format!("header {name}: {error}"))?;
+    let defined = defined.map_err(|(name, error)| HeaderError {
+        name: name.to_owned(),
+        reason: error.to_string(),
+    })?;
     for (name, value) in defined.into_iter().filter(|(_, value)| !value.is_null()) {
         let json = to_plain_json(&value);
         let text = serde_json::from_str(&json).unwrap_or(json);
@@ -126,11 +142,11 @@ impl ParticipantTls {
     }
 
     /// Returns the settings that verify a certificate for `host`.
-    pub(super) fn for_host(&self, host: &str) -> Result<ClientTls, String> {
+    pub(super) fn for_host(&self, host: &str) -> Result<ClientTls, HostTlsError> {
         let tls = match &self.0 {
             Some(tls) => tls.to_server(host),
             None => ClientTls::from_system_roots(host),
         };
-        tls.map_err(|error| error.to_string())
+        tls.map_err(|error| HostTlsError(error.to_string()))
     }
 }

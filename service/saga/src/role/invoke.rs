@@ -135,7 +135,11 @@ impl Participants {
         let service = match cached {
             Some(cached) => cached,
             None => {
-                let found = self.beans.find_service(name).await?;
+                let found = self
+                    .beans
+                    .find_service(name)
+                    .await
+                    .map_err(|error| error.to_string())?;
                 resolved_beans().insert(name.to_owned(), found.clone());
                 found
             }
@@ -145,14 +149,16 @@ impl Participants {
     }
 
     fn get_or_locate(&self, name: &str) -> Result<Arc<Participant>, String> {
-        let services = self.services.lock();
-        let mut services = services;
+        let mut services = self.services.lock();
         if let Some(cached) = services.get(name) {
             return Ok(cached.clone());
         }
 
         let participant = Arc::new(Participant {
-            service: self.locator.locate(name)?,
+            service: self
+                .locator
+                .locate(name)
+                .map_err(|error| error.to_string())?,
             signatures: SignatureCache::default(),
             limit: ConcurrencyLimit::default(),
         });
@@ -172,7 +178,6 @@ impl Participants {
     /// Returns each service with its concurrency limit and the number of calls rejected as busy.
     pub(crate) fn concurrency_counts(&self) -> Vec<(String, (usize, u64))> {
         let services = self.services.lock();
-        let services = services;
         let entries = services.iter();
         entries
             .map(|(name, participant)| (name.clone(), participant.limit.counts()))
@@ -294,7 +299,9 @@ impl Participants {
         prefix: &str,
         deadline: Deadline,
     ) -> Result<Json, CallFailure> {
-        let mut headers = self.read_call_context(call, |context| call_headers(call, context))?;
+        let mut headers = self.read_call_context(call, |context| {
+            call_headers(call, context).map_err(|error| error.to_string())
+        })?;
         headers.extend(self.secret_headers.for_service(&call.service.name));
         let arguments: Vec<Json> = call
             .args

@@ -21,6 +21,19 @@ use crate::failure;
 
 const APPLICATION: &str = "diwan-saga";
 
+/// Error from creating the consumer of a service.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LocateError {
+    #[error("`{0}` has an unsupported scheme")]
+    UnsupportedScheme(String),
+    #[error(transparent)]
+    Tls(#[from] super::http::HostTlsError),
+    #[error("{0}")]
+    Registry(String),
+    #[error("{0}")]
+    Consumer(String),
+}
+
 /// Returns the binding of a `ServiceType` or of a URL's scheme.
 pub(super) fn binding_of(name: &str) -> Option<Binding> {
     match name.to_ascii_lowercase().as_str() {
@@ -140,13 +153,13 @@ impl Locator {
     /// Connects to the service `name`, which is `interface[:version[:group]]` or the name of an HTTP
     /// application. The prefix `scheme://host:port/` gives it a binding and an address, and
     /// `scheme:///` only a binding. The default is Bolt.
-    pub(super) fn locate(&self, name: &str) -> Result<LocatedService, String> {
+    pub(super) fn locate(&self, name: &str) -> Result<LocatedService, LocateError> {
         let mut binding = Binding::Bolt;
         let mut authority = "";
         let mut service = name;
         if let Some((scheme, rest)) = name.split_once("://") {
-            binding =
-                binding_of(scheme).ok_or_else(|| format!("`{name}` has an unsupported scheme"))?;
+            binding = binding_of(scheme)
+                .ok_or_else(|| LocateError::UnsupportedScheme(name.to_owned()))?;
             (authority, service) = rest.split_once('/').unwrap_or((rest, ""));
         }
 
@@ -188,23 +201,33 @@ impl Locator {
                 &format!("{binding}://{authority}?{query}"),
                 options,
             ),
-            Binding::Bolt => Consumer::discovered(interface, &self.bolt_registry(name)?, options),
+            Binding::Bolt => Consumer::discovered(
+                interface,
+                &self.bolt_registry(name).map_err(LocateError::Registry)?,
+                options,
+            ),
             Binding::Rest => Consumer::discovered(
                 interface,
-                &self.dubbo_registry(name)?.http_applications(),
+                &self
+                    .dubbo_registry(name)
+                    .map_err(LocateError::Registry)?
+                    .http_applications(),
                 options,
             ),
             _ => {
                 let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
                 let parameters = pairs.map(|(key, value)| (key.to_owned(), value.to_owned()));
-                let registry = self.dubbo_registry(name)?.with_parameters(parameters);
+                let registry = self
+                    .dubbo_registry(name)
+                    .map_err(LocateError::Registry)?
+                    .with_parameters(parameters);
                 Consumer::discovered(interface, &registry, options)
             }
         };
 
         Ok(LocatedService {
             interface: interface.to_owned(),
-            consumer: consumer.map_err(|error| error.to_string())?,
+            consumer: consumer.map_err(|error| LocateError::Consumer(error.to_string()))?,
             is_dubbo: exception_binding(binding) == failure::Binding::Dubbo,
             http_prefix,
         })

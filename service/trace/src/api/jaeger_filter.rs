@@ -20,6 +20,15 @@ use crate::store::{
 const DEPTH_MAX: usize = 20;
 const COMPARISONS_MAX: usize = 200;
 
+/// Error in the parameter `query.filter`.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FilterError {
+    #[error("malformed parameter query.filter: {0}")]
+    Malformed(serde_json::Error),
+    #[error("{0}")]
+    Invalid(String),
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Call {
@@ -84,11 +93,12 @@ fn unsupported_filter(reason: impl Display) -> String {
 
 /// Parses `filter` and adds its conditions to `query`, which must not have conditions of its own
 /// yet.
-pub(super) fn parse_filter(filter: &str, query: &mut SpanQuery) -> Result<(), String> {
-    let filter: Call = serde_json::from_str(filter)
-        .map_err(|error| format!("malformed parameter query.filter: {error}"))?;
+pub(super) fn parse_filter(filter: &str, query: &mut SpanQuery) -> Result<(), FilterError> {
+    let filter: Call = serde_json::from_str(filter).map_err(FilterError::Malformed)?;
     let mut comparisons_left = COMPARISONS_MAX;
-    add_filter(parse_predicate(filter, 1, &mut comparisons_left)?, query);
+    let predicate =
+        parse_predicate(filter, 1, &mut comparisons_left).map_err(FilterError::Invalid)?;
+    add_filter(predicate, query);
     Ok(())
 }
 
@@ -433,7 +443,9 @@ mod tests {
 
     fn parse_to_query(filter: &str) -> Result<SpanQuery, String> {
         let mut query = SpanQuery::default();
-        super::parse_filter(filter, &mut query).map(|()| query)
+        super::parse_filter(filter, &mut query)
+            .map(|()| query)
+            .map_err(|error| error.to_string())
     }
 
     fn comparison_json(op: &str, operand: &str, value: &str) -> String {

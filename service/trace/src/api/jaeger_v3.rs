@@ -130,7 +130,7 @@ fn parse_search_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
                 "invalid query filter: it cannot be combined with {other}; express those predicates in the filter instead"
             ));
         }
-        jaeger_filter::parse_filter(filter, &mut query)?;
+        jaeger_filter::parse_filter(filter, &mut query).map_err(|error| error.to_string())?;
     }
 
     add_tag_conditions(&mut query, attributes);

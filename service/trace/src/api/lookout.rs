@@ -40,6 +40,17 @@ const WAIT_MINUTES: &str = "5";
 /// Tags that describe how a metric was reported. They are not exported as labels.
 const TRANSPORT_TAGS: [&str; 2] = ["_type_", "priority"];
 
+/// Error in the body of a SOFALookout client's report.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReportError {
+    #[error(transparent)]
+    NotUtf8(#[from] std::str::Utf8Error),
+    #[error("invalid JSON object number {number}: {reason}")]
+    Json { number: usize, reason: String },
+    #[error("{0}")]
+    Samples(String),
+}
+
 /// Latest metric values from all clients.
 #[derive(Debug, Default)]
 pub(super) struct LookoutMetrics {
@@ -103,7 +114,7 @@ async fn ingest_metrics(
         let body = decompress(content_encoding(&headers), body)?;
         metrics
             .apply_body(&body, &instance)
-            .map_err(IngestError::Malformed)
+            .map_err(|error| IngestError::Malformed(error.to_string()))
     };
     let store = async {
         let batch = observe.metrics.run_blocking(add).await??;
@@ -256,21 +267,25 @@ impl LookoutMetrics {
 
     /// Applies a body of tab-separated JSON objects, and returns its samples. Nothing is applied if
     /// any object is invalid.
-    pub(super) fn apply_body(&self, body: &[u8], instance: &str) -> Result<Batch, String> {
-        let text = std::str::from_utf8(body).map_err(|error| error.to_string())?;
+    pub(super) fn apply_body(&self, body: &[u8], instance: &str) -> Result<Batch, ReportError> {
+        let text = std::str::from_utf8(body)?;
         let objects = || {
             let objects = text
                 .split('\t')
                 .filter(|object_text| !object_text.trim().is_empty());
             objects.enumerate().map(|(index, object_text)| {
-                read_object(object_text)
-                    .map_err(|error| format!("invalid JSON object number {}: {error}", index + 1))
+                read_object(object_text).map_err(|error| ReportError::Json {
+                    number: index + 1,
+                    reason: error.to_string(),
+                })
             })
         };
 
         // Objects are decoded twice, because keeping them all would take 70 times their size.
         let mut batch = Batch::default();
-        objects().try_for_each(|object| add_samples(&object?, instance, &mut batch))?;
+        objects().try_for_each(|object| {
+            add_samples(&object?, instance, &mut batch).map_err(ReportError::Samples)
+        })?;
 
         let mut families = self.families.lock();
         for object in objects() {
@@ -442,7 +457,10 @@ mod tests {
             );
         }
 
-        let error = metrics.apply_body(b"{}\t{\"a\":", "").unwrap_err();
+        let error = metrics
+            .apply_body(b"{}\t{\"a\":", "")
+            .unwrap_err()
+            .to_string();
         assert!(
             error.starts_with("invalid JSON object number 2: "),
             "{error}"

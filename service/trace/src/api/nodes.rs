@@ -220,10 +220,10 @@ impl TraceService {
     }
 
     /// Sends a request to all other nodes concurrently and collects their responses.
-    async fn query_other_nodes<T: Send + 'static>(
+    async fn query_other_nodes<T: Send + 'static, E: ToString + 'static>(
         &self,
         request_body: &PeerRequest,
-        read: fn(&[u8]) -> Result<T, String>,
+        read: fn(&[u8]) -> Result<T, E>,
     ) -> (Vec<T>, ResultGaps) {
         let mut responses = Vec::new();
         let mut gaps = ResultGaps::default();
@@ -247,7 +247,9 @@ impl TraceService {
                     response = call => response.map_err(|error| error.to_string()),
                     true = has_probe_timed_out(probe) => Err("still not responding".to_owned()),
                 };
-                (name, response.and_then(|response| read(&response)))
+                let decoded = response
+                    .and_then(|response| read(&response).map_err(|error| error.to_string()));
+                (name, decoded)
             });
         }
 
@@ -335,7 +337,7 @@ impl TraceService {
         let local = self.query_store(move |store| store.find_traces(&query));
         let (local, (others, gaps)) = tokio::join!(
             local,
-            self.query_other_nodes::<Vec<(String, u64)>>(&request, parse_json)
+            self.query_other_nodes::<Vec<(String, u64)>, _>(&request, parse_json)
         );
 
         let mut found = local.unwrap_or_default();
@@ -402,7 +404,7 @@ impl TraceService {
     /// Returns the operations of all services, from all nodes.
     pub(super) async fn operations(&self) -> (Vec<Operation>, ResultGaps) {
         let (others, gaps) = self
-            .query_other_nodes::<Vec<Operation>>(&PeerRequest::Operations, parse_json)
+            .query_other_nodes::<Vec<Operation>, _>(&PeerRequest::Operations, parse_json)
             .await;
 
         let mut merged: Vec<Operation> = self.store.operations();
@@ -482,7 +484,7 @@ impl TraceService {
     /// Returns the store status, summed over all nodes.
     pub(super) async fn status(&self) -> (ObserveStatus, ResultGaps) {
         let (others, gaps) = self
-            .query_other_nodes::<ObserveStatus>(&PeerRequest::Status, parse_json)
+            .query_other_nodes::<ObserveStatus, _>(&PeerRequest::Status, parse_json)
             .await;
         let mut total = self.local_status();
         others.into_iter().for_each(|other| total.add_node(other));

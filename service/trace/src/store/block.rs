@@ -18,6 +18,25 @@ use super::links::{LinkSpan, ServiceLinks};
 use super::{NanosecondRange, SpanField, SpanFilter, SpanQuery, TraceId, ValueTest, bloom};
 use crate::SpanEntry;
 
+/// Error from reading or decoding a block of spans.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BlockError {
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error("the block is corrupt")]
+    KnownCorrupt,
+    #[error("corrupt block: checksum mismatch")]
+    Checksum,
+    #[error("corrupt block: the declared uncompressed size is too large")]
+    DeclaredSize,
+    #[error("{0}")]
+    Decompress(lz4_flex::block::DecompressError),
+    #[error(transparent)]
+    Decode(#[from] prost::DecodeError),
+    #[error("corrupt block: the columns differ in length")]
+    ColumnLengths,
+}
+
 /// A distinct attribute (key and value) in a block.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct AttributePair {
@@ -96,9 +115,9 @@ impl BlockColumns {
         lz4_flex::block::compress_prepend_size(&self.encode_to_vec())
     }
 
-    pub(super) fn from_compressed_bytes(bytes: &[u8]) -> Result<Self, String> {
+    pub(super) fn from_compressed_bytes(bytes: &[u8]) -> Result<Self, BlockError> {
         let bytes = decompress_block(bytes)?;
-        let columns = Self::decode(&*bytes).map_err(|error| error.to_string())?;
+        let columns = Self::decode(&*bytes)?;
 
         let spans = columns.duration.len();
         let lengths = [
@@ -118,7 +137,7 @@ impl BlockColumns {
         if lengths.iter().all(|length| *length == spans) {
             Ok(columns)
         } else {
-            Err("corrupt block: the columns differ in length".to_owned())
+            Err(BlockError::ColumnLengths)
         }
     }
 
@@ -451,14 +470,14 @@ impl BlockColumns {
 
 /// Decompresses a size-prefixed LZ4 block. Rejects a declared size that exceeds LZ4's maximum
 /// compression ratio.
-pub(super) fn decompress_block(bytes: &[u8]) -> Result<Vec<u8>, String> {
+pub(super) fn decompress_block(bytes: &[u8]) -> Result<Vec<u8>, BlockError> {
     let size = bytes
         .first_chunk()
         .map_or(0, |size| u32::from_le_bytes(*size) as usize);
     if size > bytes.len().saturating_mul(256) {
-        return Err("corrupt block: the declared uncompressed size is too large".to_owned());
+        return Err(BlockError::DeclaredSize);
     }
-    lz4_flex::block::decompress_size_prepended(bytes).map_err(|error| error.to_string())
+    lz4_flex::block::decompress_size_prepended(bytes).map_err(BlockError::Decompress)
 }
 
 /// Encodes spans as one block, for transfer to another node.
@@ -475,7 +494,7 @@ pub fn write_entries(entries: Vec<SpanEntry>) -> Vec<u8> {
 /// # Errors
 ///
 /// Returns an error if `bytes` is not a valid block.
-pub(crate) fn read_entries(bytes: &[u8]) -> Result<Vec<(TraceId, SpanEntry)>, String> {
+pub(crate) fn read_entries(bytes: &[u8]) -> Result<Vec<(TraceId, SpanEntry)>, BlockError> {
     Ok(BlockColumns::from_compressed_bytes(bytes)?.entries_of_traces(|_| true))
 }
 
@@ -508,8 +527,10 @@ pub fn fuzz_blocks(data: &[u8]) {
         let mut links = ServiceLinks::default();
         columns.add_to_links(NanosecondRange::default(), &mut links);
         assert_eq!(
-            ServiceLinks::decode(&links.encode_with_errors()).as_ref(),
-            Ok(&links)
+            ServiceLinks::decode(&links.encode_with_errors())
+                .ok()
+                .as_ref(),
+            Some(&links)
         );
         let _ = links.call_counts();
     }

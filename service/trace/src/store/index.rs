@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use serde::{Deserialize, Serialize};
 
 use super::block::BlockColumns;
+use super::block::BlockError;
 use super::segment::{self, Segment};
 use super::{SpanQuery, SpanStoreSize, StoreCounters, TraceId, bloom};
 
@@ -89,17 +90,16 @@ pub(super) struct BlockLocation {
 }
 
 impl BlockLocation {
-    pub(super) fn result(&self) -> Result<BlockColumns, String> {
+    pub(super) fn read_columns(&self) -> Result<BlockColumns, BlockError> {
         if self.is_corrupt.load(Relaxed) {
-            return Err("the block is corrupt".to_owned());
+            return Err(BlockError::KnownCorrupt);
         }
         let mut bytes = vec![0; self.length as usize];
-        let result = self.segment.file.read_exact_at(&mut bytes, self.offset);
-        result.map_err(|error| error.to_string())?;
+        self.segment.file.read_exact_at(&mut bytes, self.offset)?;
         if crc32c::crc32c(&bytes) == self.crc {
             BlockColumns::from_compressed_bytes(&bytes)
         } else {
-            Err("corrupt block: checksum mismatch".to_owned())
+            Err(BlockError::Checksum)
         }
     }
 }

@@ -6,6 +6,17 @@ use diwan_wire_admin::observe::Dependency;
 
 use super::TraceId;
 
+/// Error from decoding another node's dependency data.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LinksError {
+    #[error(transparent)]
+    Block(#[from] super::block::BlockError),
+    #[error("truncated dependency data")]
+    Truncated,
+    #[error("invalid dependency data: a call refers to an unknown service")]
+    UnknownService,
+}
+
 pub(super) type SpanId = [u8; 8];
 
 /// The fields of a span that identify its caller and callee.
@@ -154,30 +165,28 @@ impl ServiceLinks {
     /// # Errors
     ///
     /// Returns an error if `bytes` is truncated or malformed.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, LinksError> {
         let bytes = super::block::decompress_block(bytes)?;
-        let truncated = || "truncated dependency data".to_owned();
+
         let mut rest = &bytes[..];
         let mut links = Self::default();
 
-        for _ in 0..take_u32(&mut rest).ok_or_else(truncated)? {
-            let length = take_u32(&mut rest).ok_or_else(truncated)? as usize;
-            let (name, remainder) = rest.split_at_checked(length).ok_or_else(truncated)?;
+        for _ in 0..take_u32(&mut rest).ok_or(LinksError::Truncated)? {
+            let length = take_u32(&mut rest).ok_or(LinksError::Truncated)? as usize;
+            let (name, remainder) = rest.split_at_checked(length).ok_or(LinksError::Truncated)?;
             rest = remainder;
             links.intern_service(&String::from_utf8_lossy(name));
         }
 
         let calls = rest.chunks_exact(CALL_BYTES);
         if !calls.remainder().is_empty() {
-            return Err(truncated());
+            return Err(LinksError::Truncated);
         }
         for call in calls {
             let id = |offset: usize| call[offset..offset + 8].try_into().unwrap_or_default();
             let service = call[33..].try_into().map_or(0, u32::from_le_bytes);
             if service as usize >= links.names.len() {
-                return Err(
-                    "invalid dependency data: a call refers to an unknown service".to_owned(),
-                );
+                return Err(LinksError::UnknownService);
             }
             links.calls.push(LinkSpan {
                 trace: call[..16].try_into().unwrap_or_default(),
@@ -210,8 +219,10 @@ mod tests {
         let mut links = ServiceLinks::default();
         links.add_span("shop", call);
         assert_eq!(
-            ServiceLinks::decode(&links.encode_with_errors()).as_ref(),
-            Ok(&links)
+            ServiceLinks::decode(&links.encode_with_errors())
+                .ok()
+                .as_ref(),
+            Some(&links)
         );
         assert!(
             !ServiceLinks::decode(&links.encode_without_errors())

@@ -166,7 +166,7 @@ impl RequestQueue {
                         return reject_invalid_request(
                             responder,
                             ResponseKind::LockQuery,
-                            reason,
+                            reason.to_string(),
                             &self.label,
                         );
                     }
@@ -198,7 +198,7 @@ impl RequestQueue {
                             return reject_invalid_request(
                                 responder,
                                 ResponseKind::Register,
-                                reason,
+                                reason.to_string(),
                                 &self.label,
                             );
                         }

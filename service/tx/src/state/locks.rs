@@ -4,6 +4,13 @@
 use foldhash::quality::RandomState;
 use hashbrown::{HashMap, HashSet};
 
+/// A lock key does not start with a table name.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid lock key: it starts with {part:?}, which names no table")]
+pub(crate) struct InvalidLockKey {
+    part: String,
+}
+
 /// Owner of a row lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LockOwner {
@@ -47,7 +54,7 @@ pub(super) fn parse_rows(lock_key: &str) -> impl Iterator<Item = (&str, &str)> {
 /// # Errors
 ///
 /// Returns an error if the first part names no table.
-pub(crate) fn normalize_lock_key(lock_key: &str) -> Result<String, String> {
+pub(crate) fn normalize_lock_key(lock_key: &str) -> Result<String, InvalidLockKey> {
     let mut normalized = String::with_capacity(lock_key.len());
     for part in lock_key.split(';').filter(|part| !part.trim().is_empty()) {
         let table = part.split_once(':').map(|(table, _)| table);
@@ -58,9 +65,7 @@ pub(crate) fn normalize_lock_key(lock_key: &str) -> Result<String, String> {
             (false, false) => normalized.push(','),
             (false, true) => {
                 let part: String = part.chars().take(100).collect();
-                return Err(format!(
-                    "invalid lock key: it starts with {part:?}, which names no table"
-                ));
+                return Err(InvalidLockKey { part });
             }
         }
         normalized.push_str(part);

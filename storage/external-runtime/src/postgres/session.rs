@@ -39,7 +39,9 @@ impl Dialer {
 
         let tls = match config.get_ssl_mode() {
             SslMode::Disable => None,
-            _ => Some(TlsFactory::new(address).map_err(Failure::Denied)?),
+            _ => {
+                Some(TlsFactory::new(address).map_err(|error| Failure::Denied(error.to_string()))?)
+            }
         };
 
         Ok(Self {

@@ -1,6 +1,8 @@
 //! TLS for tokio-postgres.
 
+use std::fmt::Display;
 use std::io;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -21,6 +23,26 @@ use tokio_rustls::client::TlsStream;
 
 use crate::address::{PostgresAddress, SslCheck};
 
+/// Error from loading the TLS settings of a connection.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TlsSetupError {
+    #[error("{0}")]
+    Unreadable(String),
+    #[error("{}: {reason}", path.display())]
+    InvalidFile { path: PathBuf, reason: String },
+    #[error(transparent)]
+    Rustls(#[from] rustls::Error),
+}
+
+impl TlsSetupError {
+    fn invalid_file(path: &Path, error: &dyn Display) -> Self {
+        Self::InvalidFile {
+            path: path.to_owned(),
+            reason: error.to_string(),
+        }
+    }
+}
+
 /// TLS connector factory based on rustls.
 #[derive(Clone)]
 pub(super) struct TlsFactory(Arc<ClientConfig>);
@@ -30,7 +52,7 @@ fn read_pem_file(path: &std::path::Path) -> Result<Vec<u8>, String> {
 }
 
 impl TlsFactory {
-    pub(super) fn new(address: &PostgresAddress) -> Result<Self, String> {
+    pub(super) fn new(address: &PostgresAddress) -> Result<Self, TlsSetupError> {
         let files = &address.tls;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
 
@@ -40,20 +62,22 @@ impl TlsFactory {
                 algorithms: provider.signature_verification_algorithms,
             }),
             (check, Some(ca)) => {
-                let ca_path = ca.display();
                 let mut roots = RootCertStore::empty();
-                for certificate in CertificateDer::pem_slice_iter(&read_pem_file(ca)?) {
-                    let certificate = certificate.map_err(|error| format!("{ca_path}: {error}"))?;
+                for certificate in CertificateDer::pem_slice_iter(
+                    &read_pem_file(ca).map_err(TlsSetupError::Unreadable)?,
+                ) {
+                    let certificate =
+                        certificate.map_err(|error| TlsSetupError::invalid_file(ca, &error))?;
                     roots
                         .add(certificate)
-                        .map_err(|error| format!("{ca_path}: {error}"))?;
+                        .map_err(|error| TlsSetupError::invalid_file(ca, &error))?;
                 }
 
                 let verifier =
                     WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
                 let verifier = verifier
                     .build()
-                    .map_err(|error| format!("{ca_path}: {error}"))?;
+                    .map_err(|error| TlsSetupError::invalid_file(ca, &error))?;
 
                 match check {
                     SslCheck::Host => verifier,
@@ -66,22 +90,23 @@ impl TlsFactory {
         };
 
         let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
+            .with_safe_default_protocol_versions()?
             .dangerous()
             .with_custom_certificate_verifier(check);
 
         let config = match &files.identity {
             None => config.with_no_client_auth(),
             Some((certificate, key)) => {
-                let chain = CertificateDer::pem_slice_iter(&read_pem_file(certificate)?)
-                    .collect::<Result<_, _>>()
-                    .map_err(|error| format!("{}: {error}", certificate.display()))?;
-                let key = PrivateKeyDer::from_pem_slice(&read_pem_file(key)?)
-                    .map_err(|error| format!("{}: {error}", key.display()))?;
-                config
-                    .with_client_auth_cert(chain, key)
-                    .map_err(|error| error.to_string())?
+                let chain = CertificateDer::pem_slice_iter(
+                    &read_pem_file(certificate).map_err(TlsSetupError::Unreadable)?,
+                )
+                .collect::<Result<_, _>>()
+                .map_err(|error| TlsSetupError::invalid_file(certificate, &error))?;
+                let key = PrivateKeyDer::from_pem_slice(
+                    &read_pem_file(key).map_err(TlsSetupError::Unreadable)?,
+                )
+                .map_err(|error| TlsSetupError::invalid_file(key, &error))?;
+                config.with_client_auth_cert(chain, key)?
             }
         };
 

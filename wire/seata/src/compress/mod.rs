@@ -98,7 +98,9 @@ pub(crate) fn decompress_body(
         Compressor::None => return Ok(Cow::Borrowed(bytes)),
         Compressor::Gzip => read_limited(MultiGzDecoder::new(bytes)),
         Compressor::Deflater => read_limited(ZlibDecoder::new(bytes)),
-        Compressor::Zstd => zstd::limited_decoder(bytes).and_then(read_limited),
+        Compressor::Zstd => zstd::limited_decoder(bytes)
+            .map_err(|error| error.to_string())
+            .and_then(read_limited),
         Compressor::Lz4 => read_limited(lz4::frame_reader(bytes)),
         Compressor::Lz4Blocks => return lz4::decompress_blocks(bytes).map(Cow::Owned),
     };

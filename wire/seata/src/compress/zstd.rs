@@ -7,6 +7,7 @@
 use std::io::Read;
 
 use ruzstd::decoding::StreamingDecoder;
+use ruzstd::decoding::errors::FrameDecoderError;
 use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
 use super::BODY_BYTES_MAX;
@@ -20,9 +21,8 @@ const SIZE_IN_FOUR_BYTES: u8 = 0b1000_0000;
 /// Mask of the descriptor's content size, single segment and dictionary ID flags.
 const DESCRIPTOR_FLAGS_MASK: u8 = 0b1110_0011;
 
-pub(super) fn limited_decoder(bytes: &[u8]) -> Result<impl Read, String> {
+pub(super) fn limited_decoder(bytes: &[u8]) -> Result<impl Read, FrameDecoderError> {
     StreamingDecoder::new_with_max_window_size(bytes, BODY_BYTES_MAX as u64)
-        .map_err(|error| error.to_string())
 }
 
 pub(super) fn compress_with_content_size(bytes: &[u8], out: &mut Vec<u8>) {

@@ -293,7 +293,7 @@ async fn load_metadata(
             Err(error) => tracing::warn!(
                 application,
                 host = instance.host,
-                error,
+                error = error.to_string(),
                 "failed to read the metadata of an instance"
             ),
         }

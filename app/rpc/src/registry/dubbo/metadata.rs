@@ -28,6 +28,21 @@ pub(super) const STORAGE: &str = "dubbo.metadata.storage-type";
 pub(super) const SERVICE_URL: &str = "dubbo.metadata-service.url-params";
 pub(super) const ENDPOINTS: &str = "dubbo.endpoints";
 
+/// Error from fetching an instance's metadata.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum MetadataError {
+    #[error("{0}")]
+    Registry(String),
+    #[error("invalid metadata in the registry: {0}")]
+    Invalid(serde_json::Error),
+    #[error("the protocol of its metadata service is not supported")]
+    UnsupportedProtocol,
+    #[error("{0}")]
+    Call(String),
+    #[error("the instance does not have this revision")]
+    UnknownRevision,
+}
+
 /// The services of an application. Instances with the same services have the same revision.
 #[derive(Clone, Debug, Default, PartialEq, Hessian, Deserialize)]
 #[hessian(class = "org.apache.dubbo.metadata.MetadataInfo")]
@@ -119,12 +134,14 @@ pub(super) async fn fetch_metadata(
     store: &dyn Store,
     application: &str,
     instance: &Record,
-) -> Result<MetadataInfo, String> {
+) -> Result<MetadataInfo, MetadataError> {
     let revision = instance.get(REVISION);
     if instance.get(STORAGE) == "remote" {
-        let json = store.metadata(application, revision).await?;
-        return serde_json::from_str(&json)
-            .map_err(|error| format!("invalid metadata in the registry: {error}"));
+        let json = store
+            .metadata(application, revision)
+            .await
+            .map_err(MetadataError::Registry)?;
+        return serde_json::from_str(&json).map_err(MetadataError::Invalid);
     }
 
     let url: Json = serde_json::from_str(instance.get(SERVICE_URL)).unwrap_or_default();
@@ -142,7 +159,7 @@ pub(super) async fn fetch_metadata(
     };
     let provider: Provider = super::consumer::resolve_provider(service)
         .await
-        .ok_or("the protocol of its metadata service is not supported")?;
+        .ok_or(MetadataError::UnsupportedProtocol)?;
 
     let options = ConsumerOptions {
         version: VERSION.to_owned(),
@@ -155,13 +172,13 @@ pub(super) async fn fetch_metadata(
         &diwan_wire_sofarpc::unique_name(INTERFACE, VERSION, application),
         [provider],
     );
-    let consumer =
-        Consumer::discovered(INTERFACE, &discovery, options).map_err(|error| error.to_string())?;
+    let consumer = Consumer::discovered(INTERFACE, &discovery, options)
+        .map_err(|error| MetadataError::Call(error.to_string()))?;
 
     let method = ClientMethod::new(METHOD, vec!["java.lang.String".into()], metadata_codecs());
     let metadata = consumer
         .call(&method, (revision.to_owned(),))
         .await
-        .map_err(|error| error.to_string())?;
-    metadata.ok_or_else(|| "the instance does not have this revision".to_owned())
+        .map_err(|error| MetadataError::Call(error.to_string()))?;
+    metadata.ok_or(MetadataError::UnknownRevision)
 }

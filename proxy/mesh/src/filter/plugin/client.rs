@@ -12,10 +12,21 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use super::message;
-use super::process::{Address, Process};
+use super::process::{Address, Process, UnavailableError};
 use crate::http::WorkerExecutor;
 
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+/// Error from calling a plugin.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PluginCallError {
+    #[error(transparent)]
+    Unavailable(#[from] UnavailableError),
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    #[error("{0}")]
+    Failed(String),
+}
 
 type Connections = HashMap<usize, (u64, SendRequest<Full<Bytes>>)>;
 
@@ -29,12 +40,12 @@ pub(super) async fn call_plugin(
     process: &Arc<Process>,
     headers: &[(String, String)],
     time_limit: Duration,
-) -> Result<i32, String> {
+) -> Result<i32, PluginCallError> {
     // The call timeout does not cover the time that the plugin takes to start.
     let address = process.wait_for_address().await?;
     match timeout(time_limit, send_call(process, &address, headers)).await {
-        Ok(result) => result,
-        Err(_) => Err(format!("no response within {time_limit:?}")),
+        Ok(result) => result.map_err(PluginCallError::Failed),
+        Err(_) => Err(PluginCallError::Timeout(time_limit)),
     }
 }
 

@@ -111,8 +111,8 @@ impl Receiver {
             return invalid("the interval of reminders must be 0 or at least one minute");
         }
 
-        let mut endpoint =
-            Endpoint::parse(url, headers.as_deref().unwrap_or_default()).map_err(SettingsError)?;
+        let mut endpoint = Endpoint::parse(url, headers.as_deref().unwrap_or_default())
+            .map_err(|error| SettingsError(error.to_string()))?;
         if *kind == ReceiverKind::Alertmanager && !endpoint.path.contains(ALERTMANAGER_PATH) {
             endpoint = endpoint.with_route(ALERTMANAGER_PATH);
         } else if !endpoint.path.starts_with('/') {
