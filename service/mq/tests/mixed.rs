@@ -90,7 +90,7 @@ impl MixedConsumers {
 
         match self.log.apply(Command::Ack(vec![receipt])) {
             CommandResult::Each(outcomes) if outcomes[0] == Ok(()) => {
-                drop(self.consumed.insert(body))
+                self.consumed.insert(body);
             }
             CommandResult::Each(outcomes) => assert_eq!(outcomes[0], Err(Rejection::OldReceipt)),
             other => panic!("{other:?}"),
