@@ -127,6 +127,13 @@ impl Server {
                 .unwrap()
                 .success()
         );
+
+        // The signal is asynchronous. Until it arrives, the server still responds to queries.
+        let status_path = format!("/proc/{}/status", pid.trim());
+        diwan_testkit::eventually("the server to stop", || {
+            let status = std::fs::read_to_string(&status_path).unwrap();
+            status.contains("(stopped)")
+        });
     }
 
     pub fn address(&self) -> SocketAddr {
