@@ -353,8 +353,11 @@ mod tests {
         }
 
         for name in NAMES {
-            let error = parse(name, &[]).err().unwrap_or_default();
-            assert!(!error.contains("unknown operation"), "{name}");
+            let is_unknown = matches!(
+                parse(name, &[]),
+                Err(ParseOperationError::UnknownOperation(_))
+            );
+            assert!(!is_unknown, "{name}");
         }
     }
 }
