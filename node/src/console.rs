@@ -13,7 +13,6 @@ use axum::extract::{Query, Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::get;
 use axum::{Extension, Router};
 use diwan_core_auth::Principal;
 use diwan_core_metrics::Readings;
@@ -26,6 +25,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tower::ServiceExt as _;
 
 use diwan_wire_admin::ApiError;
+use diwan_wire_admin::routes::node::WATCH_PATHS;
+use diwan_wire_admin::server::BindAxum as _;
 
 /// Minimum and maximum pause between two polls of a watched path.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -94,7 +95,7 @@ impl Console {
 
     pub(crate) fn routes(self) -> Router {
         Router::new()
-            .route("/watch", get(watch_paths))
+            .bind_axum(WATCH_PATHS, watch_paths)
             .with_state(self)
     }
 

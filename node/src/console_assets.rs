@@ -5,8 +5,9 @@ use std::io::Read as _;
 use axum::Router;
 use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::get;
 use diwan_wire_admin::ApiError;
+use diwan_wire_admin::routes::node as routes;
+use diwan_wire_admin::server::BindAxum as _;
 use flate2::read::GzDecoder;
 
 /// Content security policy. It allows only same-origin scripts and styles, and forbids framing.
@@ -22,11 +23,11 @@ struct Asset {
 static ASSETS: &[Asset] = include!(concat!(env!("OUT_DIR"), "/assets.rs"));
 
 pub(crate) fn asset_routes() -> Router {
-    let file = get(async |uri: Uri, headers: HeaderMap| serve_asset(uri.path(), &headers));
+    let file = async |uri: Uri, headers: HeaderMap| serve_asset(uri.path(), &headers);
     Router::new()
-        .route("/console.js", file.clone())
-        .route("/console.css", file.clone())
-        .route("/assets/{file}", file)
+        .bind_axum(routes::CONSOLE_SCRIPT, file)
+        .bind_axum(routes::CONSOLE_STYLE_SHEET, file)
+        .bind_axum(routes::CONSOLE_ASSET, file)
 }
 
 /// Returns the console's HTML page if the request accepts `text/html`.

@@ -3,12 +3,17 @@
 use std::sync::OnceLock;
 
 use diwan_core_environment::with_current_log_targets;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
 
+type ReplaceFilter = Box<dyn Fn(EnvFilter) + Send + Sync>;
+
 /// Callback that replaces the active log filter.
-static REPLACE_FILTER: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
+static REPLACE_FILTER: OnceLock<ReplaceFilter> = OnceLock::new();
+/// The active log filter, as it was written.
+static ACTIVE_FILTER: Mutex<String> = Mutex::new(String::new());
 
 /// Format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -27,10 +32,10 @@ pub enum Format {
 ///
 /// Returns an error if `level` is not a valid filter.
 pub fn init(level: &str, format: Format) -> Result<(), ParseError> {
-    let filter = match std::env::var("DIWAN_LOG").map(|level| parse_filter(&level)) {
-        Ok(Ok(filter)) => filter,
-        _ => parse_filter(level)?,
-    };
+    let from_environment = std::env::var("DIWAN_LOG").ok();
+    let valid_override = from_environment.filter(|level| parse_filter(level).is_ok());
+    let level = valid_override.as_deref().unwrap_or(level);
+    let filter = parse_filter(level)?;
 
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -40,17 +45,28 @@ pub fn init(level: &str, format: Format) -> Result<(), ParseError> {
         .log_internal_errors(false)
         .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()));
 
-    match format {
+    // Reloading fails only during process exit.
+    let replace_filter: ReplaceFilter = match format {
         Format::Text => {
             let subscriber = subscriber.with_filter_reloading();
             let handle = subscriber.reload_handle();
-            // Only the first call takes effect, as with the subscriber. Reloading fails only during
-            // process exit.
-            let _ = REPLACE_FILTER.set(Box::new(move |filter| drop(handle.reload(filter))));
             subscriber.init();
+            Box::new(move |filter| drop(handle.reload(filter)))
         }
-        Format::Json => subscriber.json().flatten_event(true).init(),
-    }
+        Format::Json => {
+            let subscriber = subscriber
+                .json()
+                .flatten_event(true)
+                .with_filter_reloading();
+            let handle = subscriber.reload_handle();
+            subscriber.init();
+            Box::new(move |filter| drop(handle.reload(filter)))
+        }
+    };
+
+    // Only the first call takes effect, as with the subscriber.
+    let _ = REPLACE_FILTER.set(replace_filter);
+    level.clone_into(&mut ACTIVE_FILTER.lock());
     Ok(())
 }
 
@@ -58,9 +74,27 @@ fn parse_filter(level: &str) -> Result<EnvFilter, ParseError> {
     EnvFilter::try_new(with_current_log_targets(level))
 }
 
-/// Changes the log level, overriding `DIWAN_LOG`. Has no effect on the JSON format.
+/// Returns the active log filter.
+pub(crate) fn active_filter() -> String {
+    ACTIVE_FILTER.lock().clone()
+}
+
+/// Changes the log level, overriding `DIWAN_LOG`. Invalid parts of `level` are ignored.
 pub fn change(level: &str) {
+    activate_filter(level, EnvFilter::new(level));
+}
+
+/// Like [`change`], but keeps the active filter if `level` is invalid.
+pub(crate) fn try_change(level: &str) -> Result<(), ParseError> {
+    activate_filter(level, parse_filter(level)?);
+    Ok(())
+}
+
+fn activate_filter(level: &str, filter: EnvFilter) {
     if let Some(replace) = REPLACE_FILTER.get() {
-        replace(EnvFilter::new(level));
+        // The lock keeps the text and the filter consistent under concurrent changes.
+        let mut active = ACTIVE_FILTER.lock();
+        replace(filter);
+        level.clone_into(&mut active);
     }
 }

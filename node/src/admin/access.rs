@@ -1,4 +1,4 @@
-//! Role-based authorisation of requests to the admin API.
+//! Role-based authorisation of requests to the admin API, according to the route table.
 
 use axum::Extension;
 use axum::extract::{Query, Request};
@@ -6,57 +6,8 @@ use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::Response;
 use diwan_core_auth::{Denied, Principal, Role, json_rejection};
-
-/// Prefixes of the routes that only an administrator may use.
-const ADMIN_ONLY_PREFIXES: [&str; 8] = [
-    "/access-keys",
-    "/audit",
-    "/backup",
-    "/config/v1/access-keys",
-    "/config/v1/grants",
-    "/config/v1/message-keys",
-    "/config/v1/users",
-    "/settings",
-];
-
-/// Prefixes of the routes on which only an administrator may make changes.
-const ADMIN_WRITE_PREFIXES: [&str; 7] = [
-    "/clock/",
-    "/cluster/",
-    "/meta/",
-    "/metrics/v1/receivers",
-    "/mq/v1/tier/",
-    "/raft/",
-    "/registry/v1/keys",
-];
-
-/// Routes that a viewer who is restricted to namespaces may read.
-///
-/// These routes either return no application data, or their handlers authorise each resource name.
-const NAMESPACED_ROUTES: [&str; 20] = [
-    "/",
-    "/cluster",
-    "/config/v1/items",
-    "/config/v1/listeners",
-    "/config/v1/namespaces",
-    "/console.js",
-    "/livez",
-    "/openapi.json",
-    "/overview",
-    "/password",
-    "/readyz",
-    "/registry/v1/catalog",
-    "/registry/v1/endpoints",
-    "/registry/v1/instances",
-    "/registry/v1/proxies",
-    "/registry/v1/push-history",
-    "/registry/v1/services",
-    "/registry/v1/subscribers",
-    "/search",
-    "/watch",
-];
-/// Prefixes of further such routes.
-const NAMESPACED_PREFIXES: [&str; 3] = ["/assets/", "/config/v1/items/", "/config/v1/namespaces/"];
+use diwan_wire_admin::routes::node::WATCH_PATHS;
+use diwan_wire_admin::routes::{self, Access, all_routes};
 
 /// Rejects a request to the admin API that its caller's role does not allow.
 pub(crate) async fn authorize_request(
@@ -64,71 +15,162 @@ pub(crate) async fn authorize_request(
     request: Request,
     next: Next,
 ) -> Response {
-    match check_access(&caller, request.method(), request.uri()) {
-        Ok(()) => next.run(request).await,
-        Err(denied) => json_rejection(StatusCode::FORBIDDEN, &denied.to_string()),
+    let method = request.method();
+    let uri = request.uri();
+
+    // The query is not logged, because it can contain a secret.
+    if let Err(denied) = check_access(&caller, method, uri) {
+        tracing::debug!(%method, path = uri.path(), user = caller.name(), %denied, "denied an admin request");
+        return json_rejection(StatusCode::FORBIDDEN, &denied.to_string());
     }
+
+    tracing::debug!(%method, path = uri.path(), user = caller.name(), "accepted an admin request");
+    next.run(request).await
 }
 
 fn check_access(caller: &Principal, method: &Method, uri: &Uri) -> Result<(), Denied> {
-    let role = required_role(method, uri);
-    let path = uri.path();
-    let is_namespaced = NAMESPACED_ROUTES.contains(&path)
-        || NAMESPACED_PREFIXES
-            .iter()
-            .any(|prefix| path.starts_with(prefix));
-    if role == Role::Viewer && is_namespaced && caller.role().is_some() {
-        return Ok(());
+    match required_access(method, uri) {
+        Access::AnyRole | Access::NamespaceViewer if caller.role().is_some() => Ok(()),
+        // The console's login serves the public routes before they get here.
+        Access::Public
+        | Access::Login
+        | Access::AnyRole
+        | Access::NamespaceViewer
+        | Access::Viewer => caller.require(Role::Viewer),
+        Access::Operator => caller.require(Role::Operator),
+        Access::Admin => caller.require(Role::Admin),
     }
-    caller.require(role)
 }
 
-fn required_role(method: &Method, uri: &Uri) -> Role {
-    let matches_any =
-        |prefixes: &[&str]| prefixes.iter().any(|prefix| uri.path().starts_with(prefix));
-    // Every user may change their own password.
-    let role = if uri.path() == "/password" {
-        Role::Viewer
-    } else {
-        Role::for_method(method)
-    };
-    if matches_any(&ADMIN_ONLY_PREFIXES)
-        || role > Role::Viewer && matches_any(&ADMIN_WRITE_PREFIXES)
-    {
-        return Role::Admin;
+fn required_access(method: &Method, uri: &Uri) -> Access {
+    let path = uri.path();
+    let access = declared_access(method, path).unwrap_or_else(|| undeclared_access(method, path));
+    if path != WATCH_PATHS.path {
+        return access;
     }
 
-    if uri.path() != "/watch" {
-        return role;
-    }
-
-    // Each watched path is authorised again. Checking here rejects the whole stream at once.
+    // Each watched path is authorised again. Checking here rejects the whole stream at once, but a
+    // viewer who is limited to namespaces gets an error only for the paths that they may not read.
     let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri).unwrap_or_default();
     let watched = pairs.iter().filter_map(|(_, path)| path.parse().ok());
     watched
-        .map(|uri| required_role(&Method::GET, &uri))
-        .fold(role, Role::max)
+        .map(|uri| required_access(&Method::GET, &uri))
+        .filter(|watched_access| *watched_access > Access::Viewer)
+        .fold(access, Access::max)
+}
+
+/// Returns the access of the route that serves a request. If several routes match, the most
+/// restrictive one applies, so the result does not depend on the router's choice.
+fn declared_access(method: &Method, path: &str) -> Option<Access> {
+    let method = if method == Method::HEAD {
+        "GET"
+    } else {
+        method.as_str()
+    };
+
+    all_routes()
+        .filter(|route| route.method.as_str() == method && route.matches_path(path))
+        .map(|route| route.access)
+        .filter(|access| *access > Access::Login)
+        .max()
+}
+
+/// Returns the access of a request without a route. It is at least that of any route which starts
+/// with the same segment, so a handler that is missing from the table is protected like those.
+fn undeclared_access(method: &Method, path: &str) -> Access {
+    let is_read = Role::for_method(method) == Role::Viewer;
+    let minimum = if is_read {
+        Access::Viewer
+    } else {
+        Access::Operator
+    };
+
+    let requested_area = first_segment(path);
+    all_routes()
+        .filter(|route| !is_read || route.method == routes::Method::Get)
+        .filter(|route| requested_area.starts_with(first_segment(route.path)))
+        .map(|route| route.access)
+        .fold(minimum, Access::max)
+}
+
+fn first_segment(path: &str) -> &str {
+    path.split('/').nth(1).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn access(request: &str) -> Access {
+        let (method, uri) = request.split_once(' ').unwrap();
+        required_access(&method.parse().unwrap(), &uri.parse().unwrap())
+    }
+
+    #[test]
+    fn every_route_needs_its_declared_access() {
+        for route in all_routes().filter(|route| route.access > Access::Login) {
+            let path = route.path.replace(['{', '}'], "");
+            let request = format!("{} {path}", route.method.as_str());
+            assert_eq!(access(&request), route.access, "{request}");
+            assert_eq!(access(&request.replace("GET", "HEAD")), route.access);
+        }
+    }
+
+    /// An independent list, so that a mistake in the route table cannot open these paths.
+    #[test]
+    fn sensitive_paths_need_an_administrator_with_any_suffix() {
+        let changes = ["POST", "PUT", "DELETE", "PATCH", "OPTIONS"];
+        let all_methods = [&["GET", "HEAD"][..], &changes[..]].concat();
+
+        for (methods, prefix) in [
+            (&all_methods[..], "/access-keys"),
+            (&all_methods[..], "/audit"),
+            (&all_methods[..], "/backup"),
+            (&all_methods[..], "/config/v1/access-keys"),
+            (&all_methods[..], "/config/v1/grants"),
+            (&all_methods[..], "/config/v1/message-keys"),
+            (&all_methods[..], "/config/v1/users"),
+            (&all_methods[..], "/log-level"),
+            (&all_methods[..], "/settings"),
+            (&changes[..], "/clock/"),
+            (&changes[..], "/cluster/"),
+            (&changes[..], "/meta/"),
+            (&changes[..], "/metrics/v1/receivers"),
+            (&changes[..], "/mq/v1/tier/"),
+            (&changes[..], "/raft/"),
+            (&changes[..], "/registry/v1/keys"),
+        ] {
+            for method in methods {
+                for suffix in ["", "x", "/", "/x", "x/x", "/x/x/x", "/../livez"] {
+                    let request = format!("{method} {prefix}{suffix}");
+                    assert_eq!(access(&request), Access::Admin, "{request}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn other_unknown_requests_need_the_role_of_their_method() {
+        for (request, expected) in [
+            ("GET /unknown", Access::Viewer),
+            ("GET /cluster/unknown", Access::Viewer),
+            ("GET /whoami", Access::Viewer),
+            ("POST /unknown", Access::Operator),
+            ("POST /logout", Access::Operator),
+            ("PATCH /job/v1/jobs", Access::Operator),
+        ] {
+            assert_eq!(access(request), expected, "{request}");
+        }
+    }
+
     #[test]
     fn watching_needs_the_highest_role_of_the_watched_paths() {
-        for (uri, role) in [
-            ("/watch?path=/cluster&path=/job/v1/jobs", Role::Viewer),
-            (
-                "/watch?path=%2Fconfig%2Fv1%2Fusers&path=/cluster",
-                Role::Admin,
-            ),
-            ("/watch?path=http://x/audit", Role::Admin),
+        for (query, expected) in [
+            ("path=/cluster&path=/job/v1/jobs", Access::AnyRole),
+            ("path=%2Fconfig%2Fv1%2Fusers&path=/cluster", Access::Admin),
+            ("path=http://x/audit", Access::Admin),
         ] {
-            assert_eq!(
-                required_role(&Method::GET, &uri.parse().unwrap()),
-                role,
-                "{uri}"
-            );
+            assert_eq!(access(&format!("GET /watch?{query}")), expected, "{query}");
         }
     }
 }

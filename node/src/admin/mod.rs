@@ -5,6 +5,7 @@ mod access_keys;
 mod changes;
 mod external_logs;
 pub(crate) mod health;
+mod log_level;
 mod method_caller;
 pub(crate) mod nodes;
 mod overview;
@@ -22,7 +23,7 @@ use std::sync::{Arc, OnceLock};
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{any, get};
+use axum::routing::any;
 use axum::{Extension, Json, Router, middleware};
 use diwan_core_auth::{Authenticator, LOCAL_ONLY, Principal, reject_foreign_pages};
 use diwan_core_http::server::{serve_with_pool, with_body_rules};
@@ -32,7 +33,8 @@ use diwan_storage_external_runtime::{LogStatus, Logs};
 use diwan_storage_runtime::{NodeHandle, NodeMetrics};
 use diwan_wire_admin::cluster::{ClusterStatus, MembershipQuery};
 use diwan_wire_admin::node::BackupQuery;
-use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::routes::{help_text, node as routes, users};
+use diwan_wire_admin::server::{ApiRequest, ApiRouter, BindAxum as _, Reply};
 use diwan_wire_admin::{ApiError, ErrorCode};
 use tokio::net::TcpListener;
 use tower::ServiceExt as _;
@@ -93,39 +95,6 @@ impl RoleState {
     }
 }
 
-const ROUTE_SUMMARY: &str = "GET  /livez                       liveness: 200 unless the node has failed
-GET  /readyz                      readiness: 200 if every group has a leader and this node has caught up
-GET  /status                      health of this node and its roles
-GET  /overview                    current problems of all roles
-GET  /search                      ?q=TEXT: find objects by name or ID
-GET  /nodes                       version, memory and disk of each node; /settings: the settings of this node
-GET  /metrics                     metrics in Prometheus text format
-GET  /openapi.json                OpenAPI document of this API
-GET  /raft                        list the Raft groups of this node
-GET  /raft/GROUP                  status of a group on this node
-GET  /raft/GROUP/peers            list the members; ?alive=true: only reachable members
-POST /raft/GROUP/add-peer         ?peer=IP:PORT
-POST /raft/GROUP/remove-peer      ?peer=IP:PORT
-POST /raft/GROUP/change-peers     ?peers=IP:PORT,..
-POST /raft/GROUP/reset-peers      ?peers=IP:PORT,..&accept_loss=yes
-POST /raft/GROUP/transfer-leader  [?peer=IP:PORT]
-POST /raft/GROUP/snapshot
-POST /raft/GROUP/add-learners     ?peers=IP:PORT,..  (also remove-learners, reset-learners)
-POST /raft/GROUP/promote          ?peer=IP:PORT: promote a learner to voter
-GET  /cluster                     cluster status: leaders, reachable nodes and fault tolerance
-POST /cluster/add                 ?peer=IP:PORT: add a node to all groups; /cluster/remove; /cluster/replace ?peer=OLD&with=NEW
-POST /cluster/recover             ?accept_loss=yes: continue with the nodes that share this node's data
-GET  /clock                       the time that this node uses, and the clock offsets of all nodes
-POST /clock/confirm               accept a jump of this node's clock; /clock/repair: discard future times in the logs
-GET  /backup                      stream a backup of this node; ?traces=true includes traces, ?self_contained=true tiered segments
-GET  /audit                       audit log of this node; ?limit=&contains=
-GET  /security/v1/ports           each open port with its authentication, encryption and allow list
-GET  /watch                       ?path=/cluster&path=..: stream the responses of these routes as events when they change
-GET  /log                         list the logs in the external log store
-POST /log/NAME/snapshot           request a snapshot of a log; send it to the log's owner
-GET  /meta/KEY, PUT /meta/KEY     read or write the cluster's small key-value store
-";
-
 /// Serves the loopback port until the process ends.
 pub(crate) async fn serve_loopback_port(listener: TcpListener, admin: Admin) {
     let router = router(admin)
@@ -140,41 +109,41 @@ pub(crate) async fn serve_loopback_port(listener: TcpListener, admin: Admin) {
 
 /// Returns the admin API and the console. Each request needs its caller's [`Principal`].
 pub(crate) fn router(admin: Admin) -> Router {
-    let roles = admin.roles.iter().map(|role| role.role.routes);
-    let routes: String = std::iter::once(ROUTE_SUMMARY).chain(roles).collect();
+    let probes = Router::new()
+        .bind_axum(routes::CHECK_LIVENESS, health::check_liveness)
+        .bind_axum(routes::CHECK_READINESS, health::check_readiness)
+        .bind_axum(routes::EXPORT_METRICS, health::export_metrics)
+        .with_state(admin.clone());
 
-    let on = Handlers(admin.clone());
-    let mut router = Router::new()
-        .route("/livez", get(health::check_liveness))
-        .route("/readyz", get(health::check_readiness))
-        .route("/metrics", get(health::export_metrics))
-        .with_state(admin.clone())
-        .route("/openapi.json", on.get(openapi_document))
-        .route("/status", on.get(status::show_status))
-        .route("/raft", on.get(raft::list_groups))
-        .route("/raft/{group}", on.get(raft::show_group))
-        .route("/raft/{group}/peers", on.get(raft::list_peers))
-        .route("/raft/{group}/{operation}", on.post(raft::run_operation))
-        .route("/cluster", on.get(cluster_status))
-        .route("/cluster/{change}", on.post(change_membership))
-        .route("/clock", on.get(clock::show_clock))
-        .route("/clock/confirm", on.post(clock::confirm_clock_jump))
-        .route("/clock/repair", on.post(clock::repair_clock))
-        .route("/backup", on.get(stream_backup))
-        .route("/audit", on.get(changes::list_changes))
-        .route("/nodes", on.get(nodes::list_nodes))
-        .route("/settings", on.get(nodes::list_settings))
-        .route("/password", on.post(password::change_password))
-        .route("/security/v1/ports", on.get(transport::list_ports))
-        .route("/log", on.get(external_logs::list_external_logs))
-        .route(
-            "/log/{name}/snapshot",
-            on.post(external_logs::request_snapshot),
+    let mut router = ApiRouter::new(admin.clone())
+        .bind(routes::OPENAPI_DOCUMENT, openapi_document)
+        .bind(routes::SHOW_STATUS, status::show_status)
+        .bind(routes::LIST_GROUPS, raft::list_groups)
+        .bind(routes::SHOW_GROUP, raft::show_group)
+        .bind(routes::LIST_PEERS, raft::list_peers)
+        .bind(routes::RUN_OPERATION, raft::run_operation)
+        .bind(routes::CLUSTER_STATUS, cluster_status)
+        .bind(routes::CHANGE_MEMBERSHIP, change_membership)
+        .bind(routes::SHOW_CLOCK, clock::show_clock)
+        .bind(routes::CONFIRM_CLOCK_JUMP, clock::confirm_clock_jump)
+        .bind(routes::REPAIR_CLOCK, clock::repair_clock)
+        .bind(routes::STREAM_BACKUP, stream_backup)
+        .bind(routes::LIST_CHANGES, changes::list_changes)
+        .bind(routes::LIST_NODES, nodes::list_nodes)
+        .bind(routes::LIST_SETTINGS, nodes::list_settings)
+        .bind(routes::SHOW_LOG_LEVEL, log_level::show_log_level)
+        .bind(routes::SET_LOG_LEVEL, log_level::set_log_level)
+        .bind(routes::CHANGE_PASSWORD, password::change_password)
+        .bind(routes::LIST_PORTS, transport::list_ports)
+        .bind(
+            routes::LIST_EXTERNAL_LOGS,
+            external_logs::list_external_logs,
         )
-        .route(
-            "/meta/{key}",
-            on.get(store::read_key).merge(on.put(store::write_key)),
-        );
+        .bind(routes::REQUEST_SNAPSHOT, external_logs::request_snapshot)
+        .bind(routes::READ_KEY, store::read_key)
+        .bind(routes::WRITE_KEY, store::write_key)
+        .into_router()
+        .merge(probes);
 
     for (index, role) in admin.roles.iter().enumerate() {
         let groups = RouteLogs::new(
@@ -195,22 +164,22 @@ pub(crate) fn router(admin: Admin) -> Router {
     ));
     let audit = middleware::from_fn_with_state(admin.audit.clone(), audit_admin_requests);
     let list = async move |headers: HeaderMap| {
-        console_assets::index_page(&headers).unwrap_or_else(|| routes.into_response())
+        console_assets::index_page(&headers).unwrap_or_else(|| help_text().into_response())
     };
 
     let pages = admin.pages.clone();
     let authorized = middleware::from_fn(authorize_request);
-    let on = Handlers((admin, router.clone().layer(authorized.clone())));
-    let router = router
-        .route("/access-keys", on.get(access_keys::list_access_keys))
-        .route("/overview", on.get(overview::show_overview))
-        .route("/search", on.get(search::search_objects));
+    let aggregates = ApiRouter::new((admin, router.clone().layer(authorized.clone())))
+        .bind(users::LIST_ACCESS_KEYS, access_keys::list_access_keys)
+        .bind(routes::SHOW_OVERVIEW, overview::show_overview)
+        .bind(routes::SEARCH_OBJECTS, search::search_objects);
+    let router = router.merge(aggregates.into_router());
 
     Console::new(router.clone().layer(authorized.clone()), pages.clone())
         .routes()
         .merge(console_assets::asset_routes())
         .merge(router)
-        .route("/", get(list))
+        .bind_axum(routes::INDEX, list)
         .fallback(reject_unknown_route)
         // `limits::admin_body_rules` has already applied the limit of the route.
         .layer(DefaultBodyLimit::disable())

@@ -10,7 +10,8 @@ use diwan_service_role::{
 };
 use diwan_storage_service_host::submit_entry;
 use diwan_wire_admin::db::{ProxyList, ProxyLog, ProxyReport};
-use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::routes::db as routes;
+use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use tokio::runtime::Handle;
 
 use crate::{CONFIGURATION_LOG, NODE_CLASS, NodeLogStatus, NodeLogs, REPORT_LOG_PREFIX};
@@ -19,17 +20,12 @@ const GROUP: &str = "db";
 /// Age of its last report after which a proxy is shown as stopped, in milliseconds.
 const REPORT_AGE_MS_MAX: u64 = 20_000;
 
-const ROUTES: &str = "\
-GET  /db/v1/proxies               list the database proxies that store their XA decisions in this cluster
-";
-
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "decision store for database proxies",
     off: ("no-db", "Do not store XA decisions of database proxies"),
     logs: &[GROUP],
     after_restore: Some(|_| Bytes::from_static(NodeLogs::RESTORED)),
-    routes: ROUTES,
     ..RoleDescriptor::new("db", Config::KEYS, read_role)
 };
 
@@ -88,7 +84,9 @@ fn serve_proxy_requests(node: &Node, logs: &NodeLogs) {
 
 impl Running for NodeLogs {
     fn routes(&self) -> Router {
-        Router::new().route("/db/v1/proxies", Handlers(self.clone()).get(list_proxies))
+        ApiRouter::new(self.clone())
+            .bind(routes::LIST_PROXIES, list_proxies)
+            .into_router()
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {

@@ -55,12 +55,10 @@ pub struct RoleDescriptor {
     /// `reset-peers`. The argument is the wall time in milliseconds. A role needs this if it must
     /// not repeat or contradict what it did in the lost entries.
     pub after_restore: Option<fn(u64) -> Bytes>,
-    /// The role's lines in the route list of `GET /`.
-    pub routes: &'static str,
 }
 
 impl RoleDescriptor {
-    /// Describes a role without ports, logs or routes.
+    /// Describes a role without ports or logs.
     pub const fn new(name: &'static str, keys: Keys, read: ReadSettings) -> Self {
         Self {
             name,
@@ -81,7 +79,6 @@ impl RoleDescriptor {
             keeps_entries: false,
             came_later: true,
             after_restore: None,
-            routes: "",
         }
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! There is one module per area of the API. Responses deserialise with defaults, so a client can
 //! read the responses of older servers. [`ApiError`] is the error of every route, and
-//! [`ListQuery`] filters and pages every list.
+//! [`ListQuery`] filters and pages every list. [`routes`] declares every route with its permission.
 //!
-//! The tests in `openapi` generate `docs/openapi.json` and `console/src/lib/api.ts` from these
-//! types. After a change, run `UPDATE=1 cargo test -p diwan-wire-admin`.
+//! The tests in `openapi` generate `docs/openapi.json`, `console/src/lib/api.ts` and the admin API's
+//! rows in `docs/permissions.md`. After a change, run `UPDATE=1 cargo test -p diwan-wire-admin`.
 
 pub mod alerts;
 pub mod catalog;
@@ -27,6 +27,7 @@ mod paging;
 pub mod proxies;
 pub mod quota;
 pub mod registry;
+pub mod routes;
 pub mod saga;
 pub mod security;
 #[cfg(feature = "server")]

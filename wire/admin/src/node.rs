@@ -176,3 +176,19 @@ pub struct SettingList {
     pub more: bool,
     pub total: Option<usize>,
 }
+
+/// The log filter of a node.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct LogLevel {
+    pub filter: String,
+}
+
+/// A new log filter. It is a query parameter, so that the audit log records it.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct LogLevelQuery {
+    /// A level, or levels by target as in `info,diwan_service_job=debug`.
+    pub filter: String,
+}

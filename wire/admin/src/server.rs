@@ -1,22 +1,25 @@
 //! Adapts the admin API to axum.
 //!
 //! Every handler has the form `async fn(State, Call) -> Result<impl IntoResponse, ApiError>`.
-//! [`Handlers`] boxes it, so axum's generic routing code is compiled once for all routes, and an
-//! invalid parameter is reported as an [`ApiError`] like every other failure.
+//! [`ApiRouter`] binds it to a [`Route`] and boxes it, so axum's generic routing code is compiled
+//! once for all routes, and an invalid parameter is reported as an [`ApiError`] like every other
+//! failure.
 
 use std::pin::Pin;
 use std::sync::Arc;
 
-use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{FromRequest as _, FromRequestParts as _, Query, RawPathParams, Request};
+use axum::handler::Handler;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
+use axum::{Json, Router};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::routes::{Method, Route};
 use crate::{ApiError, ListQuery, Page, SortField, SortQuery, TOTAL_HEADER};
 
 /// The result of a handler that returns JSON.
@@ -112,7 +115,61 @@ impl ApiRequest {
 
 type BoxFuture = Pin<Box<dyn Future<Output = Result<Response, ApiError>> + Send>>;
 
-/// Binds handlers to the state of a service.
+/// Binds the handlers of a service to routes of the admin API.
+pub struct ApiRouter<S> {
+    handlers: Handlers<S>,
+    router: Router,
+}
+
+impl<S: Clone + Send + Sync + 'static> ApiRouter<S> {
+    /// Creates a router whose handlers receive a clone of `state`.
+    pub fn new(state: S) -> Self {
+        Self {
+            handlers: Handlers(state),
+            router: Router::new(),
+        }
+    }
+
+    /// Serves `route` with `handler`.
+    #[must_use]
+    pub fn bind<F, R>(mut self, route: Route, handler: fn(S, ApiRequest) -> F) -> Self
+    where
+        F: Future<Output = Result<R, ApiError>> + Send + 'static,
+        R: IntoResponse,
+    {
+        let methods = self.handlers.on(method_filter(route), handler);
+        self.router = self.router.route(route.path, methods);
+        self
+    }
+
+    pub fn into_router(self) -> Router {
+        self.router
+    }
+}
+
+/// Binds a route of the admin API to a handler that uses axum's extractors.
+pub trait BindAxum<S> {
+    /// Serves `route` with `handler`.
+    #[must_use]
+    fn bind_axum<H: Handler<T, S>, T: 'static>(self, route: Route, handler: H) -> Self;
+}
+
+impl<S: Clone + Send + Sync + 'static> BindAxum<S> for Router<S> {
+    fn bind_axum<H: Handler<T, S>, T: 'static>(self, route: Route, handler: H) -> Self {
+        self.route(route.path, on(method_filter(route), handler))
+    }
+}
+
+fn method_filter(route: Route) -> MethodFilter {
+    match route.method {
+        Method::Get => MethodFilter::GET,
+        Method::Put => MethodFilter::PUT,
+        Method::Post => MethodFilter::POST,
+        Method::Delete => MethodFilter::DELETE,
+    }
+}
+
+/// Binds handlers to a state, for a server whose routes are not in [`crate::routes`].
 pub struct Handlers<S>(pub S);
 
 macro_rules! methods {
@@ -123,18 +180,26 @@ macro_rules! methods {
             F: Future<Output = Result<R, ApiError>> + Send + 'static,
             R: IntoResponse,
         {
-            let state = self.0.clone();
-            let boxed = move |call| -> BoxFuture {
-                let state = state.clone();
-                Box::pin(async move { Ok(handler(state, call).await?.into_response()) })
-            };
-            route_to_handler(MethodFilter::$method, Arc::new(boxed))
+            self.on(MethodFilter::$method, handler)
         }
     )*};
 }
 
 impl<S: Clone + Send + Sync + 'static> Handlers<S> {
-    methods!(get GET, put PUT, post POST, delete DELETE);
+    methods!(get GET, post POST);
+
+    fn on<F, R>(&self, method: MethodFilter, handler: fn(S, ApiRequest) -> F) -> MethodRouter
+    where
+        F: Future<Output = Result<R, ApiError>> + Send + 'static,
+        R: IntoResponse,
+    {
+        let state = self.0.clone();
+        let boxed = move |call| -> BoxFuture {
+            let state = state.clone();
+            Box::pin(async move { Ok(handler(state, call).await?.into_response()) })
+        };
+        route_to_handler(method, Arc::new(boxed))
+    }
 }
 
 fn route_to_handler(

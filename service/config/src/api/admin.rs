@@ -12,7 +12,8 @@ use diwan_wire_admin::config::{
     self as api, CheckSyntax, ConfigItem, ConfigItemList, GrayRelease, ItemQuery, PublishRequest,
     ReleaseAction, ReleaseMetadata, SyntaxCheck, SyntaxProblem,
 };
-use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::routes::config as routes;
+use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, Reason, Revision, SortOrder};
 
 use super::namespaces::is_description;
@@ -36,57 +37,27 @@ const SORT_FIELDS: [&str; 7] = [
 impl Configuration {
     /// Returns the admin API. Each request needs its caller's [`Principal`] as an extension.
     pub fn admin_router(self) -> Router {
-        let api = Handlers(self.clone());
-        let item = api
-            .get(read_item)
-            .merge(api.put(publish_item))
-            .merge(api.delete(remove_item));
-
-        Router::new()
-            .route("/config/v1/items", api.get(list_items))
-            .route("/config/v1/items/{namespace}/{group}/{data_id}", item)
-            .route(
-                "/config/v1/items/{namespace}/{group}/{data_id}/watchers",
-                api.get(listeners::list_item_watchers),
+        ApiRouter::new(self.clone())
+            .bind(routes::LIST_ITEMS, list_items)
+            .bind(routes::READ_ITEM, read_item)
+            .bind(routes::PUBLISH_ITEM, publish_item)
+            .bind(routes::REMOVE_ITEM, remove_item)
+            .bind(routes::LIST_ITEM_WATCHERS, listeners::list_item_watchers)
+            .bind(routes::LIST_RELEASES, releases::list_releases)
+            .bind(routes::READ_RELEASE, releases::read_release)
+            .bind(routes::RUN_RELEASE_ACTION, run_release_action)
+            .bind(routes::CHECK_SYNTAX, check_syntax)
+            .bind(
+                routes::LIST_CLIENT_LISTENERS,
+                listeners::list_client_listeners,
             )
-            .route(
-                "/config/v1/items/{namespace}/{group}/{data_id}/releases",
-                api.get(releases::list_releases),
-            )
-            .route(
-                "/config/v1/items/{namespace}/{group}/{data_id}/releases/{number}",
-                api.get(releases::read_release),
-            )
-            .route(
-                "/config/v1/items/{namespace}/{group}/{data_id}/{action}",
-                api.post(run_release_action),
-            )
-            .route("/config/v1/check", api.post(check_syntax))
-            .route(
-                "/config/v1/listeners",
-                api.get(listeners::list_client_listeners),
-            )
-            .route(
-                "/config/v1/namespaces",
-                api.get(namespaces::list_namespaces),
-            )
-            .route(
-                "/config/v1/namespaces/{namespace}",
-                api.put(namespaces::put_namespace)
-                    .merge(api.delete(namespaces::remove_namespace)),
-            )
-            .route(
-                "/config/v1/namespaces/{namespace}/clone",
-                api.post(transfer::clone_items),
-            )
-            .route(
-                "/config/v1/namespaces/{namespace}/import",
-                api.post(transfer::import_items),
-            )
-            .route(
-                "/config/v1/namespaces/{namespace}/export",
-                api.get(transfer::export_items),
-            )
+            .bind(routes::LIST_NAMESPACES, namespaces::list_namespaces)
+            .bind(routes::PUT_NAMESPACE, namespaces::put_namespace)
+            .bind(routes::REMOVE_NAMESPACE, namespaces::remove_namespace)
+            .bind(routes::CLONE_ITEMS, transfer::clone_items)
+            .bind(routes::IMPORT_ITEMS, transfer::import_items)
+            .bind(routes::EXPORT_ITEMS, transfer::export_items)
+            .into_router()
             .layer(DefaultBodyLimit::max(ADMIN_BODY_BYTES_MAX))
             .merge(self.user_routes())
     }

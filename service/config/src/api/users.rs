@@ -5,7 +5,8 @@ use diwan_core_auth::{
     Grant, InvalidRight, Principal, QueueKey, Role, Scope, User, UserChange, UserStore as _,
     hash_password, random_token,
 };
-use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::routes::users as routes;
+use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::users::{
     self as api, MessageKey, NewSecret, PutAccessKey, PutGrant, PutMessageKey, PutUser, UserGrant,
     UserList, UserRole,
@@ -24,27 +25,18 @@ pub const PASSWORD_BYTES_MIN: usize = 8;
 impl Configuration {
     /// Returns the part of the admin API that manages users. It also runs without the rest.
     pub fn user_routes(self) -> Router {
-        let api = Handlers(self);
-        Router::new()
-            .route("/config/v1/users", api.get(list_users))
-            .route("/config/v1/grants", api.get(list_grants))
-            .route(
-                "/config/v1/users/{name}",
-                api.put(put_user).merge(api.delete(remove_user)),
-            )
-            .route(
-                "/config/v1/users/{name}/grants/{namespace}/{group}",
-                api.put(put_grant).merge(api.delete(revoke_grant)),
-            )
-            .route(
-                "/config/v1/access-keys/{application}",
-                api.put(add_access_key).merge(api.delete(remove_access_key)),
-            )
-            .route(
-                "/config/v1/message-keys/{name}",
-                api.put(add_message_key)
-                    .merge(api.delete(remove_message_key)),
-            )
+        ApiRouter::new(self)
+            .bind(routes::LIST_USERS, list_users)
+            .bind(routes::LIST_GRANTS, list_grants)
+            .bind(routes::PUT_USER, put_user)
+            .bind(routes::REMOVE_USER, remove_user)
+            .bind(routes::PUT_GRANT, put_grant)
+            .bind(routes::REVOKE_GRANT, revoke_grant)
+            .bind(routes::ADD_ACCESS_KEY, add_access_key)
+            .bind(routes::REMOVE_ACCESS_KEY, remove_access_key)
+            .bind(routes::ADD_MESSAGE_KEY, add_message_key)
+            .bind(routes::REMOVE_MESSAGE_KEY, remove_message_key)
+            .into_router()
     }
 }
 

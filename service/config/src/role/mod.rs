@@ -47,12 +47,6 @@ const APOLLO_PATHS: [&str; 4] = [
     "/notifications/",
 ];
 
-const ROUTES: &str = "\
-GET  /config/v1/items             list configurations, if this node serves them; ?contains=; /{namespace}/{group}/{data id}, with /watchers
-PUT  /config/v1/items/{namespace}/{group}/{data id}    publish a value; DELETE; POST /rollback, /rollout, /promote, /halt
-GET  /config/v1/users             list users; PUT and DELETE /{name}, /{name}/grants/{namespace}/{group}; /config/v1/access-keys/{application}
-";
-
 /// Descriptor of the configuration role, for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "configuration service",
@@ -70,7 +64,6 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     after_restore: Some(|wall_ms| Configs::encode(&[Command::Restored { wall_ms }])),
     is_audited,
     admin_body_bytes_max: api::ADMIN_BODY_BYTES_MAX,
-    routes: ROUTES,
     shared: &["login", "context_path"],
     ..RoleDescriptor::new("config", Config::KEYS, parse_role_config)
 };

@@ -9,7 +9,8 @@ use diwan_wire_admin::quota::{
     QuotaPeer, QuotaStatus, RecordedCalls, RecordedResource, RollbackRules, RuleMetrics, RuleSet,
     SentinelApplication, StartRecording, WrittenRules,
 };
-use diwan_wire_admin::server::{ApiRequest, Handlers, Reply, with_total};
+use diwan_wire_admin::routes::quota as routes;
+use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply, with_total};
 use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, Reason, Revision};
 use diwan_wire_sentinel::rules::plain_list;
 use serde_json::Value;
@@ -20,30 +21,22 @@ use crate::state::{Command, Namespace, Quotas, Rejection, RuleText, StoredRuleKi
 impl Quota {
     /// Returns the routes below `/quota/v1/`.
     pub fn admin_routes(self) -> Router {
-        let api = Handlers(self);
-        Router::new()
-            .route("/quota/v1/status", api.get(get_status))
-            .route("/quota/v1/rules", api.get(list_rules))
-            .route(
-                "/quota/v1/rules/{namespace}",
-                api.get(get_rules).merge(api.put(put_rules)),
-            )
-            .route(
-                "/quota/v1/rules/{namespace}/rollback",
-                api.post(roll_back_rules),
-            )
-            .route("/quota/v1/check", api.post(try_rules::check_rules))
-            .route("/quota/v1/replay", api.post(try_rules::replay_calls))
-            .route("/quota/v1/guarded", api.get(list_guarded_resources))
-            .route("/quota/v1/applications", api.get(list_applications))
-            .route("/quota/v1/resources", api.get(admin_lists::list_resources))
-            .route("/quota/v1/machines", api.get(admin_lists::list_machines))
-            .route("/quota/v1/rule-sets", api.get(admin_lists::list_rule_sets))
-            .route(
-                "/quota/v1/recordings",
-                api.get(fetch_recorded_calls)
-                    .merge(api.post(start_recording)),
-            )
+        ApiRouter::new(self)
+            .bind(routes::GET_STATUS, get_status)
+            .bind(routes::LIST_RULES, list_rules)
+            .bind(routes::GET_RULES, get_rules)
+            .bind(routes::PUT_RULES, put_rules)
+            .bind(routes::ROLL_BACK_RULES, roll_back_rules)
+            .bind(routes::CHECK_RULES, try_rules::check_rules)
+            .bind(routes::REPLAY_CALLS, try_rules::replay_calls)
+            .bind(routes::LIST_GUARDED_RESOURCES, list_guarded_resources)
+            .bind(routes::LIST_APPLICATIONS, list_applications)
+            .bind(routes::LIST_RESOURCES, admin_lists::list_resources)
+            .bind(routes::LIST_MACHINES, admin_lists::list_machines)
+            .bind(routes::LIST_RULE_SETS, admin_lists::list_rule_sets)
+            .bind(routes::FETCH_RECORDED_CALLS, fetch_recorded_calls)
+            .bind(routes::START_RECORDING, start_recording)
+            .into_router()
     }
 }
 

@@ -34,11 +34,6 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(200);
 const DEFAULT_TOKEN_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 18730);
 const DEFAULT_COMMAND_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8719);
 
-const ROUTES: &str = "\
-GET  /quota/v1/status             show the cluster flow limits, if this node is a token server; also applications, guarded
-GET  /quota/v1/rules              list all rules; /{namespace}; PUT replaces a namespace's rules, POST /{namespace}/rollback
-";
-
 /// Descriptor of the token server role, for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "token server",
@@ -51,7 +46,6 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     body_rules,
     is_audited,
     admin_body_bytes_max: api::COMMAND_BYTES_MAX,
-    routes: ROUTES,
     shared: &["rules_namespace", "rules_group"],
     ..RoleDescriptor::new("quota", Config::KEYS, read_role)
 };

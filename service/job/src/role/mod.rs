@@ -43,17 +43,6 @@ const PATHS: [&str; 11] = [
     "/joblog/",
 ];
 
-const ROUTES: &str = "GET  /job/v1/jobs           scheduled jobs, if this node runs the scheduler; /{name}; PUT creates or replaces one, DELETE removes it
-POST /job/v1/jobs/{name}/{action}     pause, resume, trigger, kill
-GET  /job/v1/jobs/{name}/why      ?time=MS: why the job did or did not run at that time
-GET  /job/v1/jobs/{name}/scripts    the last ten versions of the job's script
-GET  /job/v1/runs           ?job=&state=&after=&limit=&newest=true; /{id}, /{id}/log?from=1
-GET  /job/v1/runs/{id}/steps    the steps of a workflow's run; POST /{step}/{action}: approve, reject, retry, skip
-GET  /job/v1/executors
-GET  /job/v1/groups         executor groups; PUT and DELETE /{app}
-POST /job/v1/import         import the jobs of XXL-JOB; /job/v1/all/{action}: pause, resume
-";
-
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "scheduler",
@@ -71,7 +60,6 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     after_restore: Some(|wall_ms| Scheduler::encode(&[Command::Restored { wall_ms }])),
     is_audited,
     admin_body_bytes_max: api::ADMIN_BODY_BYTES_MAX,
-    routes: ROUTES,
     shared: &["login", "access_token", "token_manages_jobs"],
     ..RoleDescriptor::new("job", Config::KEYS, parse_role_config)
 };

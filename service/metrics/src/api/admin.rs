@@ -2,7 +2,8 @@
 
 use axum::{Json, Router};
 use diwan_wire_admin::metrics::{MetricsQuery, MetricsStatus, QueryResult, ResultSeries};
-use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::routes::metrics as routes;
+use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::{ApiError, Reason};
 use serde::Deserialize;
 
@@ -146,10 +147,10 @@ async fn cluster_status(metrics: Metrics, _: ApiRequest) -> Reply<MetricsStatus>
 impl Metrics {
     /// Returns the routes below `/metrics/v1/`.
     pub fn admin_routes(&self) -> Router {
-        let api = Handlers(self.clone());
-        Router::new()
-            .route("/metrics/v1/query", api.get(evaluate_query))
-            .route("/metrics/v1/status", api.get(cluster_status))
+        ApiRouter::new(self.clone())
+            .bind(routes::EVALUATE_QUERY, evaluate_query)
+            .bind(routes::CLUSTER_STATUS, cluster_status)
+            .into_router()
             .merge(self.rule_routes())
     }
 }

@@ -28,14 +28,6 @@ const PEERS_CLASS: &str = "diwan.metrics";
 /// Timeout of a request to another node. After it, the result is marked as incomplete.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-const ROUTES: &str =
-    "GET  /metrics/v1/query            ?query=EXPR&since_ms=3600000: evaluate PromQL
-GET  /metrics/v1/status           series, largest metrics and dropped samples of all nodes
-GET  /metrics/v1/rules            list the rules; GET, PUT and DELETE /{name} for a rule file
-GET  /metrics/v1/alerts           pending and firing alerts; PUT and DELETE /metrics/v1/disabled-alerts/{name}
-GET  /metrics/v1/receivers        receivers of notifications; PUT and DELETE /{name}, POST /{name}/test
-";
-
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "metrics store",
@@ -50,7 +42,6 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     body_rules,
     logs: &[rules::LOG_NAME],
     admin_body_bytes_max: rules::BODY_BYTES_MAX,
-    routes: ROUTES,
     shared: &["login", "write_token_file"],
     ..RoleDescriptor::new("metrics", Config::KEYS, read_role)
 };

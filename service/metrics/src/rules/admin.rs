@@ -7,7 +7,8 @@ use diwan_service_role::Alarm;
 use diwan_wire_admin::alerts::{
     ReceiverList, ReceiverSettings, RuleFile, RuleList, RulesReport, TestResult,
 };
-use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::routes::alerts as routes;
+use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::{ApiError, ErrorCode, Revision};
 
 use super::catalog::{BUILTIN, BUILTIN_TEXT, is_builtin};
@@ -35,30 +36,20 @@ impl From<RuleError> for ApiError {
 impl Metrics {
     /// Returns the routes for rules, alerts and receivers below `/metrics/v1/`.
     pub(crate) fn rule_routes(&self) -> Router {
-        let api = Handlers(self.clone());
-        Router::new()
-            .route("/metrics/v1/rules", api.get(list_rules))
-            .route(
-                "/metrics/v1/rules/{name}",
-                api.get(get_file)
-                    .merge(api.put(put_file))
-                    .merge(api.delete(delete_file)),
-            )
-            .route(
-                "/metrics/v1/disabled-alerts/{name}",
-                api.put(disable_alert).merge(api.delete(enable_alert)),
-            )
-            .route("/metrics/v1/alerts", api.get(lists::list_alerts))
-            .route(
-                "/metrics/v1/rule-summaries",
-                api.get(lists::list_rule_summaries),
-            )
-            .route("/metrics/v1/receivers", api.get(list_receivers))
-            .route(
-                "/metrics/v1/receivers/{name}",
-                api.put(put_receiver).merge(api.delete(delete_receiver)),
-            )
-            .route("/metrics/v1/receivers/{name}/test", api.post(test_receiver))
+        ApiRouter::new(self.clone())
+            .bind(routes::LIST_RULES, list_rules)
+            .bind(routes::GET_FILE, get_file)
+            .bind(routes::PUT_FILE, put_file)
+            .bind(routes::DELETE_FILE, delete_file)
+            .bind(routes::DISABLE_ALERT, disable_alert)
+            .bind(routes::ENABLE_ALERT, enable_alert)
+            .bind(routes::LIST_ALERTS, lists::list_alerts)
+            .bind(routes::LIST_RULE_SUMMARIES, lists::list_rule_summaries)
+            .bind(routes::LIST_RECEIVERS, list_receivers)
+            .bind(routes::PUT_RECEIVER, put_receiver)
+            .bind(routes::DELETE_RECEIVER, delete_receiver)
+            .bind(routes::TEST_RECEIVER, test_receiver)
+            .into_router()
     }
 }
 

@@ -10,7 +10,8 @@ use axum::{Json, Router};
 use diwan_wire_admin::mq::{
     PutTopic, Topic, TopicDetails, TopicList, TopicQuery, TopicQueue, TopicSettings,
 };
-use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::routes::mq as routes;
+use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::{ApiError, Empty, ErrorCode, SortOrder};
 use diwan_wire_rocketmq::check_topic;
 
@@ -25,44 +26,33 @@ pub const ADMIN_BODY_BYTES_MAX: usize = 7 * super::message::BODY_BYTES_MAX;
 impl MessageLog {
     /// Returns the routes below `/mq/v1/`.
     pub fn admin_routes(self) -> Router {
-        let api = Handlers(self);
-        let topic_handlers = api
-            .get(get_topic)
-            .merge(api.put(put_topic))
-            .merge(api.delete(delete_topic));
-        let topic_messages = api
-            .get(messages::tail_topic)
-            .merge(api.post(messages::send_message));
-
-        Router::new()
-            .route("/mq/v1/topics", api.get(list_topics))
-            .route("/mq/v1/topics/{topic}", topic_handlers)
-            .route("/mq/v1/topics/{topic}/messages", topic_messages)
-            .route("/mq/v1/groups", api.get(groups::list_groups))
-            .route(
-                "/mq/v1/groups/{group}",
-                api.get(groups::get_group)
-                    .merge(api.put(groups::put_group))
-                    .merge(api.delete(groups::delete_group)),
+        ApiRouter::new(self)
+            .bind(routes::LIST_TOPICS, list_topics)
+            .bind(routes::GET_TOPIC, get_topic)
+            .bind(routes::PUT_TOPIC, put_topic)
+            .bind(routes::DELETE_TOPIC, delete_topic)
+            .bind(routes::TAIL_TOPIC, messages::tail_topic)
+            .bind(routes::SEND_MESSAGE, messages::send_message)
+            .bind(routes::LIST_GROUPS, groups::list_groups)
+            .bind(routes::GET_GROUP, groups::get_group)
+            .bind(routes::PUT_GROUP, groups::put_group)
+            .bind(routes::DELETE_GROUP, groups::delete_group)
+            .bind(routes::PREVIEW_RESET, groups::preview_reset)
+            .bind(routes::RESET_OFFSETS, groups::reset_offsets)
+            .bind(routes::LIST_DEAD_LETTERS, dead_letters::list_dead_letters)
+            .bind(
+                routes::REMOVE_DEAD_LETTERS,
+                dead_letters::remove_dead_letters,
             )
-            .route(
-                "/mq/v1/groups/{group}/reset",
-                api.get(groups::preview_reset)
-                    .merge(api.post(groups::reset_offsets)),
+            .bind(
+                routes::LIST_DELAYED_MESSAGES,
+                messages::list_delayed_messages,
             )
-            .route(
-                "/mq/v1/groups/{group}/dead",
-                api.get(dead_letters::list_dead_letters),
-            )
-            .route(
-                "/mq/v1/groups/{group}/dead/{action}",
-                api.post(dead_letters::remove_dead_letters),
-            )
-            .route("/mq/v1/delayed", api.get(messages::list_delayed_messages))
-            .route("/mq/v1/messages", api.get(search::search_messages))
-            .route("/mq/v1/messages/{id}", api.get(messages::get_message))
-            .route("/mq/v1/tier/adopt", api.post(tier::adopt_objects))
-            .route("/mq/v1/transactions", api.get(messages::list_half_messages))
+            .bind(routes::SEARCH_MESSAGES, search::search_messages)
+            .bind(routes::GET_MESSAGE, messages::get_message)
+            .bind(routes::ADOPT_OBJECTS, tier::adopt_objects)
+            .bind(routes::LIST_HALF_MESSAGES, messages::list_half_messages)
+            .into_router()
     }
 }
 

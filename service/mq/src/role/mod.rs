@@ -32,13 +32,6 @@ use crate::state::{Addresses, Broker, CheckSchedule, Command};
 const LOG_NAMES: [&str; 8] = ["mq", "mq-1", "mq-2", "mq-3", "mq-4", "mq-5", "mq-6", "mq-7"];
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-const ROUTES: &str = "\
-GET  /mq/v1/topics                list topics, if this node runs the queue; /{topic}; PUT, DELETE; /{topic}/messages; POST sends a message
-GET  /mq/v1/groups                list consumer groups; /{group} with its lag; /dead; POST /reset, /dead/resend, /dead/drop
-GET  /mq/v1/messages/{id}         show a message and its delivery state; /mq/v1/transactions?stuck=true
-POST /mq/v1/tier/adopt            take ownership of the objects in mq.tier after a restore
-";
-
 /// Descriptor of the message queue role, for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "message queue",
@@ -55,7 +48,6 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     keeps_entries: true,
     after_restore: Some(|_| Broker::encode(&[Command::Restored])),
     admin_body_bytes_max: crate::api::ADMIN_BODY_BYTES_MAX,
-    routes: ROUTES,
     shared: &[
         "keep_hours",
         "drop_unconsumed",

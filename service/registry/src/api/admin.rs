@@ -10,7 +10,8 @@ use diwan_wire_admin::registry::{
     RegistryKeyList, RegistryNodes, ServiceList, ServiceQuery, ServiceView, ServicesQuery,
     SubscriberView, SwitchPosition, SwitchQuery,
 };
-use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::routes::registry as routes;
+use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::{ApiError, ErrorCode, ListQuery};
 use serde::de::DeserializeOwned;
 
@@ -27,49 +28,35 @@ const DEFAULT_LIMIT: usize = 1_000;
 impl RegistryHttp {
     /// Returns the admin API. Each request needs its caller's [`Principal`] as an extension.
     pub fn admin_routes(self) -> Router {
-        let api = Handlers(self);
-        let keys = api
-            .get(list_access_keys)
-            .merge(api.post(add_access_key))
-            .merge(api.delete(remove_access_key));
-
-        Router::new()
-            .route("/registry/v1/nodes", api.get(list_nodes))
-            .route("/registry/v1/services", api.get(list_services))
-            .route(
-                "/registry/v1/catalog",
-                api.get(catalog::list_catalog_services),
+        ApiRouter::new(self)
+            .bind(routes::LIST_NODES, list_nodes)
+            .bind(routes::LIST_SERVICES, list_services)
+            .bind(
+                routes::LIST_CATALOG_SERVICES,
+                catalog::list_catalog_services,
             )
-            .route(
-                "/registry/v1/endpoints",
-                api.get(catalog::list_endpoints)
-                    .merge(api.put(catalog::edit_endpoint)),
+            .bind(routes::LIST_ENDPOINTS, catalog::list_endpoints)
+            .bind(routes::EDIT_ENDPOINT, catalog::edit_endpoint)
+            .bind(routes::LIST_PROXIES, proxies::list_proxies)
+            .bind(
+                routes::CALL_SERVICE_METHOD,
+                method_call::call_service_method,
             )
-            .route("/registry/v1/proxies", api.get(proxies::list_proxies))
-            .route(
-                "/registry/v1/call",
-                api.post(method_call::call_service_method),
-            )
-            .route("/registry/v1/instances", api.get(list_instances))
-            .route("/registry/v1/subscribers", api.get(list_subscribers))
-            .route("/registry/v1/push-history", api.get(list_push_history))
-            .route("/registry/v1/diff", api.get(diff_nodes))
-            .route(
-                "/registry/v1/switch",
-                api.get(get_push_switch).merge(api.post(set_push_switch)),
-            )
-            .route(
-                "/registry/v1/offline",
-                api.get(list_offline_clients)
-                    .merge(api.post(set_client_offline)),
-            )
-            .route("/registry/v1/online", api.post(set_client_online))
-            .route("/registry/v1/keys", keys)
-            .route("/registry/v1/guard", api.get(list_guarded_services))
-            .route(
-                "/registry/v1/guard/release",
-                api.post(release_guarded_instances),
-            )
+            .bind(routes::LIST_INSTANCES, list_instances)
+            .bind(routes::LIST_SUBSCRIBERS, list_subscribers)
+            .bind(routes::LIST_PUSH_HISTORY, list_push_history)
+            .bind(routes::DIFF_NODES, diff_nodes)
+            .bind(routes::GET_PUSH_SWITCH, get_push_switch)
+            .bind(routes::SET_PUSH_SWITCH, set_push_switch)
+            .bind(routes::LIST_OFFLINE_CLIENTS, list_offline_clients)
+            .bind(routes::SET_CLIENT_OFFLINE, set_client_offline)
+            .bind(routes::SET_CLIENT_ONLINE, set_client_online)
+            .bind(routes::LIST_ACCESS_KEYS, list_access_keys)
+            .bind(routes::ADD_ACCESS_KEY, add_access_key)
+            .bind(routes::REMOVE_ACCESS_KEY, remove_access_key)
+            .bind(routes::LIST_GUARDED_SERVICES, list_guarded_services)
+            .bind(routes::RELEASE_GUARDED_INSTANCES, release_guarded_instances)
+            .into_router()
     }
 
     /// Resolves the parameter `service` to the one matching service that the caller may read.

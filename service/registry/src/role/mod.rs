@@ -29,13 +29,6 @@ use crate::state;
 /// Name of the Raft group that stores the settings. Its members are the registry's nodes.
 const GROUP: &str = "registry";
 
-const ROUTES: &str = "\
-GET  /registry/v1/nodes           list the registry nodes, if this node is one; also services, instances, subscribers,
-                                  push-history ?service=, diff ?one=NODE&other=NODE, switch, offline, keys, guard
-POST /registry/v1/switch          ?push=open or close; offline, online ?ip=; keys; guard/release ?service=
-DELETE /registry/v1/keys          ?key=
-";
-
 /// Descriptor of the registry role, for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "registry",
@@ -53,7 +46,6 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
         PortKind::new("registry.mosn", TlsSupport::Offered, &[]),
     ],
     is_audited,
-    routes: ROUTES,
     shared: &["access_keys_file"],
     ..RoleDescriptor::new("registry", Registry::KEYS, parse_role_config)
 };

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use axum::http::{StatusCode, header};
 use axum::{Json, Router};
+use diwan_wire_admin::routes::saga as routes;
 use diwan_wire_admin::saga::{
     self as api, SagaDetails, SagaException, SagaId, SagaList, SagaQuery, SagaRetry, SagaStep,
     StartSaga,
 };
-use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, Page, Period};
 use diwan_wire_java::parse_exact_json;
 use serde::de::DeserializeOwned;
@@ -30,27 +31,17 @@ const DEFAULT_LIMIT: usize = 100;
 impl Hosts {
     /// Returns the routes below `/saga/v1`.
     pub fn router(self) -> Router {
-        let api = Handlers(self);
-        Router::new()
-            .route(
-                "/saga/v1/machines",
-                api.get(definitions::list_machines)
-                    .merge(api.post(definitions::define_machine)),
-            )
-            .route(
-                "/saga/v1/machines/{name}",
-                api.get(definitions::get_machine),
-            )
-            .route("/saga/v1/check", api.post(definitions::check_definition))
-            .route(
-                "/saga/v1/sagas",
-                api.get(list_sagas).merge(api.post(start_saga)),
-            )
-            .route("/saga/v1/sagas/{id}", api.get(get_saga))
-            .route(
-                "/saga/v1/sagas/{id}/{operation}",
-                api.post(operate_on_saga).merge(api.get(get_saga_drawing)),
-            )
+        ApiRouter::new(self)
+            .bind(routes::LIST_MACHINES, definitions::list_machines)
+            .bind(routes::DEFINE_MACHINE, definitions::define_machine)
+            .bind(routes::GET_MACHINE, definitions::get_machine)
+            .bind(routes::CHECK_DEFINITION, definitions::check_definition)
+            .bind(routes::LIST_SAGAS, list_sagas)
+            .bind(routes::START_SAGA, start_saga)
+            .bind(routes::GET_SAGA, get_saga)
+            .bind(routes::OPERATE_ON_SAGA, operate_on_saga)
+            .bind(routes::GET_SAGA_DRAWING, get_saga_drawing)
+            .into_router()
     }
 }
 

@@ -53,11 +53,6 @@ const GROUPS: [&str; 16] = [
     "saga-9", "saga-10", "saga-11", "saga-12", "saga-13", "saga-14", "saga-15",
 ];
 
-const ROUTES: &str = "GET  /saga/v1/machines            saga definitions, if this node runs sagas; POST registers one
-GET  /saga/v1/sagas               live sagas; POST starts one; /{id}
-POST /saga/v1/sagas/{id}/{what}   operate on a saga: forward, skip, compensate, forget or reload
-";
-
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "saga engine",
@@ -76,7 +71,6 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     .on_loopback_unless(&["login", "users_file"])],
     is_audited,
     admin_body_bytes_max: crate::lang::MACHINE_BYTES_MAX,
-    routes: ROUTES,
     shared: &["logs", "login", "users_file"],
     ..RoleDescriptor::new("saga", Saga::KEYS, parse_role_config)
 };

@@ -13,7 +13,8 @@ use diwan_wire_admin::observe::{
     OperationStatisticsList, ReceivedRequests, ServiceCalls, ServiceSize, Span, SpanCounts,
     SpanEvent, SpanLink, StatisticsQuery, StoreSize, Trace, TraceSummary,
 };
-use diwan_wire_admin::server::{ApiRequest, Handlers, with_total};
+use diwan_wire_admin::routes::observe as routes;
+use diwan_wire_admin::server::{ApiRequest, ApiRouter, with_total};
 use diwan_wire_admin::{ApiError, Period, Reason};
 use diwan_wire_otlp::{KeyValue, from_hex, to_hex};
 use serde_json::{Map, Value};
@@ -42,15 +43,15 @@ const DEFAULT_PERIOD_MS: u64 = 3_600_000;
 impl TraceService {
     /// Returns the routes below `/observe/v1/`.
     pub fn admin_routes(&self) -> Router {
-        let api = Handlers(self.clone());
-        Router::new()
-            .route("/observe/v1/status", api.get(get_status))
-            .route("/observe/v1/services", api.get(list_service_calls))
-            .route("/observe/v1/operations", api.get(list_operations))
-            .route("/observe/v1/dependencies", api.get(list_dependencies))
-            .route("/observe/v1/statistics", api.get(list_operation_statistics))
-            .route("/observe/v1/traces", api.get(find_traces))
-            .route("/observe/v1/traces/{id}", api.get(get_trace))
+        ApiRouter::new(self.clone())
+            .bind(routes::GET_STATUS, get_status)
+            .bind(routes::LIST_SERVICE_CALLS, list_service_calls)
+            .bind(routes::LIST_OPERATIONS, list_operations)
+            .bind(routes::LIST_DEPENDENCIES, list_dependencies)
+            .bind(routes::LIST_OPERATION_STATISTICS, list_operation_statistics)
+            .bind(routes::FIND_TRACES, find_traces)
+            .bind(routes::GET_TRACE, get_trace)
+            .into_router()
     }
 
     /// Returns the status of this node alone.

@@ -45,11 +45,6 @@ const ZIPKIN: SocketAddr = loopback_address(9411);
 const JAEGER: SocketAddr = loopback_address(16686);
 const LOOKOUT: SocketAddr = loopback_address(7200);
 
-const ROUTES: &str = "GET  /observe/v1/status           trace store status of all nodes: spans received, and spans dropped by reason
-GET  /observe/v1/services         calls, errors and latency of each service in the last minute
-GET  /observe/v1/traces           ?service=&operation=&error&slow=1s&since=1h&where=amount>1000&limit=; /{id}: the spans of one trace
-";
-
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "trace store",
@@ -69,7 +64,6 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
         PortKind::new(OWN_TRACES, TlsSupport::Loopback, &[]),
     ],
     body_rules,
-    routes: ROUTES,
     shared: &["login", "write_token_file"],
     ..RoleDescriptor::new("observe", Config::KEYS, read_role)
 };

@@ -5,7 +5,8 @@ use std::collections::BinaryHeap;
 
 use axum::{Json, Router};
 use diwan_storage_archive::{Archive, ArchiveError, Record};
-use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::routes::tx as routes;
+use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::tx::{
     self as api, Branches, DecisionQuery, DecisionResult, LockList, LockQuery, RowLock,
     Transaction, TransactionList, TransactionQuery,
@@ -340,15 +341,12 @@ async fn list_locks(handle: Handle, call: ApiRequest) -> Reply<LockList> {
 impl Handle {
     /// Returns the admin API.
     pub fn admin_router(self) -> Router {
-        let api = Handlers(self);
-        Router::new()
-            .route("/tx/v1/transactions", api.get(list_transactions))
-            .route("/tx/v1/transactions/{id}", api.get(get_transaction))
-            .route(
-                "/tx/v1/transactions/{id}/{decision}",
-                api.post(apply_decision),
-            )
-            .route("/tx/v1/locks", api.get(list_locks))
+        ApiRouter::new(self)
+            .bind(routes::LIST_TRANSACTIONS, list_transactions)
+            .bind(routes::GET_TRANSACTION, get_transaction)
+            .bind(routes::APPLY_DECISION, apply_decision)
+            .bind(routes::LIST_LOCKS, list_locks)
+            .into_router()
     }
 
     /// Applies an operator's decision, and returns the name of the resulting status.

@@ -34,10 +34,6 @@ const GROUP: &str = "tx";
 /// leader may wait for one before it responds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 
-const ROUTES: &str = "GET  /tx/v1/transactions          global transactions, if this node runs the coordinator; ?stuck=true, status=, contains=; /{xid}; locks
-POST /tx/v1/transactions/{xid}/{what}  retry, commit, rollback, stop, forget, unlock
-";
-
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "transaction coordinator",
@@ -59,7 +55,6 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     ],
     after_restore: Some(|wall_ms| Coordinator::encode(&[state::Kind::Restored(wall_ms).into()])),
     is_audited,
-    routes: ROUTES,
     shared: &[
         "login",
         "users_file",

@@ -5,9 +5,10 @@ use schemars::transform::RecursiveTransform;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
+use crate::routes::Route;
 use crate::{ApiError, ListQuery, TOTAL_HEADER};
 
-pub(super) struct Api {
+pub(crate) struct Api {
     /// Schema generator for response types. These schemas are named components.
     responses: SchemaGenerator,
     /// Schema generator for request types, in which most fields are optional. These schemas are
@@ -31,12 +32,11 @@ impl Default for Api {
 }
 
 impl Api {
-    /// Adds a route such as `GET /job/v1/jobs/{name}`.
-    pub(super) fn add(&mut self, request: &str, summary: &str) -> Operation<'_> {
-        let (method, path) = request.split_once(' ').unwrap();
+    pub(crate) fn add(&mut self, route: Route) -> Operation<'_> {
+        let path = route.path;
         let words: Vec<&str> = path.split(['/', '{', '}', '.', '-']).collect();
         let words: Vec<&str> = words.into_iter().filter(|word| !word.is_empty()).collect();
-        let method = method.to_lowercase();
+        let method = route.method.as_str().to_lowercase();
         let names = path
             .split('{')
             .skip(1)
@@ -46,10 +46,10 @@ impl Api {
         });
         let methods = self.paths.entry(path).or_insert_with(|| json!({}));
         let operation = &mut methods[&method];
-        assert!(operation.is_null(), "{request} is defined twice");
+        assert!(operation.is_null(), "{method} {path} is defined twice");
         *operation = json!({
             "operationId": format!("{method}_{}", words.join("_")),
-            "summary": summary,
+            "summary": route.summary,
             "tags": [if words.get(1) == Some(&"v1") { words[0] } else { "node" }],
             "parameters": parameters.collect::<Vec<_>>(),
             "responses": {
@@ -64,7 +64,7 @@ impl Api {
         }
     }
 
-    pub(super) fn finish(mut self) -> Value {
+    pub(crate) fn finish(mut self) -> Value {
         let error = self.responses.subschema_for::<ApiError>();
         let mut schemas = self.responses.take_definitions(true);
         schemas.values_mut().for_each(remove_defaults);
@@ -98,7 +98,7 @@ fn remove_defaults(schema: &mut Value) {
     transform.transform(schema.try_into().unwrap());
 }
 
-pub(super) struct Operation<'a> {
+pub(crate) struct Operation<'a> {
     operation: &'a mut Value,
     responses: &'a mut SchemaGenerator,
     requests: &'a mut SchemaGenerator,
@@ -110,7 +110,7 @@ impl Operation<'_> {
     }
 
     /// Restricts the last path parameter to these values.
-    pub(super) fn choices(mut self, values: &[&str]) -> Self {
+    pub(crate) fn choices(mut self, values: &[&str]) -> Self {
         let mut parameters = self.parameters().iter_mut();
         let last = parameters.rfind(|one| one["in"] == "path").unwrap();
         last["schema"]["enum"] = values.into();
@@ -118,7 +118,7 @@ impl Operation<'_> {
     }
 
     /// Adds the fields of `T` as query parameters.
-    pub(super) fn query<T: JsonSchema>(mut self) -> Self {
+    pub(crate) fn query<T: JsonSchema>(mut self) -> Self {
         let all = self.requests.subschema_for::<T>().to_value();
         for (name, schema) in all["properties"].as_object().unwrap() {
             let mut schema = schema.as_object().unwrap().clone();
@@ -135,30 +135,30 @@ impl Operation<'_> {
     }
 
     /// Removes a query parameter that the route does not support.
-    pub(super) fn without(mut self, name: &str) -> Self {
+    pub(crate) fn without(mut self, name: &str) -> Self {
         self.parameters().retain(|one| one["name"] != name);
         self
     }
 
     /// Adds the parameters that filter and page a list.
-    pub(super) fn list(self) -> Self {
+    pub(crate) fn list(self) -> Self {
         self.query::<ListQuery>()
     }
 
     /// Adds the parameters of a list that can also be sorted.
-    pub(super) fn sorted_list(self) -> Self {
+    pub(crate) fn sorted_list(self) -> Self {
         self.query::<crate::SortQuery>().list()
     }
 
     /// Like [`Self::list`], for a response that has its total in a header.
-    pub(super) fn bare_list(self) -> Self {
+    pub(crate) fn bare_list(self) -> Self {
         self.operation["responses"]["200"]["headers"] = json!({
             TOTAL_HEADER: { "description": "The number of matches.", "schema": { "type": "integer" } },
         });
         self.list()
     }
 
-    pub(super) fn body<T: JsonSchema>(self) -> Self {
+    pub(crate) fn body<T: JsonSchema>(self) -> Self {
         let schema = self.requests.subschema_for::<T>();
         self.operation["requestBody"] =
             json!({ "content": { "application/json": { "schema": schema } } });
@@ -166,13 +166,13 @@ impl Operation<'_> {
     }
 
     /// Sets a request body that is not JSON.
-    pub(super) fn body_media(self, media_type: &str) -> Self {
+    pub(crate) fn body_media(self, media_type: &str) -> Self {
         self.operation["requestBody"] = json!({ "content": { media_type: {} } });
         self
     }
 
     /// Sets the response. Further calls add alternatives.
-    pub(super) fn returns<T: JsonSchema>(self) -> Self {
+    pub(crate) fn returns<T: JsonSchema>(self) -> Self {
         let new = self.responses.subschema_for::<T>().to_value();
         let content = &mut self.operation["responses"]["200"]["content"];
         let schema = &mut content["application/json"]["schema"];
@@ -187,7 +187,7 @@ impl Operation<'_> {
     }
 
     /// Sets a response that is not JSON.
-    pub(super) fn returns_media(self, media_type: &str) -> Self {
+    pub(crate) fn returns_media(self, media_type: &str) -> Self {
         self.operation["responses"]["200"]["content"][media_type] = json!({});
         self
     }

@@ -1,20 +1,24 @@
-//! Generates the OpenAPI document and the console's types, and checks the committed files.
+//! Generates the OpenAPI document, the console's types and the permission tables, and checks the
+//! committed files.
 
 mod document;
-mod routes;
+mod permissions;
 mod typescript;
-mod workload_routes;
 
-use std::collections::BTreeSet;
 use std::fs;
 
 use serde_json::Value;
 
+use crate::routes::AREAS;
+pub(crate) use document::Api;
+
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 fn generate() -> Value {
-    let mut api = document::Api::default();
-    routes::all(&mut api);
+    let mut api = Api::default();
+    for area in AREAS {
+        (area.describe)(&mut api);
+    }
     api.finish()
 }
 
@@ -57,27 +61,7 @@ fn type_names_are_unique() {
 }
 
 #[test]
-fn the_document_has_the_routes_of_the_permissions_page() {
+fn the_committed_permissions_are_current() {
     let page = fs::read_to_string(format!("{ROOT}/docs/permissions.md")).unwrap();
-    let mut listed = BTreeSet::new();
-    for section in page.split("\n## ") {
-        if !section.lines().next().unwrap().contains("`console.listen`") {
-            continue;
-        }
-        for row in section.lines().filter_map(|line| line.strip_prefix("| `")) {
-            let request = row.split('`').next().unwrap();
-            let (methods, path) = request.rsplit_once(' ').unwrap();
-            listed.extend(methods.split(", ").map(|method| format!("{method} {path}")));
-        }
-    }
-    let mut documented = BTreeSet::new();
-    for (path, methods) in generate()["paths"].as_object().unwrap() {
-        let methods = methods.as_object().unwrap().keys();
-        documented.extend(methods.map(|method| format!("{} {path}", method.to_uppercase())));
-    }
-    let differences: Vec<_> = listed.symmetric_difference(&documented).collect();
-    assert!(
-        differences.is_empty(),
-        "routes that are not in both docs/permissions.md and the OpenAPI document: {differences:#?}"
-    );
+    check("docs/permissions.md", &permissions::replace_tables(&page));
 }

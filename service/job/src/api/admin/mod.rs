@@ -16,7 +16,8 @@ use diwan_wire_admin::job::{
     self as api, DueTimes, Explanation, JobChanged, JobSchedule, JobScript, JobSpec, JobTime,
     PutJobQuery, ScriptList, Trigger, WhyQuery,
 };
-use diwan_wire_admin::server::{ApiRequest, Handlers, Reply};
+use diwan_wire_admin::routes::job as routes;
+use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::{ApiError, Empty, ErrorCode, Reason};
 use serde_json::Value;
 
@@ -54,52 +55,34 @@ const READ_ONLY_KEYS: [&str; 14] = [
 impl Jobs {
     /// Returns the routes below `/job/v1/`.
     pub fn admin_router(self) -> Router {
-        let api = Handlers(self);
-        let job = api
-            .get(get_job)
-            .merge(api.put(put_job))
-            .merge(api.delete(remove_job));
-
-        Router::new()
-            .route("/job/v1/jobs", api.get(list::list_jobs))
-            .route("/job/v1/jobs/{name}", job)
-            .route("/job/v1/jobs/{name}/why", api.get(explain_due_time))
-            .route("/job/v1/jobs/{name}/scripts", api.get(list_scripts))
-            .route(
-                "/job/v1/jobs/{name}/versions",
-                api.get(workflows::list_workflow_versions),
+        ApiRouter::new(self)
+            .bind(routes::LIST_JOBS, list::list_jobs)
+            .bind(routes::GET_JOB, get_job)
+            .bind(routes::PUT_JOB, put_job)
+            .bind(routes::REMOVE_JOB, remove_job)
+            .bind(routes::EXPLAIN_DUE_TIME, explain_due_time)
+            .bind(routes::LIST_SCRIPTS, list_scripts)
+            .bind(
+                routes::LIST_WORKFLOW_VERSIONS,
+                workflows::list_workflow_versions,
             )
-            .route("/job/v1/jobs/{name}/{action}", api.post(act_on_job))
-            .route(
-                "/job/v1/all/{action}",
-                api.post(all_jobs::pause_or_resume_all),
-            )
-            .route("/job/v1/runs", api.get(runs::list_runs))
-            .route("/job/v1/runs/{id}", api.get(runs::get_run))
-            .route("/job/v1/runs/{id}/log", api.get(runs::get_run_log))
-            .route("/job/v1/runs/{id}/kill", api.post(runs::kill_single_run))
-            .route("/job/v1/schedule", api.get(get_due_times))
-            .route(
-                "/job/v1/runs/{id}/steps",
-                api.get(workflows::get_workflow_run),
-            )
-            .route(
-                "/job/v1/runs/{id}/steps/{step}/{action}",
-                api.post(workflows::act_on_step),
-            )
-            .route(
-                "/job/v1/runs/{id}/resume",
-                api.post(workflows::resume_workflow_run),
-            )
-            .route("/job/v1/dump", api.post(import::read_dump))
-            .route("/job/v1/import", api.post(import::import_jobs))
-            .route("/job/v1/executors", api.get(groups::list_executors))
-            .route("/job/v1/groups", api.get(groups::list_groups))
-            .route(
-                "/job/v1/groups/{app}",
-                api.put(groups::put_group)
-                    .merge(api.delete(groups::remove_group)),
-            )
+            .bind(routes::ACT_ON_JOB, act_on_job)
+            .bind(routes::PAUSE_OR_RESUME_ALL, all_jobs::pause_or_resume_all)
+            .bind(routes::LIST_RUNS, runs::list_runs)
+            .bind(routes::GET_RUN, runs::get_run)
+            .bind(routes::GET_RUN_LOG, runs::get_run_log)
+            .bind(routes::KILL_SINGLE_RUN, runs::kill_single_run)
+            .bind(routes::GET_DUE_TIMES, get_due_times)
+            .bind(routes::GET_WORKFLOW_RUN, workflows::get_workflow_run)
+            .bind(routes::ACT_ON_STEP, workflows::act_on_step)
+            .bind(routes::RESUME_WORKFLOW_RUN, workflows::resume_workflow_run)
+            .bind(routes::READ_DUMP, import::read_dump)
+            .bind(routes::IMPORT_JOBS, import::import_jobs)
+            .bind(routes::LIST_EXECUTORS, groups::list_executors)
+            .bind(routes::LIST_GROUPS, groups::list_groups)
+            .bind(routes::PUT_GROUP, groups::put_group)
+            .bind(routes::REMOVE_GROUP, groups::remove_group)
+            .into_router()
     }
 }
 

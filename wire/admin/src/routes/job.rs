@@ -1,0 +1,108 @@
+//! The routes of the job scheduler.
+
+#[cfg(test)]
+use crate::{Empty, Period, job::*};
+
+routes! {
+    LIST_JOBS: Get "/job/v1/jobs", Viewer,
+        "List jobs",
+        [.query::<JobQuery>().list().returns::<JobList>()];
+
+    GET_JOB: Get "/job/v1/jobs/{name}", Viewer,
+        "Show a job",
+        [.returns::<Job>()];
+
+    PUT_JOB: Put "/job/v1/jobs/{name}", Operator,
+        "Create or replace a job",
+        [.query::<PutJobQuery>().body::<JobSpec>().returns::<Job>()];
+
+    REMOVE_JOB: Delete "/job/v1/jobs/{name}", Operator,
+        "Delete a job",
+        [.returns::<Empty>()];
+
+    ACT_ON_JOB: Post "/job/v1/jobs/{name}/{action}", Operator,
+        "Pause, resume, trigger or kill a job",
+        [
+            .choices(&["pause", "resume", "trigger", "kill"])
+            .body::<Trigger>()
+            .returns::<JobChanged>()
+            .returns::<Triggered>()
+            .returns::<Killed>()
+        ];
+
+    EXPLAIN_DUE_TIME: Get "/job/v1/jobs/{name}/why", Viewer,
+        "Explain why a job did or did not run at a given time",
+        [.query::<WhyQuery>().returns::<Explanation>()];
+
+    LIST_SCRIPTS: Get "/job/v1/jobs/{name}/scripts", Viewer,
+        "List the last ten scripts of a job",
+        [.list().returns::<ScriptList>()];
+
+    LIST_WORKFLOW_VERSIONS: Get "/job/v1/jobs/{name}/versions", Viewer,
+        "List the last ten versions of a workflow's steps",
+        [.list().returns::<WorkflowVersionList>()];
+
+    PAUSE_OR_RESUME_ALL: Post "/job/v1/all/{action}", Operator,
+        "Pause or resume all jobs",
+        [.choices(&["pause", "resume"]).body::<AllJobs>().returns::<AllJobsChanged>()];
+
+    LIST_RUNS: Get "/job/v1/runs", Viewer,
+        "List runs",
+        [.query::<RunQuery>().query::<Period>().list().returns::<RunList>()];
+
+    GET_RUN: Get "/job/v1/runs/{id}", Viewer,
+        "Show a run",
+        [.returns::<Run>()];
+
+    GET_RUN_LOG: Get "/job/v1/runs/{id}/log", Viewer,
+        "Read the log of a run from its executor",
+        [.query::<RunLogQuery>().returns::<RunLog>()];
+
+    KILL_SINGLE_RUN: Post "/job/v1/runs/{id}/kill", Operator,
+        "Kill a run",
+        [.returns::<Killed>()];
+
+    GET_WORKFLOW_RUN: Get "/job/v1/runs/{id}/steps", Viewer,
+        "Show the steps of a workflow's run",
+        [.returns::<WorkflowRun>()];
+
+    ACT_ON_STEP: Post "/job/v1/runs/{id}/steps/{step}/{action}", Operator,
+        "Approve, reject, retry or skip a step",
+        [
+            .choices(&["approve", "reject", "retry", "skip"])
+            .body::<StepRequest>()
+            .returns::<WorkflowRun>()
+        ];
+
+    RESUME_WORKFLOW_RUN: Post "/job/v1/runs/{id}/resume", Operator,
+        "Resume a workflow's run from its failed steps",
+        [.returns::<WorkflowRun>()];
+
+    GET_DUE_TIMES: Get "/job/v1/schedule", Viewer,
+        "Compute the next due times of a schedule",
+        [.query::<JobSchedule>().returns::<DueTimes>()];
+
+    READ_DUMP: Post "/job/v1/dump", Operator,
+        "Read the jobs in a dump of XXL-JOB's database",
+        [.query::<DumpQuery>().body_media("application/sql").returns::<DumpedJobs>()];
+
+    LIST_EXECUTORS: Get "/job/v1/executors", Viewer,
+        "List executors",
+        [.list().returns::<ExecutorList>()];
+
+    IMPORT_JOBS: Post "/job/v1/import", Operator,
+        "Import jobs and executor groups atomically",
+        [.query::<JobImportQuery>().body::<JobImport>().returns::<JobImportResult>()];
+
+    LIST_GROUPS: Get "/job/v1/groups", Viewer,
+        "List executor groups",
+        [.list().returns::<ExecutorGroupList>()];
+
+    PUT_GROUP: Put "/job/v1/groups/{app}", Operator,
+        "Create or replace an executor group",
+        [.body::<ExecutorGroup>().returns::<ExecutorGroup>()];
+
+    REMOVE_GROUP: Delete "/job/v1/groups/{app}", Operator,
+        "Delete an executor group",
+        [.returns::<Empty>()];
+}

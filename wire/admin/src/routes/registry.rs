@@ -1,0 +1,100 @@
+//! The routes of the service registry.
+
+#[cfg(test)]
+use crate::{Empty, catalog::*, proxies::*, registry::*};
+
+routes! {
+    LIST_PROXIES: Get "/registry/v1/proxies", AnyRole,
+        "List the managed network proxies",
+        [.query::<ProxyQuery>().list().returns::<ProxyStatusList>()];
+
+    LIST_CATALOG_SERVICES: Get "/registry/v1/catalog", AnyRole,
+        "List services by namespace and group",
+        [.query::<CatalogQuery>().list().returns::<Catalog>()];
+
+    LIST_ENDPOINTS: Get "/registry/v1/endpoints", AnyRole,
+        "List the instances of a service with their weights and health",
+        [.query::<ServiceQuery>().list().returns::<EndpointList>()];
+
+    EDIT_ENDPOINT: Put "/registry/v1/endpoints", Operator,
+        "Edit an instance",
+        [
+            .query::<ServiceQuery>()
+            .query::<EndpointQuery>()
+            .body::<EditEndpoint>()
+            .returns::<Empty>()
+        ];
+
+    CALL_SERVICE_METHOD: Post "/registry/v1/call", Operator,
+        "Call a method of a registered SOFARPC service",
+        [
+            .query::<ServiceQuery>()
+            .query::<CallQuery>()
+            .body::<CallMethod>()
+            .returns::<CallResult>()
+        ];
+
+    LIST_SERVICES: Get "/registry/v1/services", AnyRole,
+        "List services",
+        [.query::<ServicesQuery>().list().returns::<ServiceList>()];
+
+    LIST_INSTANCES: Get "/registry/v1/instances", AnyRole,
+        "List the instances of a service",
+        [.query::<ServiceQuery>().list().returns::<InstanceList>()];
+
+    LIST_SUBSCRIBERS: Get "/registry/v1/subscribers", AnyRole,
+        "List the subscribers of a service",
+        [.query::<ServiceQuery>().list().returns::<NodeLists<SubscriberView>>()];
+
+    LIST_PUSH_HISTORY: Get "/registry/v1/push-history", AnyRole,
+        "List the recent pushes of a service",
+        [.query::<ServiceQuery>().list().returns::<NodeLists<PushView>>()];
+
+    LIST_NODES: Get "/registry/v1/nodes", Viewer,
+        "Show the status of all nodes",
+        [.returns::<RegistryNodes>()];
+
+    DIFF_NODES: Get "/registry/v1/diff", Viewer,
+        "Compare the instances of two nodes",
+        [.query::<DiffQuery>().list().returns::<DifferenceList>()];
+
+    GET_PUSH_SWITCH: Get "/registry/v1/switch", Viewer,
+        "Show whether pushes are enabled",
+        [.returns::<PushSwitch>()];
+
+    SET_PUSH_SWITCH: Post "/registry/v1/switch", Operator,
+        "Stop or resume all pushes",
+        [.query::<SwitchQuery>().returns::<PushSwitch>()];
+
+    LIST_OFFLINE_CLIENTS: Get "/registry/v1/offline", Viewer,
+        "List the clients that were taken offline",
+        [.list().returns::<OfflineList>()];
+
+    SET_CLIENT_OFFLINE: Post "/registry/v1/offline", Operator,
+        "Take the instances of a client out of service",
+        [.query::<ClientQuery>().returns::<OfflineList>()];
+
+    SET_CLIENT_ONLINE: Post "/registry/v1/online", Operator,
+        "Put the instances of a client back in service",
+        [.query::<ClientQuery>().returns::<OfflineList>()];
+
+    LIST_GUARDED_SERVICES: Get "/registry/v1/guard", Viewer,
+        "List the services with retained instances",
+        [.list().returns::<NodeLists<ServiceView>>()];
+
+    RELEASE_GUARDED_INSTANCES: Post "/registry/v1/guard/release", Operator,
+        "Release the retained instances of a service",
+        [.query::<ServiceQuery>().returns::<GuardRelease>()];
+
+    LIST_ACCESS_KEYS: Get "/registry/v1/keys", Viewer,
+        "List access keys",
+        [.list().returns::<RegistryKeyList>()];
+
+    ADD_ACCESS_KEY: Post "/registry/v1/keys", Admin,
+        "Add an access key or change its secret",
+        [.body::<AddKey>().returns::<KeyAdded>()];
+
+    REMOVE_ACCESS_KEY: Delete "/registry/v1/keys", Admin,
+        "Remove an access key",
+        [.query::<KeyQuery>().returns::<KeyRemoved>()];
+}
