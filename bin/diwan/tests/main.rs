@@ -26,6 +26,7 @@ mod job_login;
 mod layers;
 mod limits;
 mod log;
+mod log_level;
 mod mesh_managed;
 mod metrics;
 mod migrate;

@@ -45,6 +45,7 @@ impl Metrics {
         let result = decoding.await.map_err(unavailable_error)?;
 
         if let Err(error) = &result {
+            tracing::debug!(source, "cannot decode a request with samples");
             let mut sources = self.sources.lock();
             let counts = sources.entry(source).or_default();
             counts.requests += 1;
@@ -74,6 +75,18 @@ impl Metrics {
             .append(batch, now_ms())
             .await
             .map_err(unavailable_error);
+
+        match &result {
+            Ok(drops) => tracing::debug!(
+                source,
+                samples,
+                dropped = drops.total(),
+                "stored a batch of samples"
+            ),
+            Err(error) => {
+                tracing::debug!(source, samples, %error, "cannot store a batch of samples")
+            }
+        }
 
         let mut sources = self.sources.lock();
         let counts = sources.entry(source).or_default();

@@ -1,4 +1,4 @@
-//! `diwan log`: the logs in an external log store (etcd or PostgreSQL).
+//! `diwan log`: the logs in an external log store (etcd or PostgreSQL), and a node's log level.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use diwan_node::log_copy::copy;
 use diwan_storage_external_runtime::Copied;
 use diwan_storage_raft::PeerId;
 use diwan_wire_admin::logs::ExternalLogList;
+use diwan_wire_admin::node::{LogLevel, LogLevelQuery};
 
 use super::{Result, RunCommand};
 use crate::options::Node;
@@ -43,10 +44,15 @@ enum Command {
         /// Name of the log, as `format_status` lists it
         log: String,
     },
+    /// Show the node's log filter, or change it until the node restarts
+    Level {
+        /// A level, or levels by target as in info,diwan_service_job=debug
+        filter: Option<String>,
+    },
 }
 
 impl RunCommand for Log {
-    const ABOUT: &'static str = "Inspect and migrate logs that are stored in etcd or PostgreSQL";
+    const ABOUT: &'static str = "Manage logs in etcd or PostgreSQL, or change a node's log level";
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/log");
@@ -55,6 +61,14 @@ impl RunCommand for Log {
             Command::Snapshot { log } => {
                 let line = format!("Requested a snapshot of log {log}.");
                 api.post(&[&log, "snapshot"]).print_confirmation(line)?;
+            }
+            Command::Level { filter } => {
+                let api = self.node.api("/log-level");
+                let request = match filter {
+                    Some(filter) => api.put(&[]).query(&LogLevelQuery { filter }),
+                    None => api.get(&[]),
+                };
+                request.print(|level: LogLevel| level.filter + "\n")?;
             }
             Command::Copy {
                 from,

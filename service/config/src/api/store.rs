@@ -14,6 +14,7 @@ use diwan_core_auth::{BoxFuture, Principal, Readable, StoreError, UserChange, Us
 use diwan_storage_archive::Record;
 use diwan_storage_service_host::Host;
 use tokio::time::{Instant, timeout_at};
+use tracing::Level;
 
 use super::{CONTENT_BYTES_MAX, ChangeError, Configuration};
 use crate::format::check_syntax;
@@ -99,6 +100,19 @@ impl UserStore for ConfigStore {
     }
 }
 
+/// Returns the kind of a change and the configuration that it concerns.
+fn describe_change(command: &Command) -> Option<(&'static str, Key)> {
+    let (change, key) = match command {
+        Command::Publish(publish) => ("publish", &publish.key),
+        Command::Remove { key, .. } => ("remove", key),
+        Command::Rollback { key, .. } => ("rollback", key),
+        Command::Widen { key, .. } => ("rollout", key),
+        Command::Promote { key, .. } => ("promote", key),
+        Command::Users(_) | Command::Tick | Command::Restored { .. } => return None,
+    };
+    Some((change, key.clone()))
+}
+
 impl Configuration {
     /// Commits a change for `caller` and waits until this node has applied it. Returns its revision.
     /// # Errors
@@ -112,7 +126,23 @@ impl Configuration {
         if let Command::Publish(publish) = &command {
             self.validate_content(publish)?;
         }
-        self.store.commit(command).await
+
+        let logged_change = tracing::enabled!(Level::DEBUG)
+            .then(|| describe_change(&command))
+            .flatten();
+        let result = self.store.commit(command).await;
+
+        if let Some((change, key)) = logged_change {
+            match &result {
+                Ok(revision) => {
+                    tracing::debug!(config = %key, change, revision, user = caller.name(), "committed a configuration change")
+                }
+                Err(error) => {
+                    tracing::debug!(config = %key, change, %error, user = caller.name(), "a configuration change failed")
+                }
+            }
+        }
+        result
     }
 
     /// Commits a removal. It is not an error if the object does not exist.

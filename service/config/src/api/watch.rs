@@ -93,6 +93,12 @@ impl Watchers {
     /// Wakes the watchers of a configuration that has changed.
     pub fn notify_changed(&self, key: &Key) {
         let table = &mut *self.lock_table();
+        tracing::debug!(
+            config = %key,
+            watchers = table.by_key.get(key).map_or(0, BTreeSet::len),
+            "applied a configuration change; notifying its watchers"
+        );
+
         for id in table.by_key.get(key).into_iter().flatten() {
             if let Some(entry) = table.watchers.get_mut(id) {
                 entry.changed.insert(key.clone());
@@ -162,6 +168,8 @@ impl Watcher {
     /// Records the MD5 of the value that the client has just read. Does nothing if the client does
     /// not watch `key`.
     pub fn record_read(&self, key: &Key, md5: &str) {
+        tracing::debug!(config = %key, watcher = self.id, "a connected client read a configuration");
+
         let table = &mut *self.watchers.lock_table();
         let entry = table.watchers.get_mut(&self.id);
         if let Some(client_value) = entry.and_then(|entry| entry.client_values.get_mut(key)) {

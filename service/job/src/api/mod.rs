@@ -112,6 +112,14 @@ impl Jobs {
                 );
             }
             Effect::Send(trigger) => {
+                tracing::debug!(
+                    run = trigger.run.id,
+                    job = trigger.run.name,
+                    attempt = trigger.run.attempt,
+                    send_at_ms = trigger.run.send_at_ms,
+                    "queued a run for dispatch"
+                );
+
                 let sender = sender.get_or_init(|| {
                     Arc::new(RunDispatcher {
                         host: host.clone(),

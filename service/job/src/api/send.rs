@@ -55,6 +55,18 @@ enum OfferResult {
     Rejected(Outcome),
 }
 
+impl OfferResult {
+    /// Returns the name for log lines. It omits the executor's message, which may quote arguments.
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Accepted => "accepted",
+            Self::Unavailable(_) => "unavailable",
+            Self::Busy(_) => "busy",
+            Self::Rejected(_) => "rejected",
+        }
+    }
+}
+
 impl RunDispatcher {
     /// Sends a run to an executor after the job's earlier runs, unless one already has it. Then
     /// passes it to the task that watches for its result.
@@ -94,6 +106,7 @@ impl RunDispatcher {
             return;
         };
         if current.run.has_steps() {
+            tracing::debug!(run, "starting the steps of a workflow run");
             guard.leave_queue(false);
             let _ = submit_until_applied(&self.host, Command::Begin(run)).await;
             return;
@@ -226,15 +239,22 @@ impl RunDispatcher {
                     route => route,
                 };
 
-                match offer_run(
+                let offer_result = offer_run(
                     &self.caller.executor(app, &address),
                     trigger,
                     route,
                     block,
                     overlap,
                 )
-                .await
-                {
+                .await;
+                tracing::debug!(
+                    run,
+                    executor = address,
+                    result = offer_result.name(),
+                    "offered a run to an executor"
+                );
+
+                match offer_result {
                     OfferResult::Accepted => {
                         return Some(Command::Sent {
                             run,
@@ -283,6 +303,7 @@ impl RunDispatcher {
             }
 
             if Instant::now() > deadline {
+                tracing::debug!(run, app, "found no executor for a run");
                 let reason =
                     unavailable.unwrap_or_else(|| format!("no executor of {app:?} is registered"));
                 return Some(Command::Refused {

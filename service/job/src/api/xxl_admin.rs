@@ -126,9 +126,10 @@ async fn execute_executor_request(
         },
         "callback" => match callback::parse_callback(body) {
             Ok(results) => {
-                let commands = results
-                    .into_iter()
-                    .map(|(run, outcome)| Command::Result { run, outcome });
+                let commands = results.into_iter().map(|(run, outcome)| {
+                    tracing::debug!(run, code = outcome.code, "received the result of a run");
+                    Command::Result { run, outcome }
+                });
                 Ok(submit_in_batches(jobs, commands).await)
             }
             Err(reason) => Err(reason),

@@ -30,6 +30,7 @@ impl Scheduler {
             return Err(Rejection::NoRun(id));
         }
 
+        tracing::debug!(run = id, job = run.name, ?state, "a run ended");
         run.state = state;
         run.outcome = Some(outcome);
         run.ended_ms = Some(now_ms);

@@ -8,6 +8,7 @@ mod admin;
 mod batch;
 mod clients;
 mod command_batcher;
+mod debug_log;
 mod delay;
 mod deliver;
 mod disk_retention;
@@ -368,8 +369,7 @@ impl MessageLog {
     }
 
     fn servers(&self) -> parking_lot::MutexGuard<'_, Vec<Server>> {
-        let servers = self.0.servers.lock();
-        servers
+        self.0.servers.lock()
     }
 
     fn settings(&self) -> &Settings {
@@ -418,8 +418,7 @@ impl MessageLog {
 
     /// Returns the name of the last known leader.
     pub fn leader(&self) -> Option<String> {
-        let leader = self.0.leader.lock();
-        leader.clone()
+        self.0.leader.lock().clone()
     }
 
     /// Submits a command to the leader and returns its result. A command that was not applied is
@@ -429,6 +428,8 @@ impl MessageLog {
     ///
     /// See [`ChangeError`].
     pub async fn submit(&self, command: Command) -> Result<CommandResult, ChangeError> {
+        debug_log::log_command(&command);
+
         let results = self.submit_all(vec![command]).await?;
         let unknown = || SubmitError::Unknown("the log returned no result for the command".into());
         Ok(results.into_iter().next().ok_or_else(unknown)?)

@@ -10,6 +10,7 @@ use std::time::Duration;
 use diwan_storage_service_host::SubmitError;
 use tokio::time::{Instant, sleep};
 
+use super::debug_log::log_delivery;
 use super::deliver::DeliveredMessage;
 use super::filter::MessageFilter;
 use super::long_poll::{delivery_topic, receipt_for};
@@ -154,6 +155,7 @@ impl MessageLog {
 
             match self.read_delivery(pop, &delivery).await {
                 Ok(Some(message)) if self.passes_filter(pop, filter, &delivery, &message) => {
+                    log_delivery(&pop.group, &message);
                     popped.messages.push((delivery, message));
                 }
                 Ok(Some(_)) => filtered_out.push(receipt_for(pop, &delivery)),

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::batch::MessageBatch;
 use super::message::ProducedMessage;
-use super::{ChangeError, MessageLog, SUBMIT_TIMEOUT, fail_on_rejection, route};
+use super::{ChangeError, MessageLog, SUBMIT_TIMEOUT, debug_log, fail_on_rejection, route};
 use crate::state::{
     Command, CommandResult, DeliveryTime, MessageContent, Name, NewMessage, Put, QUEUES_MAX,
     Rejection, StoredLocation, checksum, key_checksum,
@@ -96,12 +96,14 @@ impl MessageLog {
         let messages = batch.into_messages();
         let count = messages.len();
         let bytes = messages.iter().map(|message| message.body.len()).sum();
+        let logged_ids = debug_log::logged_ids(&messages);
 
         let result = if self.is_majority_low_on_disk() {
             Err(Rejection::DiskFull.into())
         } else {
             self.store_messages(&topic, messages, log).await
         };
+        debug_log::log_stored(&topic, &logged_ids, &result);
 
         match &result {
             Ok(_) => self.count_received(&topic, count, bytes, started),

@@ -180,6 +180,18 @@ impl Serialize for FrozenSagas {
     }
 }
 
+/// Logs a client's command, without its variables.
+fn log_command(command: &Command) {
+    let (operation, saga): (&str, &str) = match command {
+        Command::Start { id, .. } => ("start", id),
+        Command::Forward { saga, .. } => ("forward", saga),
+        Command::Compensate { saga, .. } => ("compensate", saga),
+        Command::Forget { saga } => ("forget", saga),
+        _ => return,
+    };
+    tracing::debug!(saga, operation, "applying a saga command");
+}
+
 /// From this version of the log on, sagas are dated by the wall clock.
 const DATED_SINCE: u32 = 3;
 
@@ -221,6 +233,7 @@ impl Service for Sagas {
         self.in_version(context.version.min(VERSION));
         self.in_leadership(context.epoch);
         self.set_wall_offset(context.date_offset_ms());
+        log_command(&command);
 
         let mut effects = Vec::new();
         let reply = self.apply(context.now.0 / 1_000, command, &mut effects);
@@ -230,10 +243,12 @@ impl Service for Sagas {
                 Effect::Call(call) => output.effect(call),
                 Effect::Stopped { saga, .. } => {
                     if let Some(saga) = self.by_key(saga) {
+                        tracing::debug!(saga = &*saga.id, status = ?saga.status, compensation = ?saga.compensation, "a saga stopped");
                         output.event(Arc::clone(&saga.id));
                     }
                 }
                 Effect::Ended(ended) => {
+                    tracing::debug!(saga = &*ended.saga.id, status = ?ended.saga.status, "removed an ended saga from memory");
                     output.event(Arc::clone(&ended.saga.id));
                     output.ended(diwan_storage_service_host::Ended {
                         id: ended.saga.id.to_string(),

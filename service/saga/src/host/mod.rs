@@ -143,10 +143,31 @@ pub fn start_on(
     let call = move |host: &diwan_storage_service_host::Host<Sagas>, call: Call| {
         let host = host.clone();
         let id = call.id;
+        let logged_saga = tracing::enabled!(tracing::Level::DEBUG).then(|| call.saga.clone());
+        tracing::debug!(
+            saga = &*call.saga,
+            call = id.number,
+            state = &*call.service.state,
+            service = &*call.service.name,
+            attempt = call.attempt,
+            is_compensation = call.is_compensation,
+            "calling a participant"
+        );
+
         let outcome = invoker.invoke(call);
         tokio::spawn(async move {
             let call = id;
             let outcome = outcome.await;
+            if let Some(saga) = logged_saga {
+                let is_success = matches!(outcome, Outcome::Value(_));
+                tracing::debug!(
+                    saga = &*saga,
+                    call = id.number,
+                    is_success,
+                    "a participant call returned"
+                );
+            }
+
             let returned = Command::Returned { call, outcome };
             host.submit_repeatedly(returned, OUTCOME_TIMEOUT).await
         });

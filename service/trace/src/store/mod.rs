@@ -176,10 +176,18 @@ impl SpanStore {
             return Ok(rejections);
         }
 
+        if tracing::enabled!(tracing::Level::DEBUG) {
+            log_received_spans(&batch);
+        }
+
         let bytes = batch.bytes;
         if self.shared.queued_bytes.fetch_add(bytes, Relaxed) > QUEUE_BYTES_MAX {
             self.shared.queued_bytes.fetch_sub(bytes, Relaxed);
             counters.busy.fetch_add(count, Relaxed);
+            tracing::debug!(
+                spans = count,
+                "rejected spans because the write queue is full"
+            );
             return Err(StoreError::Busy);
         }
 
@@ -198,9 +206,11 @@ impl SpanStore {
         };
         if let Err(error) = result {
             counters.disk.fetch_add(count, Relaxed);
+            tracing::debug!(spans = count, %error, "cannot store spans");
             return Err(error);
         }
 
+        tracing::debug!(spans = count, invalid = rejections.spans, "stored spans");
         counters.invalid.fetch_add(rejections.spans, Relaxed);
         Ok(rejections)
     }
@@ -230,7 +240,7 @@ impl SpanStore {
     }
 
     fn read_block(&self, location: &index::BlockLocation) -> Option<block::BlockColumns> {
-        let columns = location.result();
+        let columns = location.read_columns();
         if let Err(error) = &columns {
             // Report each corrupt block only once. It is not read again.
             if !location.is_corrupt.swap(true, Relaxed) {
@@ -356,6 +366,14 @@ impl SpanStore {
                 visit(&columns);
             }
         }
+    }
+}
+
+/// Logs one line for each run of spans that belong to the same trace.
+fn log_received_spans(batch: &SpanBatch) {
+    for spans in batch.spans.chunk_by(|one, next| one.trace == next.trace) {
+        let trace_id = format!("{:032x}", u128::from_be_bytes(spans[0].trace));
+        tracing::debug!(trace_id, spans = spans.len(), "received spans of a trace");
     }
 }
 

@@ -646,7 +646,7 @@ impl RequestQueue {
                     None => {}
                 },
                 Effect::Ended { global, status } => {
-                    tracing::debug!(xid = global.xid(), %status, "transaction ended");
+                    tracing::debug!(transaction = global.id, xid = global.xid(), %status, "transaction ended");
                 }
             }
         }
@@ -668,6 +668,13 @@ impl RequestQueue {
         client: String,
     ) {
         let branch = end.branch_id;
+        tracing::debug!(
+            transaction,
+            branch,
+            commit,
+            "calling a branch for phase two"
+        );
+
         let queue = self.clone();
         let on_ended = move |result: CallResult| {
             queue.submit_call_result(transaction, branch, commit, result);
@@ -727,7 +734,15 @@ impl RequestQueue {
         result: CallResult,
     ) {
         let (status, reason) = match result {
-            Ok(status) => (Some(status.byte().into()), String::new()),
+            Ok(status) => {
+                tracing::debug!(
+                    transaction,
+                    branch,
+                    ?status,
+                    "a branch responded to phase two"
+                );
+                (Some(status.byte().into()), String::new())
+            }
             Err(reason) => {
                 tracing::warn!(
                     transaction,

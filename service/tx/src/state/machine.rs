@@ -86,7 +86,14 @@ impl Service for Coordinator {
         output: &mut Output<Self>,
     ) -> CommandResult {
         self.date_offset_ms = context.date_offset_ms();
+        let logged_operation = tracing::enabled!(tracing::Level::DEBUG)
+            .then(|| LoggedOperation::new(&operation))
+            .flatten();
+
         let result = self.apply(operation, context.now.0);
+        if let Some(operation) = logged_operation {
+            operation.log(&result);
+        }
 
         for effect in self.effects.drain(..) {
             if let Effect::Ended { global, status } = &effect
@@ -128,5 +135,40 @@ impl Service for Coordinator {
             (state.config, state.seed)
         };
         Self::from_snapshot(config, seed, snapshot)
+    }
+}
+
+/// The fields of an operation for the debug log. Lock keys and application data are omitted, and
+/// so is the reason for a rejection, which can quote them.
+struct LoggedOperation {
+    name: &'static str,
+    /// `None` for a new transaction, whose ID is in the result.
+    transaction: Option<i64>,
+}
+
+impl LoggedOperation {
+    fn new(operation: &Operation) -> Option<Self> {
+        let (name, transaction) = match operation.kind.as_ref()? {
+            Kind::Begin(_) => ("begin", None),
+            Kind::Register(register) => ("register branch", Some(register.transaction)),
+            Kind::Report(report) => ("report branch", Some(report.transaction)),
+            Kind::Commit(transaction) => ("commit", Some(*transaction)),
+            Kind::Rollback(transaction) => ("roll back", Some(*transaction)),
+            Kind::GlobalReport(report) => ("report status", Some(report.transaction)),
+            Kind::Ended(ended) => ("record phase two", Some(ended.transaction)),
+            Kind::Operate(operate) => ("operator decision", Some(operate.transaction)),
+            Kind::TryNow(transaction) => ("retry", Some(*transaction)),
+            Kind::Tick(_) | Kind::Restored(_) => return None,
+        };
+        Some(Self { name, transaction })
+    }
+
+    fn log(&self, result: &CommandResult) {
+        tracing::debug!(
+            transaction = self.transaction.unwrap_or(result.id),
+            operation = self.name,
+            is_rejected = result.refused.is_some(),
+            "applied a transaction operation"
+        );
     }
 }

@@ -8,6 +8,7 @@ use tokio::time::{Instant, timeout_at};
 use super::request::{HandlerResult, Reply, Request};
 use super::session::ClientConnection;
 use super::{claim, subscription};
+use crate::api::debug_log::log_delivery;
 use crate::api::filter::MessageFilter;
 use crate::api::{ChangeError, MessageLog};
 use crate::state::{Command, IndexRecord, Name, Position, READABLE};
@@ -360,6 +361,7 @@ async fn read_matching_messages(
 
         match message? {
             Some(message) if messages.matches_sql(&pull.filter, &pull.group, &message) => {
+                log_delivery(&pull.group, &message);
                 count += 1;
                 body_bytes += message.message.body.len();
                 message.write_remoting(host, &mut body);
