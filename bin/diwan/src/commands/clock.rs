@@ -11,7 +11,7 @@ use super::{Result, RunCommand};
 use crate::options::{Node, with_default};
 
 #[derive(Args)]
-#[command(mut_arg("request_timeout", default("2m")))]
+#[command(mut_arg("request_timeout", with_default("2m")))]
 pub(super) struct Clock {
     #[command(flatten)]
     node: Node,

@@ -15,7 +15,7 @@ use crate::options::{Node, with_default};
 const CHANGE_TIMEOUT_MS: u64 = 3_600_000;
 
 #[derive(Args)]
-#[command(mut_arg("request_timeout", default("1m")))]
+#[command(mut_arg("request_timeout", with_default("1m")))]
 pub(super) struct Cluster {
     #[command(flatten)]
     node: Node,

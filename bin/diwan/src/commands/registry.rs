@@ -29,7 +29,7 @@ pub(super) struct Registry {
 #[derive(Subcommand)]
 enum Command {
     /// List services with their numbers of instances and subscribers
-    #[command(alias = "services", mut_arg("limit", default("1000")))]
+    #[command(alias = "services", mut_arg("limit", with_default("1000")))]
     List {
         /// List only this Nacos namespace or SOFARegistry instance ID
         #[arg(long)]

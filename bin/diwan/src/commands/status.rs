@@ -10,7 +10,7 @@ use super::{Result, RunCommand};
 use crate::options::{Node, with_default};
 
 #[derive(Args)]
-#[command(mut_arg("request_timeout", default("1m")))]
+#[command(mut_arg("request_timeout", with_default("1m")))]
 pub(super) struct Status {
     /// Exit with 1 if the node or its cluster has a problem
     #[arg(long)]

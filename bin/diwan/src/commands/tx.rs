@@ -14,7 +14,7 @@ use super::{Result, RunCommand};
 use crate::options::{Filter, Node, with_default, with_help};
 
 #[derive(Args)]
-#[command(mut_arg("request_timeout", default("30s")))]
+#[command(mut_arg("request_timeout", with_default("30s")))]
 pub(super) struct Tx {
     #[command(flatten)]
     node: Node,
@@ -25,7 +25,7 @@ pub(super) struct Tx {
 #[derive(Subcommand)]
 enum Command {
     /// List open global transactions, the oldest first
-    #[command(mut_arg("limit", default("100")))]
+    #[command(mut_arg("limit", with_default("100")))]
     #[command(mut_arg(
         "filter",
         with_help("List only transactions whose name or XID contains this")
@@ -82,7 +82,7 @@ enum Lock {
 }
 
 #[derive(Args)]
-#[command(mut_arg("limit", default("100")))]
+#[command(mut_arg("limit", with_default("100")))]
 #[command(mut_arg(
     "filter",
     with_help("List only locks whose resource or row contains this string")

@@ -10,7 +10,7 @@ use super::{Result, RunCommand, mq};
 use crate::options::{Filter, Node, with_default};
 
 #[derive(Args)]
-#[command(mut_arg("request_timeout", default("30s")))]
+#[command(mut_arg("request_timeout", with_default("30s")))]
 pub(super) struct User {
     #[command(flatten)]
     node: Node,

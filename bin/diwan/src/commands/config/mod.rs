@@ -34,7 +34,7 @@ pub(super) struct Config {
 #[derive(Subcommand)]
 enum Command {
     /// List configurations
-    #[command(mut_arg("limit", default("1000")))]
+    #[command(mut_arg("limit", with_default("1000")))]
     List {
         /// Released spelling of --filter
         #[arg(hide = true, conflicts_with = "filter")]

@@ -14,7 +14,7 @@ use crate::options::{Node, with_default};
     .default_value("127.0.0.1:3380")
     .value_parser(|text: &str| Address::parse(text, 3380))
     .help("Admin address of the proxy: HOST, HOST:PORT or a URL")))]
-#[command(mut_arg("request_timeout", default("30s")))]
+#[command(mut_arg("request_timeout", with_default("30s")))]
 pub(super) struct Tx {
     #[command(subcommand)]
     action: TxAction,

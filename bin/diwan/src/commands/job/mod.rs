@@ -59,15 +59,18 @@ enum Command {
     #[command(mut_arg("app", |app| app.required(true)))]
     #[command(mut_arg("zone", |zone| zone.requires("cron")))]
     #[command(
-        mut_arg("misfire", default("DO_NOTHING")),
-        mut_arg("route", default("FIRST"))
+        mut_arg("misfire", with_default("DO_NOTHING")),
+        mut_arg("route", with_default("FIRST"))
     )]
     #[command(
-        mut_arg("block", default("SERIAL_EXECUTION")),
-        mut_arg("timeout", default("0"))
+        mut_arg("block", with_default("SERIAL_EXECUTION")),
+        mut_arg("timeout", with_default("0"))
     )]
-    #[command(mut_arg("retries", default("0")), mut_arg("retry_after", default("0")))]
-    #[command(mut_arg("on_unknown", default("DO_NOTHING")))]
+    #[command(
+        mut_arg("retries", with_default("0")),
+        mut_arg("retry_after", with_default("0"))
+    )]
+    #[command(mut_arg("on_unknown", with_default("DO_NOTHING")))]
     Add(Box<spec::JobFields>),
     /// Change some fields of an existing job and keep the others
     Set {

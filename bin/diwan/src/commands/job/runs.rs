@@ -134,7 +134,7 @@ fn last_attempts(api: Api<'_>, name: &str, id: u64) -> Result<Vec<Run>> {
 }
 
 #[derive(Args)]
-#[command(mut_arg("limit", default("100")))]
+#[command(mut_arg("limit", with_default("100")))]
 pub(super) struct History {
     /// List only the runs of this job
     name: Option<String>,

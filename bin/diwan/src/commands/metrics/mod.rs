@@ -13,7 +13,7 @@ use super::{Result, RunCommand};
 use crate::options::{Node, with_default};
 
 #[derive(Args)]
-#[command(mut_arg("request_timeout", default("1m")))]
+#[command(mut_arg("request_timeout", with_default("1m")))]
 pub(super) struct Metrics {
     #[command(flatten)]
     node: Node,

@@ -14,7 +14,7 @@ use super::{Result, RunCommand};
 use crate::options::{Filter, Node, with_default};
 
 #[derive(Args)]
-#[command(mut_arg("request_timeout", default("30s")))]
+#[command(mut_arg("request_timeout", with_default("30s")))]
 pub(super) struct Saga {
     #[command(flatten)]
     node: Node,

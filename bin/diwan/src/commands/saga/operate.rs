@@ -10,7 +10,7 @@ use crate::api::Api;
 use crate::options::{Filter, with_default, with_help};
 
 #[derive(Args)]
-#[command(mut_arg("limit", default("100")))]
+#[command(mut_arg("limit", with_default("100")))]
 #[command(mut_arg(
     "filter",
     with_help("List only sagas whose ID, definition or business key contains this")

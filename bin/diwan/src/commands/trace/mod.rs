@@ -26,7 +26,7 @@ const SEEN_MAX: usize = 5_000;
 const TIME_AXIS_COLUMNS: u64 = 32;
 
 #[derive(Args)]
-#[command(mut_arg("request_timeout", default("1m")))]
+#[command(mut_arg("request_timeout", with_default("1m")))]
 pub(super) struct Trace {
     #[command(flatten)]
     node: Node,
