@@ -132,7 +132,7 @@ async fn execute_executor_request(
                 });
                 Ok(submit_in_batches(jobs, commands).await)
             }
-            Err(reason) => Err(reason),
+            Err(error) => Err(error.to_string()),
         },
         _ => Err(format!("unknown API method {method:?}")),
     };

@@ -16,6 +16,14 @@ use parking_lot::RwLock;
 
 use super::signed_date;
 
+/// The definition of an access key cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid access key {name}: {reason}")]
+pub(crate) struct InvalidAccessKey {
+    name: String,
+    reason: String,
+}
+
 type KeyTable = HashMap<String, KeyDefinition>;
 
 #[derive(Debug)]
@@ -81,7 +89,9 @@ impl Users {
     /// # Errors
     ///
     /// Returns a description of the first invalid definition.
-    pub(crate) fn new(lines: impl IntoIterator<Item = (String, String)>) -> Result<Self, String> {
+    pub(crate) fn new(
+        lines: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Self, InvalidAccessKey> {
         Ok(Self {
             static_keys: Arc::new(Self::parse_definitions(lines)?),
             runtime_keys: None,
@@ -113,7 +123,7 @@ impl Users {
     pub(crate) fn set_runtime_keys(
         &self,
         lines: impl IntoIterator<Item = (String, String)>,
-    ) -> Result<(), String> {
+    ) -> Result<(), InvalidAccessKey> {
         let parsed = Self::parse_definitions(lines)?;
         if let Some(runtime_keys) = &self.runtime_keys {
             *runtime_keys.write() = parsed;
@@ -123,10 +133,12 @@ impl Users {
 
     fn parse_definitions(
         lines: impl IntoIterator<Item = (String, String)>,
-    ) -> Result<KeyTable, String> {
+    ) -> Result<KeyTable, InvalidAccessKey> {
         let keys = lines.into_iter().map(|(name, definition)| {
-            let key = QueueKey::parse(&definition)
-                .map_err(|error| format!("invalid access key {name}: {error}"))?;
+            let key = QueueKey::parse(&definition).map_err(|error| InvalidAccessKey {
+                name: name.clone(),
+                reason: error.to_string(),
+            })?;
             // The first word is the secret.
             let permissions = definition.split_whitespace().skip(1);
             let definition = KeyDefinition {

@@ -402,7 +402,7 @@ async fn sync_access_keys(authenticator: Authenticator, keys: Users) {
         let users = store.users();
         if let Err(why) = keys.set_runtime_keys(users.message_keys().clone()) {
             tracing::error!(
-                why,
+                why = why.to_string(),
                 "the new access keys are invalid; keeping the previous ones"
             );
         }

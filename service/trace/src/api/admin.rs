@@ -231,6 +231,7 @@ fn parse_trace_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
     query.start.max = now + CLOCK_SKEW_NS_MAX;
 
     for (key, value) in pairs {
+        let duration_ns = || parse_duration_ns(value).map_err(|error| error.to_string());
         let number = || {
             value
                 .parse::<u64>()
@@ -241,14 +242,14 @@ fn parse_trace_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
             "operation" => query.operation = Some(value.clone()),
             "error" => query.is_error = Some(value != "false"),
             "slow" if value.is_empty() => query.duration.min = DEFAULT_SLOW_NS,
-            "slow" => query.duration.min = parse_duration_ns(value)?,
-            "since" => query.start.min = now.saturating_sub(parse_duration_ns(value)?),
-            "until" => query.start.max = now.saturating_sub(parse_duration_ns(value)?),
-            "came" => query.came_within_ms = Some(parse_duration_ns(value)? / 1_000_000),
+            "slow" => query.duration.min = duration_ns()?,
+            "since" => query.start.min = now.saturating_sub(duration_ns()?),
+            "until" => query.start.max = now.saturating_sub(duration_ns()?),
+            "came" => query.came_within_ms = Some(duration_ns()? / 1_000_000),
             "after" => query.start.min = number()?,
             "from_ms" => query.start.min = number()?.saturating_mul(1_000_000),
             "to_ms" => query.start.max = last_ns(number()?),
-            "max_duration" => query.duration.max = parse_duration_ns(value)?,
+            "max_duration" => query.duration.max = duration_ns()?,
             "where" => query.conditions.push(value.parse()?),
             "offset" | "count" | "ignore_case" => {}
             "limit" => {

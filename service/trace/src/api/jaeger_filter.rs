@@ -394,11 +394,13 @@ impl SpanProperty {
 
         match (self, kind) {
             (Self::Duration, _) => {
-                let ns = parse_duration_ns(&value).map_err(cannot_compare)?;
+                let ns =
+                    parse_duration_ns(&value).map_err(|error| cannot_compare(error.to_string()))?;
                 Ok(SpanFilter::Duration(comparison_range(comparison, ns)))
             }
             (Self::Start, _) => {
-                let ns = parse_timestamp_ns(&value).map_err(cannot_compare)?;
+                let ns = parse_timestamp_ns(&value)
+                    .map_err(|error| cannot_compare(error.to_string()))?;
                 Ok(SpanFilter::Start(comparison_range(comparison, ns)))
             }
             (Self::Field(field @ (SpanField::Kind | SpanField::Status)), _) => match comparison {

@@ -81,11 +81,11 @@ fn parse_search_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
     let malformed = |key: &str, reason: String| format!("malformed parameter {key}: {reason}");
     let time = |key: &str| match first_parameter(pairs, key) {
         None => Err("query.startTimeMin and query.startTimeMax are required".to_owned()),
-        Some(text) => parse_timestamp_ns(text).map_err(|reason| malformed(key, reason)),
+        Some(text) => parse_timestamp_ns(text).map_err(|error| malformed(key, error.to_string())),
     };
     let duration = |key: &str, unset: u64| match first_parameter(pairs, key) {
         None => Ok(unset),
-        Some(text) => parse_duration_ns(text).map_err(|reason| malformed(key, reason)),
+        Some(text) => parse_duration_ns(text).map_err(|error| malformed(key, error.to_string())),
     };
 
     let limit =

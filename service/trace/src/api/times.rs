@@ -1,7 +1,16 @@
 //! Parsers for durations and timestamps in query parameters.
 
+/// Error from parsing a duration or a timestamp in a query.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum TimeError {
+    #[error("invalid duration {0:?}: expected a value such as 1.5s, 20ms or 1h30m")]
+    Duration(String),
+    #[error("invalid timestamp {text:?}: {reason}")]
+    Timestamp { text: String, reason: String },
+}
+
 /// Parses a duration in Go syntax (`1h30m`, `1.5s`, `250us`) to nanoseconds.
-pub(super) fn parse_duration_ns(text: &str) -> Result<u64, String> {
+pub(super) fn parse_duration_ns(text: &str) -> Result<u64, TimeError> {
     const UNITS: [(&str, f64); 8] = [
         ("ns", 1.0),
         ("us", 1e3),
@@ -13,8 +22,7 @@ pub(super) fn parse_duration_ns(text: &str) -> Result<u64, String> {
         ("d", 86_400e9),
     ];
 
-    let invalid =
-        || format!("invalid duration {text:?}: expected a value such as 1.5s, 20ms or 1h30m");
+    let invalid = || TimeError::Duration(text.to_owned());
     if text == "0" {
         return Ok(0);
     }
@@ -47,10 +55,13 @@ pub(super) fn parse_duration_ns(text: &str) -> Result<u64, String> {
 }
 
 /// Parses an RFC 3339 timestamp to nanoseconds since the Unix epoch.
-pub(super) fn parse_timestamp_ns(text: &str) -> Result<u64, String> {
-    let time: jiff::Timestamp = text
-        .parse()
-        .map_err(|error| format!("invalid timestamp {text:?}: {error}"))?;
+pub(super) fn parse_timestamp_ns(text: &str) -> Result<u64, TimeError> {
+    let time: jiff::Timestamp =
+        text.parse()
+            .map_err(|error: jiff::Error| TimeError::Timestamp {
+                text: text.to_owned(),
+                reason: error.to_string(),
+            })?;
     Ok(u64::try_from(time.as_nanosecond().max(0)).unwrap_or(u64::MAX))
 }
 

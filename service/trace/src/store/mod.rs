@@ -244,7 +244,7 @@ impl SpanStore {
         if let Err(error) = &columns {
             // Report each corrupt block only once. It is not read again.
             if !location.is_corrupt.swap(true, Relaxed) {
-                tracing::warn!(segment = %location.segment.path.display(), offset = location.offset, error, "cannot read a block: its spans are lost");
+                tracing::warn!(segment = %location.segment.path.display(), offset = location.offset, error = error.to_string(), "cannot read a block: its spans are lost");
                 self.shared.counters.corrupt.fetch_add(1, Relaxed);
             }
         }
