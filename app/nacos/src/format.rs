@@ -23,7 +23,8 @@ pub(crate) fn parse_config<T: DeserializeOwned>(
         }
         // The full message quotes the content, which may be secret.
         Some("toml") => {
-            return toml::from_str(content).map_err(|error| FormatError(error.message().to_owned()));
+            return toml::from_str(content)
+                .map_err(|error| FormatError(error.message().to_owned()));
         }
         Some("yaml" | "yml") => {
             let parsed = diwan_core_document::parse(content, true);

@@ -124,7 +124,7 @@ impl PlanRequest<'_> {
     /// Returns the offset and row count of a LIMIT clause.
     pub(super) fn evaluate_limit(
         &self,
-        evaluate_limit: LimitClause,
+        limit: LimitClause,
     ) -> Result<(u64, Option<u64>), Rejection> {
         let number = |index: usize| {
             let value = self
@@ -136,9 +136,9 @@ impl PlanRequest<'_> {
             })
         };
 
-        let offset = evaluate_limit.offset.map_or(Ok(0), number)?;
+        let offset = limit.offset.map_or(Ok(0), number)?;
         let clamp = |value: i128| u64::try_from(value).unwrap_or(u64::MAX);
-        Ok((clamp(offset), Some(clamp(number(evaluate_limit.count)?))))
+        Ok((clamp(offset), Some(clamp(number(limit.count)?))))
     }
 }
 
@@ -415,11 +415,11 @@ impl MergeBuilder<'_, '_, '_> {
     }
 
     fn plan_limit(&mut self) -> Result<(), Rejection> {
-        let Some(plan_limit) = self.query.limit else {
+        let Some(limit) = self.query.limit else {
             return Ok(());
         };
 
-        (self.merge.offset, self.merge.limit) = self.request.evaluate_limit(plan_limit)?;
+        (self.merge.offset, self.merge.limit) = self.request.evaluate_limit(limit)?;
         let count = i128::from(self.merge.limit.unwrap_or_default());
         let offset = i128::from(self.merge.offset);
         let rows = match self.merge.grouping {
@@ -452,11 +452,11 @@ impl MergeBuilder<'_, '_, '_> {
 
         // Any shard may hold all of the skipped rows. Each one therefore returns `offset + count`
         // rows from the start, and the merger applies the offset.
-        if let Some(offset) = plan_limit.offset {
+        if let Some(offset) = limit.offset {
             write(offset, 0);
         }
         if rows != count {
-            write(plan_limit.count, rows);
+            write(limit.count, rows);
         }
         Ok(())
     }
