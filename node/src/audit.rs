@@ -116,8 +116,8 @@ impl Audit {
 
     /// Appends an entry.
     ///
-    /// If `should_sync` is true, the entry is on disk when this returns. Otherwise it survives a process
-    /// crash, but reaches the disk only when the OS flushes it.
+    /// If `should_sync` is true, the entry is on disk when this returns. Otherwise it survives a
+    /// process crash, but reaches the disk only when the OS flushes it.
     fn write(&self, entry: &AuditEntry, should_sync: bool) -> io::Result<()> {
         let line = self.append(&(serde_json::to_string(entry)? + "\n"))?;
         if !should_sync {

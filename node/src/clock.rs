@@ -1,4 +1,5 @@
-//! Admin API routes and metrics for the node's wall clock: status, `confirm_clock_jump` and `repair_clock`.
+//! Admin API routes and metrics for the node's wall clock: status, `confirm_clock_jump` and
+//! `repair_clock`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -17,8 +17,8 @@ use diwan_wire_java::{InferredType, alternatives_with_doubles, infer_type, to_va
 const SIGNATURES_TRIED_MAX: usize = 400;
 /// Maximum number of retries after the server fails to deserialize the arguments.
 const DECODE_RETRIES_MAX: usize = 16;
-/// Maximum number of missing arguments to fill with null. `PADDED_SIGNATURES_TRIED_MAX` limits the signatures
-/// tried for each count.
+/// Maximum number of missing arguments to fill with null. `PADDED_SIGNATURES_TRIED_MAX` limits the
+/// signatures tried for each count.
 const NULL_ARGUMENTS_MAX: usize = 2;
 const PADDED_SIGNATURES_TRIED_MAX: usize = 100;
 /// Maximum number of cached signatures per method name and argument count.
@@ -281,8 +281,8 @@ fn is_undecodable_for_dubbo(error: &RpcError<Throwable>) -> bool {
     is_no_method(error) && error.to_string().contains("RpcInvocation [")
 }
 
-/// Appends to `candidates` each combination of `choices` whose indexes sum to `distance`, up to `len_max`
-/// entries in total.
+/// Appends to `candidates` each combination of `choices` whose indexes sum to `distance`, up to
+/// `len_max` entries in total.
 fn append_combinations(
     choices: &[Vec<String>],
     distance: usize,

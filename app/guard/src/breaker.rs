@@ -126,8 +126,8 @@ impl Breaker {
         }
     }
 
-    /// Returns the breaker in `existing` that has an equal rule, which preserves its counters, or else
-    /// `self`.
+    /// Returns the breaker in `existing` that has an equal rule, which preserves its counters, or
+    /// else `self`.
     pub(crate) fn or_existing(self, existing: &[Self]) -> Self {
         let matching = existing.iter().find(|breaker| breaker.rule == self.rule);
         matching.cloned().unwrap_or(self)

@@ -211,8 +211,8 @@ impl Guard {
         }
     }
 
-    /// Returns each resource's statistics since the previous call. `previous_totals` holds the previous
-    /// totals.
+    /// Returns each resource's statistics since the previous call. `previous_totals` holds the
+    /// previous totals.
     fn figures_since(
         &self,
         previous_totals: &mut HashMap<Arc<str>, Report>,

@@ -40,8 +40,8 @@ impl HotLimit {
         }
     }
 
-    /// Returns the limit in `existing` that has an equal rule, which preserves its counters, or else
-    /// `self`.
+    /// Returns the limit in `existing` that has an equal rule, which preserves its counters, or
+    /// else `self`.
     pub(crate) fn or_existing(self, existing: &[Self]) -> Self {
         let matching = existing.iter().find(|limit| limit.rule == self.rule);
         matching.cloned().unwrap_or(self)

@@ -37,8 +37,8 @@ impl Figures {
     }
 }
 
-/// Statistics of one 500 ms interval. Here and in [`CallStatistics`], the fields that every call writes come
-/// first.
+/// Statistics of one 500 ms interval. Here and in [`CallStatistics`], the fields that every call
+/// writes come first.
 #[derive(Clone, Copy, Debug)]
 #[repr(C)]
 struct Bucket {

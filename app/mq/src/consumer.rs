@@ -19,7 +19,8 @@ use crate::connection::ServerRequest;
 use crate::heartbeat::{Membership, parse_tags};
 use crate::{MqError, MqOptions, ReceivedMessage, StartAt};
 
-/// Rebalance interval. `LONG_POLL_TIMEOUT` is the long-polling timeout. Both match RocketMQ's clients.
+/// Rebalance interval. `LONG_POLL_TIMEOUT` is the long-polling timeout. Both match RocketMQ's
+/// clients.
 const REBALANCE_INTERVAL: Duration = Duration::from_secs(20);
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of messages per pull response.

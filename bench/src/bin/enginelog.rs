@@ -159,8 +159,8 @@ async fn run_benchmark(arguments: Arguments) {
     host.stop(Duration::from_secs(1)).await;
 }
 
-/// Keeps `in_flight` commands in flight for `duration`. Returns the number of applied commands and the
-/// latency of each.
+/// Keeps `in_flight` commands in flight for `duration`. Returns the number of applied commands and
+/// the latency of each.
 async fn keep_commands_in_flight(
     log: &Rc<dyn ExternalLog>,
     in_flight: usize,

@@ -261,8 +261,8 @@ impl BoltClient {
         Ok(())
     }
 
-    /// Reads from the socket once and passes each complete response to `on_response`. Returns the IDs of
-    /// these responses.
+    /// Reads from the socket once and passes each complete response to `on_response`. Returns the
+    /// IDs of these responses.
     fn receive(
         &mut self,
         mut on_response: impl FnMut(&[u8], &[u8]) -> io::Result<()>,

@@ -727,8 +727,8 @@ fn alarms_are_sent_only_to_trusted_https_servers() {
     assert!(untrusted_alarms.try_recv().is_err());
 }
 
-/// Starts an executor that responds to each request with `response`. If `response` is empty, it never
-/// responds.
+/// Starts an executor that responds to each request with `response`. If `response` is empty, it
+/// never responds.
 fn start_faulty_executor(admin: &str, app: &str, response: Vec<u8>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("http://{}/", listener.local_addr().unwrap());

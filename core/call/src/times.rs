@@ -52,7 +52,8 @@ impl Times {
         since
     }
 
-    /// Returns the quantile `quantile` (0 to 1) in microseconds, or `None` if the histogram is empty.
+    /// Returns the quantile `quantile` (0 to 1) in microseconds, or `None` if the histogram is
+    /// empty.
     pub fn within_us(&self, quantile: f64) -> Option<u64> {
         log_buckets::quantile_bucket(&self.0, quantile, 1.0).map(Self::step_us)
     }

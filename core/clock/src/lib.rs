@@ -4,7 +4,8 @@
 //! for timestamps that other hosts interpret. Other purposes have other clocks:
 //!
 //! - Timeouts use `Instant`.
-//! - Call durations and spans use `diwan_core_call::now_ns`, which is faster and ignores later jumps.
+//! - Call durations and spans use `diwan_core_call::now_ns`, which is faster and ignores later
+//!   jumps.
 //! - Replicated services use the time that their log or their host passes to them.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -270,8 +270,8 @@ impl Connection {
         !self.unflushed.get()
     }
 
-    /// Sends the connection to `destination` for transfer to another process, after pending data is written.
-    /// TLS connections are not transferred.
+    /// Sends the connection to `destination` for transfer to another process, after pending data is
+    /// written. TLS connections are not transferred.
     pub fn release_to(&self, destination: UnboundedSender<Released>) {
         self.released.replace(Some(destination));
         self.release();

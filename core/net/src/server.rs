@@ -287,8 +287,8 @@ impl Server {
         Ok(())
     }
 
-    /// Stops accepting, and sends each connection to `destination` for transfer to another process once its
-    /// requests are complete.
+    /// Stops accepting, and sends each connection to `destination` for transfer to another process
+    /// once its requests are complete.
     ///
     /// Connections that cannot be transferred (TLS, and sockets owned by a library) are drained as
     /// in a shutdown. Returns when no connection is left.

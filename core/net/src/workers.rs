@@ -84,8 +84,8 @@ impl Workers {
         LoadGuard(connections)
     }
 
-    /// Runs a connection's future on the worker with the fewest connections. `factory` receives that
-    /// worker's index.
+    /// Runs a connection's future on the worker with the fewest connections. `factory` receives
+    /// that worker's index.
     pub fn spawn_connection<F: Future<Output = ()> + 'static>(
         &self,
         factory: impl FnOnce(usize) -> F + Send + 'static,

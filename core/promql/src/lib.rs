@@ -1,7 +1,7 @@
 //! Evaluation of PromQL, Prometheus' query language, over float samples and classic histograms.
 //!
-//! [`Query::parse`] checks a query, and [`Query::eval_instant`] and [`Query::eval_range`] evaluate it against
-//! a [`Storage`]. The crate performs no I/O and reads no clock.
+//! [`Query::parse`] checks a query, and [`Query::eval_instant`] and [`Query::eval_range`] evaluate
+//! it against a [`Storage`]. The crate performs no I/O and reads no clock.
 //!
 //! An expression is evaluated one series at a time, for all steps at once. Selectors, functions and
 //! most aggregations pass each series on immediately, so `sum(rate(x[5m]))` needs memory only for

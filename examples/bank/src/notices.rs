@@ -47,8 +47,8 @@ fn notification_body(transfer: &Transfer) -> String {
 }
 
 impl Notices {
-    /// Starts a producer that uses the name server at `name_server`. Transaction checks look up unknown
-    /// transfers in the saga API at `sagas`.
+    /// Starts a producer that uses the name server at `name_server`. Transaction checks look up
+    /// unknown transfers in the saga API at `sagas`.
     pub(crate) async fn start(
         name_server: SocketAddr,
         sagas: Option<SocketAddr>,

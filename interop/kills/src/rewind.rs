@@ -98,8 +98,8 @@ impl LossShare {
     }
 }
 
-/// Undoes unsynced changes in `root` and empties the journal directory `journal_directory`. The process that
-/// wrote them must have exited.
+/// Undoes unsynced changes in `root` and empties the journal directory `journal_directory`. The
+/// process that wrote them must have exited.
 pub fn undo_unsynced_changes(
     root: &Path,
     journal_directory: &Path,

@@ -44,8 +44,8 @@ pub(crate) fn forward_all(bytes: &[u8]) -> ScanResult {
     }
 }
 
-/// Relays data until the end of the stream or a change of user. `inspect` determines how much of each
-/// read is forwarded.
+/// Relays data until the end of the stream or a change of user. `inspect` determines how much of
+/// each read is forwarded.
 pub(crate) async fn relay_plain(
     from: &mut OwnedReadHalf,
     to: &mut OwnedWriteHalf,

@@ -75,7 +75,8 @@ pub(crate) async fn log_in_relayed(
     let logged_in = async {
         let (mut server, ok_packet) =
             match log_in_to_server(source, stream, &greeting, login.clone()).await {
-                // This happens once after the server has started, because it then caches the password.
+                // This happens once after the server has started, because it then caches the
+                // password.
                 Err(LoginError::NeedsTls) => {
                     let secure = source.with_tls().ok_or(LoginError::NeedsTls)?;
                     let (stream, first_packet) = connect_and_read_handshake(&secure).await?;

@@ -19,7 +19,8 @@ async fn watcher_releases(node: &Node) -> Vec<(Value, bool)> {
         .collect()
 }
 
-/// Sends an Apollo long poll with the notification ID `notification_id` and returns the HTTP status.
+/// Sends an Apollo long poll with the notification ID `notification_id` and returns the HTTP
+/// status.
 async fn apollo_long_poll(node: &Node, notification_id: i64) -> u16 {
     let notifications =
         json!([{ "namespaceName": "limits", "notificationId": notification_id }]).to_string();

@@ -1,7 +1,8 @@
 //! Metrics monitoring: receives and scrapes samples, and serves them over Prometheus' HTTP API.
 //!
 //! Samples are not replicated. Each node keeps those that it receives in its own
-//! [`diwan_storage_tsdb::Store`], and a query merges the series of all nodes before it evaluates them.
+//! [`diwan_storage_tsdb::Store`], and a query merges the series of all nodes before it evaluates
+//! them.
 
 mod api;
 mod evaluate;

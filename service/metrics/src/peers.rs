@@ -259,8 +259,9 @@ impl Metrics {
         (responses, warnings)
     }
 
-    /// Returns the selected series of all nodes except the `failed_nodes` ones, and adds to `failed_nodes`. This
-    /// and the cursor block, so they must run on one of the runtime's blocking threads.
+    /// Returns the selected series of all nodes except the `failed_nodes` ones, and adds to
+    /// `failed_nodes`. This and the cursor block, so they must run on one of the runtime's blocking
+    /// threads.
     pub(crate) fn select_on_all_nodes(
         &self,
         selection: &Selection,

@@ -1,5 +1,5 @@
-//! Counters of unusual input. Anomalous spans are stored anyway. Their timestamps are checked on ingestion. The
-//! other anomalies are counted each time the trace is read.
+//! Counters of unusual input. Anomalous spans are stored anyway. Their timestamps are checked on
+//! ingestion. The other anomalies are counted each time the trace is read.
 
 use diwan_core_metrics::{Counter, Labels, Named};
 

@@ -346,8 +346,8 @@ impl SimDisk {
         self.state().misdirections = count;
     }
 
-    /// Makes `File::sync_earlier_writes` only sync, so that data dropped by a failed sync stays in the page
-    /// cache.
+    /// Makes `File::sync_earlier_writes` only sync, so that data dropped by a failed sync stays in
+    /// the page cache.
     pub fn set_keep_dropped_sectors(&self, keeps_sectors: bool) {
         self.state().keeps_dropped_sectors = keeps_sectors;
     }

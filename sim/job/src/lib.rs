@@ -19,8 +19,8 @@ use diwan_service_job::state::{
 
 pub use workflows::run_workflows;
 
-/// Executes one simulation run with a minute of faults. `discards_results` injects a bug that discards the
-/// executors' results.
+/// Executes one simulation run with a minute of faults. `discards_results` injects a bug that
+/// discards the executors' results.
 #[must_use]
 pub fn run(seed: u64, discards_results: bool) -> Report {
     let workload = ScheduleWorkload {

@@ -223,7 +223,8 @@ fn write_file(
     })
 }
 
-/// Reads `input` to the end and passes it to `on_chunk` in chunks. Returns the total number of bytes.
+/// Reads `input` to the end and passes it to `on_chunk` in chunks. Returns the total number of
+/// bytes.
 fn for_each_chunk(
     input: &mut dyn Read,
     mut on_chunk: impl FnMut(Vec<u8>) -> io::Result<()>,

@@ -1,7 +1,7 @@
 //! Conformance test for external log stores and their models.
 //!
-//! [`check_conformance`] tests every guarantee of the request types and panics with a description of the first
-//! one that is violated.
+//! [`check_conformance`] tests every guarantee of the request types and panics with a description
+//! of the first one that is violated.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -133,8 +133,8 @@ struct HostedState {
 }
 
 impl Host {
-    /// Opens the logs and starts running them on the current `LocalSet`. `on_failure` is called with
-    /// the reason if the node must stop.
+    /// Opens the logs and starts running them on the current `LocalSet`. `on_failure` is called
+    /// with the reason if the node must stop.
     ///
     /// # Errors
     ///

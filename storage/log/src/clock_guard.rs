@@ -112,8 +112,8 @@ impl ClockGuard {
         self.peers = Some(names.into_iter().map(with_sample).collect());
     }
 
-    /// Records that `peer`'s wall clock showed `wall_us` at this node's monotonic time `sampled_at`. `None`
-    /// means that the peer responded but does not report its clock.
+    /// Records that `peer`'s wall clock showed `wall_us` at this node's monotonic time
+    /// `sampled_at`. `None` means that the peer responded but does not report its clock.
     pub fn record(&mut self, peer: &str, wall_us: Option<u64>, sampled_at: u64) {
         if let Some(sample) = self.peers.as_mut().and_then(|peers| peers.get_mut(peer)) {
             let base = wall_us.map(|wall| {

@@ -66,8 +66,8 @@ impl Configuration {
         members
     }
 
-    /// Returns whether the voters for which `is_included` is true form a majority. In joint consensus, they
-    /// must do so in both configurations.
+    /// Returns whether the voters for which `is_included` is true form a majority. In joint
+    /// consensus, they must do so in both configurations.
     pub fn is_majority(&self, mut is_included: impl FnMut(&PeerId) -> bool) -> bool {
         let mut is_majority_of = |peers: &[PeerId]| {
             peers.iter().filter(|peer| is_included(peer)).count() > peers.len() / 2

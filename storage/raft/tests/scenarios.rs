@@ -2,8 +2,8 @@
 //!
 //! Each file in `scenarios/` starts with a description. A line that starts with `>` is a command,
 //! and the lines below it are the expected output.
-//! `UPDATE=1 cargo test -p diwan-storage-raft --test scenarios` regenerates the output; review it before
-//! committing.
+//! `UPDATE=1 cargo test -p diwan-storage-raft --test scenarios` regenerates the output; review it
+//! before committing.
 #![allow(clippy::unwrap_used, clippy::disallowed_types, reason = "a test")]
 
 mod world;

@@ -46,8 +46,8 @@ pub struct CommittedEntry {
     pub ticket: Option<u64>,
 }
 
-/// Work that the runtime must perform for a group: a [`diwan_storage_raft::Ready`] with pending proposals
-/// and reads resolved.
+/// Work that the runtime must perform for a group: a [`diwan_storage_raft::Ready`] with pending
+/// proposals and reads resolved.
 #[derive(Debug, Default)]
 pub struct GroupReady {
     /// State to make durable. Call `persisted` afterwards.

@@ -1,8 +1,8 @@
 //! The I/O-free parts of a node that hosts many Raft groups. The runtime or the simulator provides
 //! sockets, files and threads.
 //!
-//! - [`Group`] wraps a [`diwan_storage_raft::Raft`] and tracks its pending proposals and reads. Start
-//!   reading here.
+//! - [`Group`] wraps a [`diwan_storage_raft::Raft`] and tracks its pending proposals and reads.
+//!   Start reading here.
 //! - [`WriteQueue`] writes the changes of all groups to their shared write-ahead log.
 //! - [`Budget`] limits the memory that all groups use together.
 //! - [`Liveness`] tracks which other nodes respond.

@@ -101,11 +101,11 @@ impl<K: Ord + Clone> Liveness<K> {
         times.min().unwrap_or(Time::NEVER)
     }
 
-    /// Records a response to a ping sent at `sent_at`. `incarnation` is `None` for a node other than
-    /// Diwan.
+    /// Records a response to a ping sent at `sent_at`. `incarnation` is `None` for a node other
+    /// than Diwan.
     ///
-    /// Returns whether the result of [`Liveness::is_responsive`] changed, in which case groups must wake
-    /// up or may quiesce. A restarted node is considered unresponsive until its next response.
+    /// Returns whether the result of [`Liveness::is_responsive`] changed, in which case groups must
+    /// wake up or may quiesce. A restarted node is considered unresponsive until its next response.
     pub fn record_response(
         &mut self,
         node: &K,

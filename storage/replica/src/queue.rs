@@ -23,7 +23,8 @@ pub struct WriteQueue {
 /// Result of one [`WriteQueue::flush`]. The data is durable after the next sync of the log.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct FlushOutcome {
-    /// Last completely written sequence of each group. Pass it to [`diwan_storage_raft::Raft::persisted`].
+    /// Last completely written sequence of each group. Pass it to
+    /// [`diwan_storage_raft::Raft::persisted`].
     pub groups: BTreeMap<GroupId, u64>,
     /// Last sequence whose term and vote were written, for each group whose entries still wait.
     /// Pass it to [`diwan_storage_raft::Raft::hard_state_persisted`].

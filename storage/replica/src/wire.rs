@@ -118,8 +118,8 @@ fn non_negative(field: &'static str, value: i64) -> Result<u64, WireError> {
     u64::try_from(value).map_err(|_| WireError::Negative { what: field, value })
 }
 
-/// Converts to JRaft's signed integers. The core's values always fit, because `non_negative` validates
-/// all input.
+/// Converts to JRaft's signed integers. The core's values always fit, because `non_negative`
+/// validates all input.
 fn to_signed(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }

@@ -122,8 +122,8 @@ impl Admission {
         }
     }
 
-    /// Returns whether `caller` may send requests for the group at index `group_index`, or for any group
-    /// if `group_index` is `None`.
+    /// Returns whether `caller` may send requests for the group at index `group_index`, or for any
+    /// group if `group_index` is `None`.
     pub(crate) fn admits(&self, caller: Caller, group_index: Option<usize>) -> bool {
         let Caller::Untokened(ip) = caller else {
             return true;

@@ -313,8 +313,8 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// Records that the log for retained entries was copied. [`DataDirectory::mark_log_created`] persists
-    /// this.
+    /// Records that the log for retained entries was copied. [`DataDirectory::mark_log_created`]
+    /// persists this.
     pub(crate) fn mark_entries_copied(&mut self) {
         self.has_entries = true;
     }

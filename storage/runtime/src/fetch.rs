@@ -234,8 +234,8 @@ impl Node {
         Ok((meta, bytes))
     }
 
-    /// Downloads one file of a snapshot and returns its checksum and size. `bytes_before` is the size of
-    /// the files already downloaded.
+    /// Downloads one file of a snapshot and returns its checksum and size. `bytes_before` is the
+    /// size of the files already downloaded.
     pub(crate) async fn download_file(
         self: &Rc<Self>,
         group_index: usize,

@@ -97,7 +97,8 @@ pub struct Node {
     /// Snapshots offered to other members, by reader ID.
     pub(crate) snapshot_readers: RefCell<HashMap<i64, SnapshotReader>>,
     pub(crate) next_reader: Cell<i64>,
-    /// Rate limiter for snapshots served to other members. `fetch_throttle` limits this node's own fetches.
+    /// Rate limiter for snapshots served to other members. `fetch_throttle` limits this node's own
+    /// fetches.
     pub(crate) serve_throttle: RefCell<Throttle>,
     pub(crate) fetch_throttle: RefCell<Throttle>,
     pub(crate) failed_repairs: FailedRepairs,

@@ -71,8 +71,8 @@ impl SnapshotState {
     }
 
     /// Records a new snapshot. Returns the index up to which the log may be compacted, and the
-    /// number of entries before it to keep for slow followers. `oldest_needed` is the oldest entry that
-    /// the state refers to.
+    /// number of entries before it to keep for slow followers. `oldest_needed` is the oldest entry
+    /// that the state refers to.
     pub(crate) fn record_snapshot(
         &mut self,
         meta: SnapshotMeta,

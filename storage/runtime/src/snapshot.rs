@@ -30,8 +30,8 @@ pub(crate) fn snapshot_path(directory: &Path, index: u64) -> PathBuf {
     directory.join(format!("snapshot-{index:020}"))
 }
 
-/// Lists the snapshots in a group's directory, oldest first. Unless `keeps_older` is set, all but the
-/// newest are deleted.
+/// Lists the snapshots in a group's directory, oldest first. Unless `keeps_older` is set, all but
+/// the newest are deleted.
 ///
 /// An earlier snapshot with missing files is left out. Release 4bc2629 deleted snapshots in place,
 /// so a crash could leave part of one behind.

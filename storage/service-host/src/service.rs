@@ -50,7 +50,8 @@ pub trait Service: Sized + Send + 'static {
     /// Decodes the output of [`Service::encode_answers`].
     fn decode_answers(content: &[u8]) -> Vec<Self::Response>;
 
-    /// Returns the highest supported command version. See [`diwan_storage_log::StateMachine::version`].
+    /// Returns the highest supported command version. See
+    /// [`diwan_storage_log::StateMachine::version`].
     fn version() -> u32 {
         1
     }
@@ -72,7 +73,8 @@ pub trait Service: Sized + Send + 'static {
         None
     }
 
-    /// Returns the files that the state needs. See [`diwan_storage_log::StateMachine::required_files`].
+    /// Returns the files that the state needs. See
+    /// [`diwan_storage_log::StateMachine::required_files`].
     fn required_files(&self, _first_entry: u64) -> Vec<String> {
         Vec::new()
     }

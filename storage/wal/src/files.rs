@@ -84,8 +84,8 @@ impl<D: Directory> SegmentFiles<D> {
         next.sum::<u64>() + spares.sum::<u64>() + leaving.sum::<u64>() + unfinished
     }
 
-    /// Continues preallocating a spare within the budget and returns the bytes written. Sets `is_disk_full`
-    /// if the disk is full. A later call resumes where this one stopped.
+    /// Continues preallocating a spare within the budget and returns the bytes written. Sets
+    /// `is_disk_full` if the disk is full. A later call resumes where this one stopped.
     pub(crate) fn preallocate(&mut self, budget_bytes: u64) -> io::Result<u64> {
         let mut spent = 0;
         match self.preallocate_within(budget_bytes, &mut spent) {

@@ -4,9 +4,9 @@
 //! [`Reader`]s read entries from other threads. [`Wal::open`] recovers the synced data and reports
 //! it as a [`Recovery`].
 //!
-//! Storage is a [`Directory`]: either [`OsDirectory`] or the simulated disk of `diwan-sim-cluster`. The
-//! crate has no threads, clocks or protocol logic. `format.rs` describes the on-disk format and its
-//! rationale.
+//! Storage is a [`Directory`]: either [`OsDirectory`] or the simulated disk of `diwan-sim-cluster`.
+//! The crate has no threads, clocks or protocol logic. `format.rs` describes the on-disk format and
+//! its rationale.
 
 mod batch;
 mod directory;

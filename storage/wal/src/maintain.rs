@@ -445,8 +445,8 @@ struct ReadBuffer {
 }
 
 impl ReadBuffer {
-    /// Returns the bytes of the first record in `live_records`, reading the directly following ones in the
-    /// same call.
+    /// Returns the bytes of the first record in `live_records`, reading the directly following ones
+    /// in the same call.
     fn record_bytes<F: File>(
         &mut self,
         file: &F,

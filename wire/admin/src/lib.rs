@@ -4,8 +4,9 @@
 //! read the responses of older servers. [`ApiError`] is the error of every route, and
 //! [`ListQuery`] filters and pages every list. [`routes`] declares every route with its permission.
 //!
-//! The tests in `openapi` generate `docs/openapi.json`, `console/src/lib/api.ts` and the admin API's
-//! rows in `docs/permissions.md`. After a change, run `UPDATE=1 cargo test -p diwan-wire-admin`.
+//! The tests in `openapi` generate `docs/openapi.json`, `console/src/lib/api.ts` and the admin
+//! API's rows in `docs/permissions.md`. After a change, run
+//! `UPDATE=1 cargo test -p diwan-wire-admin`.
 
 pub mod alerts;
 pub mod catalog;

@@ -87,8 +87,9 @@ impl<'a> AttachmentMap<'a> {
             .map(|(key, value, _)| (&**key, &**value))
     }
 
-    /// Returns a copy of the frame in which `attachments` replaces the string attachments. Attachments of other
-    /// types stay, and their references remain valid because Hessian does not number strings.
+    /// Returns a copy of the frame in which `attachments` replaces the string attachments.
+    /// Attachments of other types stay, and their references remain valid because Hessian does not
+    /// number strings.
     pub fn frame_with_attachments<'n>(
         &self,
         attachments: impl IntoIterator<Item = (&'n str, &'n str)>,

@@ -50,7 +50,8 @@ pub fn verify_native_auth_response(password: &[u8], salt: &[u8], auth_response: 
     verify_auth_response(NATIVE_PASSWORD, password, salt, auth_response)
 }
 
-/// Verifies a client's authentication response for any plugin that [`compute_auth_response`] supports.
+/// Verifies a client's authentication response for any plugin that [`compute_auth_response`]
+/// supports.
 pub fn verify_auth_response(
     plugin: &str,
     password: &[u8],

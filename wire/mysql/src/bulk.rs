@@ -26,8 +26,8 @@ pub struct BulkExecute<'a> {
 }
 
 impl<'a> BulkExecute<'a> {
-    /// Parses the header of a payload for a statement with `count` parameters. `previous_types` holds the
-    /// types from the previous execution.
+    /// Parses the header of a payload for a statement with `count` parameters. `previous_types`
+    /// holds the types from the previous execution.
     ///
     /// # Errors
     ///

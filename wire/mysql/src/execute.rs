@@ -147,8 +147,8 @@ impl ExecuteRequest {
 
     /// Parses a payload.
     ///
-    /// `long_data` holds each parameter's data from COM_STMT_SEND_LONG_DATA, and `previous_types` the types from
-    /// the previous execution.
+    /// `long_data` holds each parameter's data from COM_STMT_SEND_LONG_DATA, and `previous_types`
+    /// the types from the previous execution.
     ///
     /// # Errors
     ///

@@ -193,8 +193,8 @@ impl ChangeUser {
         })
     }
 
-    /// Encodes the payload. `auth_response` must have been computed with `plugin` and the salt of the
-    /// server's handshake.
+    /// Encodes the payload. `auth_response` must have been computed with `plugin` and the salt of
+    /// the server's handshake.
     pub fn write(&self, auth_response: &[u8], plugin: &[u8]) -> Vec<u8> {
         let mut out = vec![COM_CHANGE_USER];
         out.extend_from_slice(&self.user);

@@ -72,7 +72,8 @@ impl<'a> LenientParser<'a> {
         self.text.get(self.position).copied()
     }
 
-    /// Consumes the next non-whitespace character if it is `expected_byte`, and returns whether it was.
+    /// Consumes the next non-whitespace character if it is `expected_byte`, and returns whether it
+    /// was.
     fn consume_byte(&mut self, expected_byte: u8) -> bool {
         self.skip_whitespace();
         let is_match = self.peek() == Some(expected_byte);

@@ -52,8 +52,8 @@ impl Broker {
 
     /// Appends the broker as JSON.
     ///
-    /// Unless `is_standard_json` is set, the keys of the addresses are unquoted numbers, which is the only
-    /// form that old Java clients accept.
+    /// Unless `is_standard_json` is set, the keys of the addresses are unquoted numbers, which is
+    /// the only form that old Java clients accept.
     pub fn write(&self, is_standard_json: bool, out: &mut String) {
         out.push_str("{\"brokerAddrs\":{");
         for (index, (number, address)) in self.addresses.iter().enumerate() {

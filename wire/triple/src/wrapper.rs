@@ -115,7 +115,8 @@ fn write_field(number: u32, content: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(content);
 }
 
-/// Passes the number and content of each field to `visit_field`. All fields must be length-delimited.
+/// Passes the number and content of each field to `visit_field`. All fields must be
+/// length-delimited.
 fn read_fields<'a>(
     message: &'a [u8],
     mut visit_field: impl FnMut(u64, &'a [u8]) -> Result<(), &'static str>,

@@ -32,7 +32,8 @@ pub(super) struct Health {
     pub(super) errors: AtomicU32,
     /// Remaining weight, in thousandths of the provider's full weight.
     pub(super) permille: AtomicU32,
-    /// Time of the last busy response, in milliseconds since [`process_epoch`], or 0 if there was none.
+    /// Time of the last busy response, in milliseconds since [`process_epoch`], or 0 if there was
+    /// none.
     busy_at_ms: AtomicU64,
 }
 

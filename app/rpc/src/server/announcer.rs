@@ -147,8 +147,8 @@ impl Announcer {
         Ok(())
     }
 
-    /// Enters the away state. Until [`Announcer::register_again`], [`Announcer::deregister_redundant`] keeps only the
-    /// services that have no other provider.
+    /// Enters the away state. Until [`Announcer::register_again`],
+    /// [`Announcer::deregister_redundant`] keeps only the services that have no other provider.
     pub(super) fn enter_away_state(&self) {
         if let Some(published) = &mut *self.lock() {
             published.is_away = true;
@@ -175,7 +175,8 @@ impl Announcer {
         names.into_iter().collect()
     }
 
-    /// Applies `deregister_redundant` to one listing. Returns the service name if it stays registered.
+    /// Applies `deregister_redundant` to one listing. Returns the service name if it stays
+    /// registered.
     async fn update_listing(self: Arc<Self>, listing: Listing) -> Option<String> {
         let own_address = self.while_away(|published| {
             Some(published.publications.get(&listing)?.published_address())

@@ -202,8 +202,8 @@ fn request_stream<A: Send + 'static>(
     }))
 }
 
-/// Runs a step of the method, and drops it if the client cancels the call. Sets `is_method_status` if
-/// the step fails with a status.
+/// Runs a step of the method, and drops it if the client cancels the call. Sets `is_method_status`
+/// if the step fails with a status.
 async fn until_cancelled<R>(
     step: impl Future<Output = Result<R, RpcError>>,
     writer: &mut ResponseWriter,

@@ -98,8 +98,8 @@ async fn query_until(
     Ok(count)
 }
 
-/// Runs one client. It sends an empty string to `value_sender` once it is listening, and then each value
-/// that it receives.
+/// Runs one client. It sends an empty string to `value_sender` once it is listening, and then each
+/// value that it receives.
 async fn run_listener(
     server: SocketAddr,
     data_id: String,

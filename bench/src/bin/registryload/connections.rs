@@ -98,8 +98,8 @@ impl ConnectionSet {
         Ok(())
     }
 
-    /// Polls once, passes each received frame to `on_frame`, and writes pending output. Returns true if
-    /// the listener has new connections.
+    /// Polls once, passes each received frame to `on_frame`, and writes pending output. Returns
+    /// true if the listener has new connections.
     pub(crate) fn poll_once(
         &mut self,
         timeout: Duration,
@@ -161,8 +161,8 @@ impl ConnectionSet {
         Ok(has_new_connections)
     }
 
-    /// Processes frames until `is_done` returns true. Responses are reported to `on_response`. Pushes
-    /// are passed to `on_push` and acknowledged.
+    /// Processes frames until `is_done` returns true. Responses are reported to `on_response`.
+    /// Pushes are passed to `on_push` and acknowledged.
     pub(crate) fn run_until(
         &mut self,
         mut on_response: impl FnMut(usize),
@@ -201,7 +201,8 @@ pub(crate) fn write_frame(
     writer.finish().map_err(io::Error::other)
 }
 
-/// Passes each complete frame at the start of `input` to `on_frame`, and returns their total length.
+/// Passes each complete frame at the start of `input` to `on_frame`, and returns their total
+/// length.
 pub(crate) fn for_each_frame(
     input: &[u8],
     mut on_frame: impl FnMut(&Frame<'_>),

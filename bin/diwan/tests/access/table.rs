@@ -108,7 +108,8 @@ fn every_http_route_in_the_source_is_in_the_table() {
     // `the_routes_of_xxl_job_need_a_login` covers these routes, which have their own permissions.
     files.retain(|(file, _)| !file.ends_with("xxl_web/mod.rs"));
 
-    // The admin API's routes are bound with `bind`, and their rows are generated from the same table.
+    // The admin API's routes are bound with `bind`, and their rows are generated from the same
+    // table.
     let mut count = 0;
     for (file, code) in files.iter().filter(|(_, code)| code.contains("Router")) {
         assert!(

@@ -321,8 +321,8 @@ impl ConnectionTask {
     }
 }
 
-/// Returns a random delay between `backoff / 2` and `backoff`, so that the clients of a failed server do
-/// not reconnect in step.
+/// Returns a random delay between `backoff / 2` and `backoff`, so that the clients of a failed
+/// server do not reconnect in step.
 fn with_jitter(backoff: Duration) -> Duration {
     let fraction = (diwan_core_random::random() >> 48) as u16;
     backoff / 2 + backoff.mul_f64(f64::from(fraction) / f64::from(u16::MAX) / 2.0)

@@ -75,7 +75,8 @@ pub enum LoadBalancer {
     Weighted(Vec<u32>),
 }
 
-/// Parses one `!READWRITE_SPLITTING` rule. Calls `report_error` with the line and message of each error.
+/// Parses one `!READWRITE_SPLITTING` rule. Calls `report_error` with the line and message of each
+/// error.
 pub(super) fn read_groups(rule: &Node, report_error: &mut impl FnMut(u32, String)) -> Vec<Group> {
     let node = rule
         .get("dataSourceGroups")

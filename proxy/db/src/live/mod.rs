@@ -6,8 +6,8 @@
 //!   next statement, even inside a transaction.
 //! - If the new rules could misplace rows, writes to those tables are suspended on all proxies, and
 //!   the rows are read (`change.rs`).
-//! - Proxies that share a log store keep the configuration there (`shared_config.rs`). They report the
-//!   epoch that they have applied (`members.rs`), and serve only under a lease (`lease.rs`).
+//! - Proxies that share a log store keep the configuration there (`shared_config.rs`). They report
+//!   the epoch that they have applied (`members.rs`), and serve only under a lease (`lease.rs`).
 
 mod change;
 mod error;

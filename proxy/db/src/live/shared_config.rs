@@ -1,7 +1,7 @@
 //! The configuration in the log store, which proxies replace by compare-and-swap.
 //!
-//! It uses a log without blocks. The log's snapshot record is the [`ConfigVersion`] as JSON, and its only
-//! snapshot chunk is the [`StoredConfig`] configuration.
+//! It uses a log without blocks. The log's snapshot record is the [`ConfigVersion`] as JSON, and
+//! its only snapshot chunk is the [`StoredConfig`] configuration.
 
 use std::time::Duration;
 

@@ -85,8 +85,8 @@ pub(super) fn invalid_arguments_error(malformed: MalformedPacket) -> ServerError
 impl Session {
     /// Handles `COM_STMT_PREPARE`.
     pub(crate) async fn prepare_statement(&mut self, sql: Bytes) -> Result<(), CommandError> {
-        // Allocate an ID even if preparing fails. Otherwise `LAST_STATEMENT_ID` would run the previous statement
-        // with the parameters meant for this one.
+        // Allocate an ID even if preparing fails. Otherwise `LAST_STATEMENT_ID` would run the
+        // previous statement with the parameters meant for this one.
         let statements = &mut self.prepared;
         statements.last_id = statements.last_id.wrapping_add(1);
         while statements.last_id == 0

@@ -54,8 +54,8 @@ pub(super) struct Simulation {
     databases: Vec<Mutex<SimDatabase>>,
     store: Mutex<SimStore>,
     disks: Mutex<Vec<Disk>>,
-    /// Time until which each proxy is paused. `partitioned_until` is the time until which it cannot reach
-    /// the logs.
+    /// Time until which each proxy is paused. `partitioned_until` is the time until which it cannot
+    /// reach the logs.
     paused_until: Mutex<[Option<Instant>; PROXIES]>,
     partitioned_until: Mutex<[Option<Instant>; PROXIES]>,
     transfers: Mutex<Vec<Transfer>>,

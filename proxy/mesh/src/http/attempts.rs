@@ -338,7 +338,8 @@ impl<'a> RetryingSender<'a> {
             + timeout
     }
 
-    /// Runs a step of the attempt that started at `started`, within its own and the request's timeout.
+    /// Runs a step of the attempt that started at `started`, within its own and the request's
+    /// timeout.
     async fn with_timeout<T>(
         &self,
         started: Instant,

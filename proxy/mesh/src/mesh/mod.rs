@@ -112,7 +112,8 @@ pub fn check_config(file: impl Into<Origin>) -> Result<Vec<Diagnostic>, Vec<Diag
     load_snapshot(&file.into(), None).map(|(_, diagnostics)| diagnostics)
 }
 
-/// Like [`check_config`], but also returns the keys that the proxy accepts without needing their values.
+/// Like [`check_config`], but also returns the keys that the proxy accepts without needing their
+/// values.
 ///
 /// # Errors
 ///

@@ -124,8 +124,8 @@ pub(crate) struct ReplyTo {
     pub(crate) switch: u8,
 }
 
-/// Calls `on_frame` for each complete frame at the start of `input`. For an oversized frame, passes its
-/// header and length instead of its bytes.
+/// Calls `on_frame` for each complete frame at the start of `input`. For an oversized frame, passes
+/// its header and length instead of its bytes.
 pub(super) fn for_each_frame(
     codec: &dyn Codec,
     stats: &Stats,

@@ -396,8 +396,8 @@ impl Merger {
 
         let row = row.ok_or_else(|| malformed_row_error(part))?;
 
-        // Without an order, the part stays in `parts_to_read`, so the parts are read one after another
-        // and no row is buffered.
+        // Without an order, the part stays in `parts_to_read`, so the parts are read one after
+        // another and no row is buffered.
         if self.order.is_empty() {
             self.ready = Some((part, row));
             return Ok(());
@@ -678,8 +678,8 @@ impl SortKey {
     }
 }
 
-/// Returns the index of the column used to compare column `index`: the column itself, or its collation
-/// sort key.
+/// Returns the index of the column used to compare column `index`: the column itself, or its
+/// collation sort key.
 pub(crate) fn comparison_column(
     index: usize,
     weight: Option<&Weight>,

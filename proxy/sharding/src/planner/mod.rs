@@ -238,7 +238,8 @@ impl Planner {
     ///
     /// # Errors
     ///
-    /// Fails like [`Self::plan_statement`], for problems that can be detected without parameter values.
+    /// Fails like [`Self::plan_statement`], for problems that can be detected without parameter
+    /// values.
     pub fn prepare(&self, sql: &[u8], context: &Context) -> Result<Prepared, Rejection> {
         self.with_request(sql, &[], context, |request| {
             let describe = if request.session_command()?.is_some() {

@@ -104,8 +104,9 @@ impl Planner {
 }
 
 impl Confinement<'_> {
-    /// Checks the database name at `index`. `is_translated` is whether the planner replaces a logical
-    /// name there. Otherwise a server resolves the name, and may find an unrelated database.
+    /// Checks the database name at `index`. `is_translated` is whether the planner replaces a
+    /// logical name there. Otherwise a server resolves the name, and may find an unrelated
+    /// database.
     fn check_database(&self, index: TokenIndex, is_translated: bool) -> Result<(), Denial> {
         let name = self.lexed.unquoted_name(index);
         let is_logical = name.eq_ignore_ascii_case(&self.planner.database);

@@ -309,7 +309,8 @@ impl Configuration {
         Some(self.store.0.state().archive()?.status())
     }
 
-    /// Returns the storage of users, for the node's [`Authenticator`](diwan_core_auth::Authenticator).
+    /// Returns the storage of users, for the node's
+    /// [`Authenticator`](diwan_core_auth::Authenticator).
     pub fn user_store(&self) -> impl UserStore + use<> {
         self.store.clone()
     }

@@ -252,8 +252,8 @@ impl Quota {
     }
 }
 
-/// Redirects an application to `live_server` if its token server is in `dead_servers`. Returns whether it was
-/// redirected, or `None` on error.
+/// Redirects an application to `live_server` if its token server is in `dead_servers`. Returns
+/// whether it was redirected, or `None` on error.
 async fn redirect_client(
     address: SocketAddr,
     dead_servers: &[String],

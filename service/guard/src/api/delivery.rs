@@ -95,8 +95,8 @@ impl Delivery {
         }
     }
 
-    /// Makes the instance at `address` enforce the current rules of `namespace`. A kind that it rejects
-    /// does not keep the other kinds from being delivered.
+    /// Makes the instance at `address` enforce the current rules of `namespace`. A kind that it
+    /// rejects does not keep the other kinds from being delivered.
     pub(super) async fn run(&mut self, address: SocketAddr, namespace: &Namespace) {
         let centre = CommandCentre::new(address);
         let revision = namespace.revision;

@@ -373,7 +373,8 @@ impl Quota {
             return grants;
         };
 
-        // Discard a late reply. A new leader assumes that granted tokens are used within `TOKEN_LIFETIME_MS`.
+        // Discard a late reply. A new leader assumes that granted tokens are used within
+        // `TOKEN_LIFETIME_MS`.
         if let Some(NodeResponse::Granted(leader_grants)) = reply
             && now_ms() <= requested_ms + TOKEN_LIFETIME_MS
         {

@@ -53,8 +53,8 @@ pub struct LeaderPermit {
 }
 
 impl LeaderPermit {
-    /// Renews the permit after a majority confirmed `epoch` in a round that started at `started_ms`.
-    /// No node of that majority confirmed another leader after `other_epoch_ms`.
+    /// Renews the permit after a majority confirmed `epoch` in a round that started at
+    /// `started_ms`. No node of that majority confirmed another leader after `other_epoch_ms`.
     pub fn renew(&mut self, epoch: u64, started_ms: u64, other_epoch_ms: u64) {
         if epoch != self.epoch {
             *self = Self {

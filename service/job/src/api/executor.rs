@@ -390,7 +390,8 @@ impl ExecutorHandle<'_> {
     }
 }
 
-/// Returns whether a response has the code 200. Unlike [`parse_executor_response`], it allocates nothing.
+/// Returns whether a response has the code 200. Unlike [`parse_executor_response`], it allocates
+/// nothing.
 fn is_success(body: &[u8]) -> bool {
     #[derive(serde::Deserialize)]
     struct Code {

@@ -144,9 +144,9 @@ impl Scheduler {
     /// Returns a run that the executor of `run` certainly received after it, preferring one that
     /// has succeeded.
     ///
-    /// `run` was accepted at `accepted_ms`, and no run is decided more than [`AHEAD_MS`] before it is
-    /// due. Any run due after the sum of both was therefore sent later. Returns `None` if the job's
-    /// runs do not wait for each other.
+    /// `run` was accepted at `accepted_ms`, and no run is decided more than [`AHEAD_MS`] before it
+    /// is due. Any run due after the sum of both was therefore sent later. Returns `None` if the
+    /// job's runs do not wait for each other.
     pub fn find_later_run(&self, run: u64, accepted_ms: u64) -> Option<Arc<Run>> {
         let run = self.runs.get(&run)?;
         if run.spec.as_ref()?.block == Block::CoverEarly {

@@ -89,8 +89,8 @@ impl Jobs {
         self.pages.get(id)
     }
 
-    /// Returns a job for modification. The caller must call [`Self::update_due_index`] if it changes the next
-    /// due time.
+    /// Returns a job for modification. The caller must call [`Self::update_due_index`] if it
+    /// changes the next due time.
     pub(super) fn get_mut(&mut self, id: i32) -> Option<&mut Job> {
         let page = self.pages.0.get_mut(&(id >> PAGE_BITS))?;
         let position = page.binary_search_by_key(&id, |job| job.id).ok()?;

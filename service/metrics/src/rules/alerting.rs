@@ -105,8 +105,8 @@ pub(super) fn instantiate_alerts(
 }
 
 impl TrackedAlerts {
-    /// Returns the alerts after an evaluation at `time_ms`, to which the `missing_nodes` nodes did not
-    /// contribute. `logged` are the alerts in the log, and `current` are those in the result.
+    /// Returns the alerts after an evaluation at `time_ms`, to which the `missing_nodes` nodes did
+    /// not contribute. `logged` are the alerts in the log, and `current` are those in the result.
     pub(super) fn advance(
         &self,
         rule: &AlertingFields,

@@ -42,8 +42,8 @@ pub(super) async fn offset_at_time(
     Ok(low)
 }
 
-/// Resets a group's offsets to a time, in all queues or only in the queue `only_queue`. For a single
-/// queue, `explicit_offset` sets the offset directly. Returns the new offsets.
+/// Resets a group's offsets to a time, in all queues or only in the queue `only_queue`. For a
+/// single queue, `explicit_offset` sets the offset directly. Returns the new offsets.
 pub(super) async fn reset_offsets(
     messages: &MessageLog,
     group: &Name,

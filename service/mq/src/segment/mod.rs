@@ -1,9 +1,10 @@
 //! Segment files: the sealed messages with their indexes, on the local disk or in object storage.
 //!
 //! The [state](crate::state) lists the segments and keeps only a summary of each queue's part of
-//! them. A [`SegmentStore`] manages the files of one node, and a [`IndexReader`] combines it with the state to
-//! look up messages. Everything here is synchronous and may block, unless [`Access::Cached`] is
-//! requested. `format.rs` describes the layout of a file, and `ownership.rs` the layout of a bucket.
+//! them. A [`SegmentStore`] manages the files of one node, and a [`IndexReader`] combines it with
+//! the state to look up messages. Everything here is synchronous and may block, unless
+//! [`Access::Cached`] is requested. `format.rs` describes the layout of a file, and `ownership.rs`
+//! the layout of a bucket.
 
 mod cache;
 mod error;

@@ -93,7 +93,8 @@ pub(super) struct QueueClaim {
 
 impl Group {
     /// Assigns messages of one queue to a consumer: due redeliveries first, then new messages.
-    /// `earlier_retries_of` returns the number of retries that a message had before it entered this queue.
+    /// `earlier_retries_of` returns the number of retries that a message had before it entered this
+    /// queue.
     pub(super) fn pop_from_queue(
         &mut self,
         pop: &Pop,

@@ -33,8 +33,8 @@ pub enum PositionTarget {
 }
 
 impl Position {
-    /// Returns the position of the message at byte `entry_offset` of entry `index`. `entry_offset` must be aligned to
-    /// 16 bytes.
+    /// Returns the position of the message at byte `entry_offset` of entry `index`. `entry_offset`
+    /// must be aligned to 16 bytes.
     pub fn entry(index: u64, entry_offset: usize) -> Self {
         Self(index << SLOT_BITS | (entry_offset / ALIGNMENT) as u64)
     }

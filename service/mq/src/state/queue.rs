@@ -211,7 +211,8 @@ impl Queue {
         chunk.highest = chunk.highest.max(record.place);
     }
 
-    /// Removes the records before `first`, and passes the number of each removed copy to `on_copy_removed`.
+    /// Removes the records before `first`, and passes the number of each removed copy to
+    /// `on_copy_removed`.
     pub(super) fn trim(&mut self, first: u64, on_copy_removed: impl FnMut(u64)) {
         self.first = first.clamp(self.first, self.next);
         while let Some(last) = self

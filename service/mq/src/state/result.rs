@@ -1,5 +1,5 @@
-//! Encoding of command results. The frequent `StoredLocation` result has a compact binary form, and all
-//! others are JSON.
+//! Encoding of command results. The frequent `StoredLocation` result has a compact binary form, and
+//! all others are JSON.
 
 use super::command::{CommandResult, StoredLocation};
 use super::position::Position;

@@ -371,8 +371,8 @@ impl Broker {
         CommandResult::Done
     }
 
-    /// Returns whether a send-back may refer to the message at `position`, which the sender has found
-    /// at `from`. A sealed message must still be in its queue, or its bytes may be deleted.
+    /// Returns whether a send-back may refer to the message at `position`, which the sender has
+    /// found at `from`. A sealed message must still be in its queue, or its bytes may be deleted.
     pub(super) fn may_refer_to(&self, position: Position, from: Option<&(Name, u32, u64)>) -> bool {
         let PositionTarget::Entry { index, .. } = position.target() else {
             return true;

@@ -28,7 +28,8 @@ use crate::state::{JournalChange, Publication, RefTimeUnit, RegistId, ServiceNam
 
 const JOURNAL_FILE: &str = "instances.journal";
 const REPLACEMENT_FILE: &str = "instances.journal.new";
-/// Size of a record header, in bytes: a u32 length and a u32 CRC-32 of the [`JournalRecord`] that follows.
+/// Size of a record header, in bytes: a u32 length and a u32 CRC-32 of the [`JournalRecord`] that
+/// follows.
 const HEADER_BYTES: usize = 8;
 const RECORD_BYTES_MAX: usize = 16 << 20;
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);

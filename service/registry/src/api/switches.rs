@@ -152,8 +152,8 @@ impl RegistryHttp {
         response.map_err(|reason| SettingChangeError::new(StatusCode::SERVICE_UNAVAILABLE, reason))
     }
 
-    /// Replaces a setting with the value that `compute_value` computes from it. It uses compare-and-set, so
-    /// concurrent changes are not lost.
+    /// Replaces a setting with the value that `compute_value` computes from it. It uses
+    /// compare-and-set, so concurrent changes are not lost.
     async fn compare_and_set(
         &self,
         name: ServiceName,

@@ -159,8 +159,8 @@ impl Registry {
 
     /// Returns the messages that are due for other nodes. Call this after every turn.
     ///
-    /// At most one message per node is in flight. Complete it with [`Registry::handle_node_response`] or
-    /// [`Registry::handle_request_failure`].
+    /// At most one message per node is in flight. Complete it with
+    /// [`Registry::handle_node_response`] or [`Registry::handle_request_failure`].
     pub fn due_node_messages(&mut self, now: Now) -> Vec<(Arc<str>, NodesMessage)> {
         let status = self.status_header(now);
         let mut nodes = std::mem::take(&mut self.nodes);
@@ -231,8 +231,8 @@ impl Registry {
         }
     }
 
-    /// Collects the changes that fit into the byte budget `byte_budget`. Also returns the sequence number
-    /// up to which the collected changes are complete.
+    /// Collects the changes that fit into the byte budget `byte_budget`. Also returns the sequence
+    /// number up to which the collected changes are complete.
     fn collect_changes<'a>(
         &self,
         changes: impl Iterator<Item = &'a OwnChange>,

@@ -32,8 +32,8 @@ pub(super) struct Origin {
     pub(super) expired: bool,
     /// Sequence number up to which all of the origin's changes have been received.
     pub(super) stream_number: u64,
-    /// Sequence number up to which each slot is complete. It can exceed `stream_number` after a slot
-    /// repair.
+    /// Sequence number up to which each slot is complete. It can exceed `stream_number` after a
+    /// slot repair.
     numbers: Box<[u64; SLOTS]>,
     /// Sum of the checksums of the origin's instances, per slot.
     pub(super) sums: Box<[u64; SLOTS]>,

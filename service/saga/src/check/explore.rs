@@ -46,7 +46,8 @@ pub(super) struct Explorer<'p, 'a> {
     /// For each set of debits, the sets of credits with which the saga ended.
     pub credits_by_debits: ByStateSet<ByStateSet<(usize, String)>>,
     pub outcomes: HashMap<Node, Vec<Outcome>>,
-    /// Index of each distinct choice condition. `condition_variables` holds the variables that it reads.
+    /// Index of each distinct choice condition. `condition_variables` holds the variables that it
+    /// reads.
     pub condition_indexes: HashMap<String, usize>,
     pub condition_variables: Vec<Option<BTreeSet<Arc<str>>>>,
     pub current_scenario: usize,

@@ -206,8 +206,8 @@ impl Saga {
         }
     }
 
-    /// Removes and returns the first pending entry that `is_selected` selects. The last entry takes its
-    /// position.
+    /// Removes and returns the first pending entry that `is_selected` selects. The last entry takes
+    /// its position.
     pub(super) fn take_pending(
         &mut self,
         is_selected: impl Fn(&PendingCall) -> bool,

@@ -185,8 +185,8 @@ impl Parser {
         Ok((left, depth))
     }
 
-    /// Parses the pattern of `parse_matches`. It must be a string literal, so that an invalid pattern
-    /// fails when the definition is loaded. Matching takes time linear in the input.
+    /// Parses the pattern of `parse_matches`. It must be a string literal, so that an invalid
+    /// pattern fails when the definition is loaded. Matching takes time linear in the input.
     fn parse_matches(&mut self, operand: Node) -> Result<Node, ParseError> {
         let Some(Token::Text(pattern)) = self.peek() else {
             return Err(self.error("`matches` requires a quoted pattern"));

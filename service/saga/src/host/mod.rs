@@ -359,8 +359,8 @@ impl Host {
         .map(Option::flatten)
     }
 
-    /// Returns up to `limit` archived sagas that `filter` accepts, newest first, and whether there are
-    /// more. Returns `None` if there is no archive.
+    /// Returns up to `limit` archived sagas that `filter` accepts, newest first, and whether there
+    /// are more. Returns `None` if there is no archive.
     ///
     /// # Errors
     ///

@@ -61,8 +61,8 @@ pub struct PeerPosition {
 pub(super) enum PeerRequest {
     /// Requests the IDs and start times of the newest traces with a matching span.
     Find(SpanQuery),
-    /// Like `Find`, for a query with [`SpanQuery::filters`]. As a separate variant, it makes an older
-    /// node fail instead of ignoring the filters.
+    /// Like `Find`, for a query with [`SpanQuery::filters`]. As a separate variant, it makes an
+    /// older node fail instead of ignoring the filters.
     Filter(SpanQuery),
     /// Requests the spans of these traces.
     Load(Vec<String>),
@@ -435,8 +435,8 @@ impl TraceService {
         (names, gaps)
     }
 
-    /// Returns the service dependencies. Without `with_errors`, the failed calls on other nodes count
-    /// as successful, but nodes of earlier releases can respond.
+    /// Returns the service dependencies. Without `with_errors`, the failed calls on other nodes
+    /// count as successful, but nodes of earlier releases can respond.
     pub(super) async fn dependencies(
         &self,
         range: NanosecondRange,

@@ -289,7 +289,8 @@ impl SpanStore {
         found
     }
 
-    /// Returns the unmodified spans of these traces, at most [`LOADED_SPANS_MAX`]. Blocks on disk I/O.
+    /// Returns the unmodified spans of these traces, at most [`LOADED_SPANS_MAX`]. Blocks on disk
+    /// I/O.
     pub fn load_traces(&self, ids: &[TraceId]) -> HashMap<TraceId, Vec<SpanEntry>> {
         self.load_up_to(ids, LOADED_SPANS_MAX)
     }

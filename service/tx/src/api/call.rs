@@ -109,8 +109,8 @@ impl Channel {
         })
     }
 
-    /// Closes the connection after [`CLOSE_DELAY`]. The delay lets the client's other requests finish
-    /// and keeps it from retrying too soon.
+    /// Closes the connection after [`CLOSE_DELAY`]. The delay lets the client's other requests
+    /// finish and keeps it from retrying too soon.
     pub(super) fn close_after_delay(self: &Rc<Self>) {
         if !self.is_closing.replace(true) {
             let channel = self.clone();

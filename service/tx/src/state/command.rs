@@ -149,7 +149,8 @@ pub struct Ended {
     /// Whether the call was a commit rather than a rollback.
     #[prost(bool, tag = "3")]
     pub commit: bool,
-    /// Returned status, as the code of a [`diwan_wire_seata::BranchStatus`]. `None` if the call failed.
+    /// Returned status, as the code of a [`diwan_wire_seata::BranchStatus`]. `None` if the call
+    /// failed.
     #[prost(uint32, optional, tag = "4")]
     pub status: Option<u32>,
     /// Human-readable reason why the call failed.

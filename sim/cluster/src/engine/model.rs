@@ -1,5 +1,5 @@
-//! An in-memory log store that implements the contract of `diwan_storage_external_protocol::Request` and
-//! supports fault injection.
+//! An in-memory log store that implements the contract of
+//! `diwan_storage_external_protocol::Request` and supports fault injection.
 
 use std::collections::BTreeMap;
 

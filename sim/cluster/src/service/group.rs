@@ -74,8 +74,8 @@ pub struct Group<S: Replicated> {
 }
 
 impl<S: Replicated> Group<S> {
-    /// Creates a group without a leader. Setting `passes_epochs` to false injects a bug: replicas do
-    /// not receive the leader epoch of entries.
+    /// Creates a group without a leader. Setting `passes_epochs` to false injects a bug: replicas
+    /// do not receive the leader epoch of entries.
     pub fn new(service: S, passes_epochs: bool) -> Self {
         let mut group = Self {
             service,

@@ -1,8 +1,8 @@
 //! Deterministic simulation of replicated services.
 //!
-//! [`run_simulation`] executes one run with three nodes that apply one log. Leaders crash or are partitioned
-//! before or after a write, effects are repeated or lost, nodes take snapshots, and wall clocks
-//! jump. All timing is derived from the seed.
+//! [`run_simulation`] executes one run with three nodes that apply one log. Leaders crash or are
+//! partitioned before or after a write, effects are repeated or lost, nodes take snapshots, and
+//! wall clocks jump. All timing is derived from the seed.
 
 mod clocks;
 mod group;

@@ -462,7 +462,8 @@ impl Log {
         }
     }
 
-    /// Ends this node's leadership. `in_flight_outcome` is the outcome reported for the in-flight block.
+    /// Ends this node's leadership. `in_flight_outcome` is the outcome reported for the in-flight
+    /// block.
     pub(super) fn end_leadership(&mut self, lead: LeaderState, in_flight_outcome: Outcome) {
         let in_flight = lead.in_flight.into_iter();
         let in_flight = in_flight

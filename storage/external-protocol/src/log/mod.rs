@@ -319,7 +319,8 @@ pub struct Log {
     now: Duration,
     role: Role,
     position: Position,
-    /// Log head from the last poll. `head_changed_at` is the time at which this node first saw that state.
+    /// Log head from the last poll. `head_changed_at` is the time at which this node first saw that
+    /// state.
     head: Option<Head>,
     head_changed_at: Duration,
     owner: Option<Owner>,

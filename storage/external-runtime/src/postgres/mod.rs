@@ -1,5 +1,5 @@
-//! Log storage in a PostgreSQL-compatible database, in a schema with the tables `format`, `decode_head`,
-//! `block` and `piece`.
+//! Log storage in a PostgreSQL-compatible database, in a schema with the tables `format`,
+//! `decode_head`, `block` and `piece`.
 //!
 //! Each request is one statement. Each log has its own connection for writes, and reads share
 //! another, so that no request waits for another log's fsync. A further connection receives change

@@ -29,8 +29,8 @@ impl<'a> FromSql<'a> for AnyInteger {
     }
 }
 
-/// Decodes a binary `decode_numeric` as an integer. The format is the digit count, the weight of the first
-/// digit, the sign and the scale, followed by base-10,000 digits
+/// Decodes a binary `decode_numeric` as an integer. The format is the digit count, the weight of
+/// the first digit, the sign and the scale, followed by base-10,000 digits
 /// (postgres/postgres:src/backend/utils/adt/numeric.c, `numeric_send`).
 fn decode_numeric(raw: &[u8]) -> Option<i64> {
     let (words, []) = raw.as_chunks::<2>() else {

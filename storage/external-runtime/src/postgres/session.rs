@@ -73,7 +73,8 @@ impl Dialer {
             .replace("$NOTIFY", &notify)
     }
 
-    /// Opens a connection. Asynchronous messages, such as notifications, are passed to `on_message`.
+    /// Opens a connection. Asynchronous messages, such as notifications, are passed to
+    /// `on_message`.
     async fn open_connection(
         &self,
         mut on_message: impl FnMut(AsyncMessage) + Send + 'static,

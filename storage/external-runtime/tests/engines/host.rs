@@ -16,8 +16,8 @@ use super::connect_client;
 
 const LEASE: Duration = Duration::from_millis(600);
 
-/// Starts a node with the logs `slow` and `other_log`. Also returns the events of `slow` and a sender
-/// that lets it finish loading a snapshot.
+/// Starts a node with the logs `slow` and `other_log`. Also returns the events of `slow` and a
+/// sender that lets it finish loading a snapshot.
 async fn start_host(url: &str, node: &str) -> (Host, mpsc::Receiver<Event>, mpsc::Sender<()>) {
     let client = connect_client(url).await.unwrap();
     let options = Options {

@@ -254,8 +254,9 @@ impl NodeHandle {
         receiver
     }
 
-    /// Verifies a [required file](diwan_storage_log::StateMachine::required_files), and downloads it from
-    /// another member if it is damaged. Returns whether it is required and intact afterwards.
+    /// Verifies a [required file](diwan_storage_log::StateMachine::required_files), and downloads
+    /// it from another member if it is damaged. Returns whether it is required and intact
+    /// afterwards.
     pub async fn repair_attachment(&self, group: &str, name: String) -> bool {
         let repair = self.spawn_on_group_thread(group, |node, group_index| {
             node.repair_attachment(group_index, name)

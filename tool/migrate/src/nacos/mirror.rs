@@ -86,7 +86,8 @@ impl<'a> Mirror<'a> {
             .collect()
     }
 
-    /// Registers and deregisters mirrors so that they match `remote_instances`. `local_registry` is this server's list.
+    /// Registers and deregisters mirrors so that they match `remote_instances`. `local_registry` is
+    /// this server's list.
     pub(super) async fn update(
         &self,
         remote_instances: impl Iterator<Item = &(InstanceName, Instance)>,

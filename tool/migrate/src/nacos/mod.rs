@@ -234,8 +234,8 @@ impl Migration<'_> {
         copier.apply(plan.configs, report).await
     }
 
-    /// Reads the instances of the source and the target. It reads `services` services even if neither
-    /// side lists them, because a list that changes while it is read can skip an entry.
+    /// Reads the instances of the source and the target. It reads `services` services even if
+    /// neither side lists them, because a list that changes while it is read can skip an entry.
     async fn read_registries(
         &self,
         mut services: BTreeSet<ServiceName>,

@@ -77,7 +77,8 @@ pub struct Route {
 }
 
 impl Route {
-    /// Returns whether a request's path, before percent-decoding, has the form of this route's path.
+    /// Returns whether a request's path, before percent-decoding, has the form of this route's
+    /// path.
     pub fn matches_path(&self, path: &str) -> bool {
         let mut segments = path.split('/');
         let has_all_segments = self.path.split('/').all(|expected| {

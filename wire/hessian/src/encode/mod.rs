@@ -39,8 +39,8 @@ struct RareState {
     /// See [`Encoder::adapt_time_classes`].
     adapts_time_classes: bool,
     marks_exact_types: bool,
-    /// Indexes of class definitions by their bytes, for those beyond `LINEAR_SEARCH_MAX`. `type_numbers`
-    /// does the same for type names.
+    /// Indexes of class definitions by their bytes, for those beyond `LINEAR_SEARCH_MAX`.
+    /// `type_numbers` does the same for type names.
     class_numbers: BTreeMap<Box<[u8]>, u32>,
     type_numbers: BTreeMap<Box<[u8]>, u32>,
     /// Reference numbers of the `Shared` values written so far, by address. The stored handle

@@ -36,8 +36,8 @@ impl Encoder<'_> {
         }
     }
 
-    /// Removes and returns the write state of an arena. [`put_arena_state`](Self::put_written) restores
-    /// it.
+    /// Removes and returns the write state of an arena. [`put_arena_state`](Self::put_written)
+    /// restores it.
     pub(crate) fn take_arena_state(&mut self, arena: u64) -> Option<WrittenNodes> {
         self.rare.as_mut()?.written.remove(&arena)
     }

@@ -91,8 +91,8 @@ fn read_narrow_int<T: TryFrom<i32>>(d: &mut Decoder<'_>, wanted: &'static str) -
     T::try_from(d.int()?).map_err(|_| Error::Range { offset, wanted })
 }
 
-/// Reads a `read_float`. Floats are encoded as doubles, so a round trip is exact. Any other double is
-/// rounded, as by a Java cast.
+/// Reads a `read_float`. Floats are encoded as doubles, so a round trip is exact. Any other double
+/// is rounded, as by a Java cast.
 fn read_float(d: &mut Decoder<'_>) -> Result<f32> {
     d.read_plain_double().map(|value| value as f32)
 }

@@ -96,7 +96,8 @@ impl Encode for Throwable {
     }
 }
 
-/// Writes the `detailMessage` and `cause` fields. `reference_number` is the throwable's reference number.
+/// Writes the `detailMessage` and `cause` fields. `reference_number` is the throwable's reference
+/// number.
 #[doc(hidden)]
 pub fn write_head(
     e: &mut Encoder<'_>,
@@ -125,8 +126,8 @@ pub fn write_tail(e: &mut Encoder<'_>, stack: &[StackFrame], suppressed: &[Throw
     suppressed.encode(e);
 }
 
-/// Reads the `cause` field of the throwable with reference number `reference_number`. A self-reference means
-/// no cause.
+/// Reads the `cause` field of the throwable with reference number `reference_number`. A
+/// self-reference means no cause.
 #[doc(hidden)]
 pub fn read_cause(d: &mut Decoder<'_>, reference_number: u32) -> Result<Option<Box<Throwable>>> {
     let start = d.position();

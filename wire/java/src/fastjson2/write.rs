@@ -137,7 +137,8 @@ impl<'v> JsonbWriter<'v, '_> {
         Ok(())
     }
 
-    /// Writes a value of the current container, after `extend_path` has added its place to the path.
+    /// Writes a value of the current container, after `extend_path` has added its place to the
+    /// path.
     fn write_child(
         &mut self,
         value: ValueRef<'v>,

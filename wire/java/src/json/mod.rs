@@ -27,8 +27,8 @@ pub fn from_value(value: &Value<'_>) -> Json {
     node_to_json(value.root(), &mut JsonConversion::new(true))
 }
 
-/// Like `from_value`, but uses only the JSON forms that releases without [`jdk_object_to_json`] can convert
-/// back.
+/// Like `from_value`, but uses only the JSON forms that releases without [`jdk_object_to_json`] can
+/// convert back.
 pub fn from_value_legacy(value: &Value<'_>) -> Json {
     node_to_json(value.root(), &mut JsonConversion::new(false))
 }

@@ -1,5 +1,5 @@
-//! Execution of the queries that the shards cannot answer independently. `diwan-proxy-sharding` plans
-//! them and describes the design.
+//! Execution of the queries that the shards cannot answer independently. `diwan-proxy-sharding`
+//! plans them and describes the design.
 //!
 //! Fragments are read on the session's own connections, so they see its uncommitted changes. The
 //! temporary tables are on a separate connection, which is closed unless the query succeeds. The

@@ -84,7 +84,8 @@ pub(super) struct DecisionLog {
     /// Epoch, which increases each time the log is opened.
     pub(super) epoch: u64,
     pub(super) reserved_until_ms: u64,
-    /// Number of restores from a backup. `complete_since` is the first epoch after the latest restore.
+    /// Number of restores from a backup. `complete_since` is the first epoch after the latest
+    /// restore.
     pub(super) restore_count: u32,
     pub(super) complete_since: u64,
     pub(super) decisions: BTreeMap<TransactionId, Bytes>,

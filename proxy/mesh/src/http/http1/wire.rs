@@ -88,7 +88,8 @@ impl Wire {
         })
     }
 
-    /// Returns the next part of the body. `closed_cause` and `malformed_cause` are the causes to report.
+    /// Returns the next part of the body. `closed_cause` and `malformed_cause` are the causes to
+    /// report.
     pub(super) fn poll_body(
         &self,
         cx: &mut Context<'_>,

@@ -107,7 +107,8 @@ pub(super) type ErrorKind = (u32, &'static str);
 pub(super) const NOT_FOUND: ErrorKind = (20004, "resource not found");
 pub(super) const SERVER_ERROR: ErrorKind = (30000, "server error");
 
-/// A rejected request. It becomes a plain-text response, which [`wrap_errors_in_envelope`] may replace.
+/// A rejected request. It becomes a plain-text response, which [`wrap_errors_in_envelope`] may
+/// replace.
 #[derive(Clone, Debug)]
 pub(super) struct Error {
     failure: Failure,

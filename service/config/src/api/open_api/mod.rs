@@ -1,7 +1,7 @@
 //! The Nacos Open API, versions 1 to 3, without naming. Scripts, probes and 1.x clients use it.
 //!
-//! A handler serves every version of its operation. [`OpenApiCall`] hides the differences in parameter
-//! names and response envelopes.
+//! A handler serves every version of its operation. [`OpenApiCall`] hides the differences in
+//! parameter names and response envelopes.
 
 mod accounts;
 mod call;

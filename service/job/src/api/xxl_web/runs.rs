@@ -50,8 +50,8 @@ fn describe_run_row(call: &WebCall, run: &Run, job: &Job, group: i32) -> Value {
     })
 }
 
-/// Calls `callback` for the runs that `jobGroup` and `jobId` select, the newest first. It covers the
-/// runs in memory and one scan of the archive, which reads the newest 100,000.
+/// Calls `callback` for the runs that `jobGroup` and `jobId` select, the newest first. It covers
+/// the runs in memory and one scan of the archive, which reads the newest 100,000.
 fn for_each_run(call: &WebCall, callback: impl FnMut(&Run, &Job, i32)) -> Result<(), ApiError> {
     let optional_id = |name| {
         call.form

@@ -1,4 +1,5 @@
-//! Formatting of values in the way of Go's `fmt` package and of Prometheus' `humanize_number` functions.
+//! Formatting of values in the way of Go's `fmt` package and of Prometheus' `humanize_number`
+//! functions.
 
 use super::{TemplateError, TemplateValue, check_size, template_error};
 

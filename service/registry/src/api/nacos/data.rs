@@ -142,8 +142,8 @@ impl NacosName {
         edit::with_edit(&address, &parameters)
     }
 
-    /// Decodes the output of [`NacosName::encode_instance`] or a SOFARPC provider URL. Returns `None` if `data` is
-    /// not an address.
+    /// Decodes the output of [`NacosName::encode_instance`] or a SOFARPC provider URL. Returns
+    /// `None` if `data` is not an address.
     pub(super) fn decode_instance(&self, data: &str) -> Option<Instance> {
         let (address, parameters) = edit::split_instance_data(data);
         let (ip, port) = address.rsplit_once(':')?;

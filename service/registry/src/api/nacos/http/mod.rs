@@ -16,8 +16,8 @@ use self::call::versioned_handler;
 use super::RegistryHttp;
 
 impl RegistryHttp {
-    /// Returns Nacos' naming API. Each request needs its caller's [`diwan_core_auth::Principal`] as an
-    /// extension.
+    /// Returns Nacos' naming API. Each request needs its caller's [`diwan_core_auth::Principal`] as
+    /// an extension.
     pub fn nacos_router(self) -> Router {
         let routes = instance_routes().merge(service_routes());
         routes.merge(operator_routes()).with_state(self)
