@@ -202,12 +202,7 @@ impl NacosClient {
             self.shared
                 .schedule(&mut state, Work::Subscribe(key.clone()));
         }
-        state
-            .services
-            .entry(key)
-            .or_insert_with(Subscription::default)
-            .instances
-            .subscribe()
+        state.services.entry(key).or_default().instances.subscribe()
     }
 
     /// Registers an instance until the returned value is dropped. It replaces an earlier

@@ -242,7 +242,7 @@ impl DubboReply {
         let attachments = entries
             .iter()
             .map(|(key, value)| (plain_response_key(key), value.as_str()));
-        let id: _ = self.head.id;
+        let id = self.head.id;
         let attachments: Vec<_> = attachments.collect();
 
         if self.head.serialization != FASTJSON2 {

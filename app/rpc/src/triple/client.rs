@@ -495,7 +495,7 @@ impl OpenedStream {
             .as_ref()
             .map(|hessian| hessian.encode_arguments);
 
-        let wrapper: _ = self.reader.wrapper;
+        let wrapper = self.reader.wrapper;
         let types: Vec<Cow<'static, str>> = method.signatures.clone();
         let messages = requests.map(move |request| match (protobuf, wrapper.zip(hessian)) {
             (Some(encode), _) => encode(&request).map(|message| frame_protobuf(&message)),

@@ -130,7 +130,7 @@ impl ConfigReader {
         };
 
         let mut databases: Vec<LogicalDatabase> = Vec::new();
-        let mut sources: _ = Vec::new();
+        let mut sources = Vec::new();
         for section in &sections {
             let (line, name) = match (&section.name, section.sources.first()) {
                 (Some((line, name)), None) => {

@@ -30,7 +30,7 @@ pub(super) fn write_status(headers: &mut Headers, failure: &Failure) {
     let local_response = failure.response.as_deref();
     let status = local_response
         .and_then(|local_response| local_response.grpc_status)
-        .unwrap_or_else(|| code_for_http_error(failure.cause.code()).0.into());
+        .unwrap_or_else(|| code_for_http_error(failure.cause.code()).0);
 
     let message = local_response.map_or(failure.text.as_ref().into(), |local_response| {
         String::from_utf8_lossy(&local_response.body)

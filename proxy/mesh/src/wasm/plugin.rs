@@ -143,7 +143,7 @@ fn read_string_pairs(section: &Section<'_>) -> Vec<u8> {
     });
 
     let pairs: Headers = pairs.collect();
-    let mut bytes: _ = Vec::new();
+    let mut bytes = Vec::new();
     if pairs.len() > 0 {
         abi::write_map(&mut bytes, &pairs);
     }
