@@ -8,7 +8,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use crate::connection::Connection;
-use crate::driver::{Address, ClientState, Subscription, Work, query_config};
+use crate::driver::{Address, ClientState, Work, query_config};
 use crate::{NacosError, NacosOptions};
 
 /// The group and name of a configuration or a service. A string converts to a key in
