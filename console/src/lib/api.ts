@@ -849,6 +849,11 @@ export interface LockList {
   locked: number;
 }
 
+/** The log filter of a node. */
+export interface LogLevel {
+  filter: string;
+}
+
 export interface MachineList {
   machines: SagaMachine[];
   more: boolean;
