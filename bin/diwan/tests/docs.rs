@@ -93,7 +93,7 @@ fn prose_lines_have_at_most_120_columns() {
 
 #[test]
 fn all_guides_have_the_same_sections() {
-    let guides = "config registry mq scheduler tx saga guard trace mesh db sharding rpc boot raft";
+    let guides = "config registry mq job tx saga guard trace mesh db sharding rpc boot raft";
     for guide in guides.split(' ') {
         let text = read_prose_or_code(&repository_root().join(format!("docs/{guide}.md")), false);
         let sections = text.lines().filter_map(|line| line.strip_prefix("## "));
