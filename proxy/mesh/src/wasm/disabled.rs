@@ -19,7 +19,7 @@ pub(crate) enum Plugin {}
 
 pub(crate) enum Stream {}
 
-pub(crate) enum CallSide {
+pub(crate) enum Side {
     Request,
     Response,
 }
@@ -61,11 +61,11 @@ impl Stream {
         match *self {}
     }
 
-    pub(crate) async fn on_headers(&self, _: CallSide, _: Headers, _: bool) -> Result<(), Failure> {
+    pub(crate) async fn on_headers(&self, _: Side, _: Headers, _: bool) -> Result<(), Failure> {
         match *self {}
     }
 
-    pub(crate) fn changed_headers(&self, _: CallSide) -> Option<Headers> {
+    pub(crate) fn changed_headers(&self, _: Side) -> Option<Headers> {
         match *self {}
     }
 }
