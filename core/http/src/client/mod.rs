@@ -224,7 +224,7 @@ impl Client {
     }
 
     #[cfg(not(feature = "client-tls"))]
-    async fn encrypt(&self, _: &Origin, _: TcpStream) -> Result<Connection, Error> {
+    async fn start_tls(&self, _: &Origin, _: TcpStream) -> Result<Connection, Error> {
         Err(Error::NoAuthorities("this build has no TLS".to_owned()))
     }
 }
