@@ -65,7 +65,7 @@ impl Session {
             // The branches may now differ in their savepoints, so roll back the whole transaction.
             Some(error) => {
                 self.roll_back().await;
-                Err(self.to_command_error(error, true))
+                Err(self.convert_backend_error(error, true))
             }
         }
     }

@@ -638,10 +638,10 @@ impl Session {
         if was_in_transaction && is_aborted {
             self.roll_back().await;
         }
-        self.to_command_error(error, was_in_transaction)
+        self.convert_backend_error(error, was_in_transaction)
     }
 
-    pub(crate) fn to_command_error(
+    pub(crate) fn convert_backend_error(
         &mut self,
         error: BackendError,
         was_in_transaction: bool,
