@@ -136,6 +136,7 @@ async fn role_permissions_apply_until_the_member_or_permission_is_removed() {
             status,
             "{request}"
         );
+        // The change must also survive a restart.
         cluster.restart(0);
 
         for (tenant, expected) in ["dev", "prod"].into_iter().zip(expected) {
@@ -152,6 +153,7 @@ async fn role_permissions_apply_until_the_member_or_permission_is_removed() {
         }
     }
 
+    // The listing routes show the final state: `team` may only read `prod`, and ann is the author.
     let permission = json!({ "role": "team", "resource": "prod:*:*", "action": "r" });
     for (route, pointer, expected) in [
         (

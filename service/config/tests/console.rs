@@ -14,6 +14,7 @@ async fn history_search_and_namespace_routes_match_nacos() {
         (status, body)
     };
 
+    // Three releases fill two pages, and the one before the newest is `a=2`.
     let (_, page) = request(
         "GET",
         "/nacos/v1/cs/history?search=accurate&dataId=limits&group=g&pageSize=2",
@@ -33,6 +34,7 @@ async fn history_search_and_namespace_routes_match_nacos() {
     .await;
     assert_eq!(previous["data"]["content"], "a=2", "{previous}");
 
+    // A search with a wildcard finds the live value.
     let (_, search_result) =
         request("GET", "/nacos/v1/cs/configs?search=blur&dataId=lim*&group=").await;
     assert_eq!(
@@ -40,6 +42,7 @@ async fn history_search_and_namespace_routes_match_nacos() {
         "{search_result}"
     );
 
+    // Creating a namespace a second time returns `false`.
     let create_path = "/nacos/v1/console/namespaces?customNamespaceId=team&namespaceName=The+team&namespaceDesc=x";
     assert_eq!(request("POST", create_path).await, (200, true.into()));
     assert_eq!(request("POST", create_path).await, (200, false.into()));
@@ -54,6 +57,7 @@ async fn history_search_and_namespace_routes_match_nacos() {
     assert_eq!(names, ["public", "The team"]);
     assert_eq!(namespaces["data"][0]["configCount"], 1);
 
+    // After the deletion, only `public` is left.
     assert_eq!(
         request("DELETE", "/nacos/v1/console/namespaces?namespaceId=team")
             .await

@@ -13,6 +13,7 @@ async fn each_route_has_the_fields_of_its_version() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
 
+    // Publish two live releases and a beta release, and register 10.0.0.2 as a listener.
     let publish =
         format!("/nacos/v1/cs/configs?{KEY_QUERY}&appName=shop&config_tags=a,b&desc=text");
     for (content, beta_ips) in [("old", ""), ("new", ""), ("beta", "10.0.0.7")] {
@@ -28,6 +29,7 @@ async fn each_route_has_the_fields_of_its_version() {
         .await;
 
     let md5 = || json!(md5_of("new"));
+    // Each row has a route, a JSON pointer into its response, and the value expected there.
     for (route, pointer, expected) in [
         ("v1/console/health/liveness?", "", json!("OK")),
         ("v1/console/health/readiness?", "", json!("OK")),
@@ -143,6 +145,7 @@ async fn invalid_requests_get_the_error_of_nacos_and_change_nothing() {
     let cluster = Cluster::new(1);
     let node = &cluster.nodes[0];
 
+    // Each row has a request, and the HTTP status and error code of Nacos' response.
     for (request, status, code) in [
         ("POST v2/cs/config?dataId=a&group=g", 400, 10_000),
         ("POST v2/cs/config?group=g&content=x", 400, 10_000),
@@ -215,6 +218,7 @@ async fn invalid_requests_get_the_error_of_nacos_and_change_nothing() {
         );
     }
 
+    // A syntax error names the setting that disables the check. No request has changed the state.
     let invalid = "/nacos/v1/cs/configs?dataId=a&group=g&type=json&content=%7B";
     let message = node.request_json("POST", invalid).await.to_string();
     assert!(message.contains("config.validate_format"), "{message}");

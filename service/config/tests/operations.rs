@@ -40,6 +40,7 @@ async fn an_unsupported_operation_changes_nothing() {
     let node = &cluster.nodes[0];
     node.publish("live", None).await;
 
+    // These parameters select another operation than a plain publish or delete.
     let selectors = [
         "beta=TRUE",
         "delType=ids&ids=1",
@@ -48,6 +49,7 @@ async fn an_unsupported_operation_changes_nothing() {
         "grayName=beta",
     ];
 
+    // Each is rejected, in the query or in the form, unless version 1 supports it for the method.
     for route in [V1_PATH, V2_PATH, V3_PATH] {
         for method in ["POST", "DELETE"] {
             let is_supported = |selector: &str| match method {
@@ -73,6 +75,7 @@ async fn an_unsupported_operation_changes_nothing() {
         }
     }
 
+    // Version 2 cannot stop a beta release, and must not delete the live value instead.
     let path = format!("{V2_PATH}&beta=true");
     assert_eq!(
         node.request_text("10.0.0.1", "DELETE", &path, &[], "")
@@ -81,6 +84,7 @@ async fn an_unsupported_operation_changes_nothing() {
         400
     );
 
+    // A multipart form that names another namespace must not delete the value in this one.
     let other_tenant_form =
         "--b\r\nContent-Disposition: form-data; name=\"tenant\"\r\n\r\nother\r\n--b--";
     node.request_text("10.0.0.1", "DELETE", V1_PATH, &[], other_tenant_form)

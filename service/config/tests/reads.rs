@@ -32,8 +32,10 @@ async fn only_a_node_with_a_leader_reports_a_miss() {
         }
     };
 
+    // With a leader, the node can confirm that the configuration does not exist.
     expect_status(404).await;
 
+    // The node is cut off and misses a publish, so it must report "unavailable", not "not found".
     cluster.set_cut_off(1, true);
     leader.publish("a=1", None).await;
     let namespace = "/nacos/v1/console/namespaces?customNamespaceId=team";
@@ -58,6 +60,7 @@ async fn only_a_node_with_a_leader_reports_a_miss() {
         );
     }
 
+    // Reconnecting lets the node catch up.
     cluster.set_cut_off(1, false);
     // A value that the node has is served without a leader.
     cluster.set_cut_off(1, true);

@@ -25,6 +25,7 @@ async fn rejected_requests_get_an_error_message_and_are_counted() {
     let large = "x".repeat(CONTENT_BYTES_MAX + 1);
     let configs_path = "/nacos/v1/cs/configs";
     let listener_path = "/nacos/v1/cs/configs/listener";
+    // `reason` is the only rejection counter that the request may increment. It is empty for none.
     for (method, path, body, status, message, reason) in [
         (
             "POST",
@@ -100,7 +101,7 @@ async fn rejected_requests_get_an_error_message_and_are_counted() {
             "",
         ),
     ] {
-        let before: BTreeMap<_, _> = node
+        let counts_before: BTreeMap<_, _> = node
             .configuration
             .rejections()
             .snapshot()
@@ -115,7 +116,7 @@ async fn rejected_requests_get_an_error_message_and_are_counted() {
 
         for (name, count) in node.configuration.rejections().snapshot() {
             let increment = u64::from(name == reason);
-            assert_eq!(count, before[name] + increment, "{path}: {name}");
+            assert_eq!(count, counts_before[name] + increment, "{path}: {name}");
         }
     }
 }

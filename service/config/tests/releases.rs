@@ -133,6 +133,7 @@ fn a_rollout_can_be_widened_halted_and_promoted() {
         matching.cloned().collect::<Vec<_>>()
     };
 
+    // The audience is chosen by a hash, so its size is only roughly 10 % of the 1,000 clients.
     log.publish("new", Some(("rollout", Audience::Percent(10))))
         .unwrap();
     let ten_percent = clients_with_new_value(&log);
@@ -142,6 +143,7 @@ fn a_rollout_can_be_widened_halted_and_promoted() {
         ten_percent.len()
     );
 
+    // Widening adds clients and keeps those that already had the new value.
     let gray = || "rollout".to_owned();
     log.apply(Command::Widen {
         key: test_key(),
@@ -155,6 +157,7 @@ fn a_rollout_can_be_widened_halted_and_promoted() {
             && ten_percent.iter().all(|ip| fifty_percent.contains(ip))
     );
 
+    // Halting returns every client to the live value.
     log.apply(Command::Remove {
         key: test_key(),
         gray: Some(gray()),
@@ -162,6 +165,7 @@ fn a_rollout_can_be_widened_halted_and_promoted() {
     .unwrap();
     assert_eq!(clients_with_new_value(&log).len(), 0);
 
+    // Promoting makes the gray release live for all clients.
     log.publish("new", Some(("rollout", Audience::Percent(1))))
         .unwrap();
     log.apply(Command::Promote {
@@ -216,6 +220,7 @@ fn identical_values_are_stored_once_in_memory_and_in_snapshots() {
     let long_value = "a=1\n".repeat(10_000);
     let mut snapshot_sizes = Vec::new();
 
+    // Log version 2 adds deduplication to snapshots.
     for version in [1, 2] {
         log.version = version;
         for value in [&long_value, "short", &long_value, "short", &long_value] {
@@ -234,6 +239,7 @@ fn identical_values_are_stored_once_in_memory_and_in_snapshots() {
         let restored = Configs::restore(&log.state, &mut &bytes[..], &mut Vec::new()).unwrap();
         assert!(restored == *log.state.lock());
 
+        // In memory, the releases share two allocations with either version, also after a restore.
         for configs in [&restored, &*log.state.lock()] {
             let item = configs.item(&test_key()).unwrap();
             let contents = item.releases().map(|release| release.content.as_ptr());

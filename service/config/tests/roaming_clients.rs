@@ -60,15 +60,19 @@ async fn roaming_clients_never_see_an_older_value_and_converge() {
             })
             .collect();
 
-        let mut newest = 1;
+        // Each step cuts off a follower, reconnects it or publishes. Then a client polls a random
+        // node.
+        let mut newest_number = 1;
         for _ in 0..60 {
             let lagging_node = 1 + random.below(2) as usize;
             match random.below(4) {
                 0 => cluster.set_cut_off(lagging_node, true),
                 1 => cluster.set_cut_off(lagging_node, false),
                 _ => {
-                    newest += 1;
-                    cluster.nodes[0].publish(&format!("a={newest}"), None).await;
+                    newest_number += 1;
+                    cluster.nodes[0]
+                        .publish(&format!("a={newest_number}"), None)
+                        .await;
                 }
             }
 
@@ -81,12 +85,13 @@ async fn roaming_clients_never_see_an_older_value_and_converge() {
             assert!(after >= before, "seed {seed}: {after} after {before}");
         }
 
+        // Once all nodes are connected, one poll brings every client up to date.
         (1..3).for_each(|node| cluster.set_cut_off(node, false));
         for client in &mut clients {
             client
                 .poll_and_fetch(&cluster, random.below(3) as usize)
                 .await;
-            assert_eq!(client.sequence_number(), newest, "seed {seed}");
+            assert_eq!(client.sequence_number(), newest_number, "seed {seed}");
         }
 
         // After a rollout is halted, no client keeps the gray value, whichever node it used.
@@ -112,12 +117,13 @@ async fn roaming_clients_never_see_an_older_value_and_converge() {
             .unwrap();
         cluster.set_cut_off(1, false);
 
+        // The polls must return because of the change, not because they time out.
         let start = Instant::now();
         for client in &mut clients {
             client
                 .poll_and_fetch(&cluster, random.below(3) as usize)
                 .await;
-            assert_eq!(client.sequence_number(), newest, "seed {seed}");
+            assert_eq!(client.sequence_number(), newest_number, "seed {seed}");
         }
         assert!(start.elapsed() < Duration::from_secs(10));
         sleep(Duration::from_millis(1)).await;

@@ -72,6 +72,7 @@ async fn stable_ids_select_configs_for_clone_export_and_delete() {
         node.request_json("POST", &path).await
     };
 
+    // The IDs are read before `a` is published again, and must stay valid.
     for id in ["a", "b", "c"] {
         publish(id, "old").await;
     }
@@ -79,11 +80,13 @@ async fn stable_ids_select_configs_for_clone_export_and_delete() {
     let ids = field_values(&configs, "id");
     publish("a", "new").await;
 
+    // Clone `a` into the namespace `test` as `copy`.
     let v1_path = "/nacos/v1/cs/configs?clone=true&tenant=test";
     let selection = json!([{ "cfgId": ids[0], "dataId": "copy", "group": "" }, null]);
     let response = post_for_json(node, v1_path, selection.to_string().into()).await;
     assert_eq!(response["data"]["succCount"], 1, "{response}");
 
+    // Clone `b` onto the existing `copy`, and `c` under its own name, with each conflict policy.
     let selection = json!([
         { "configId": ids[1].parse::<u64>().unwrap(), "targetDataId": "copy" },
         { "configId": ids[2] },
@@ -102,6 +105,7 @@ async fn stable_ids_select_configs_for_clone_export_and_delete() {
         );
     }
 
+    // An empty selection gets Nacos' error code.
     assert_eq!(
         post_for_json(node, v1_path, b"[]".into()).await["code"],
         100_006
@@ -119,6 +123,7 @@ async fn stable_ids_select_configs_for_clone_export_and_delete() {
         assert_eq!(export.entries.len(), count);
     }
 
+    // Deleting by ID ignores an unknown ID.
     let path = format!(
         "/nacos/v1/cs/configs?delType=ids&ids={},{},7",
         ids[0], ids[2]

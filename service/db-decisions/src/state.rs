@@ -80,9 +80,12 @@ impl NodeLog {
         })
     }
 
+    /// Applies a request to the log. Except for `Take`, a change requires the current owner's term.
     fn apply_change(&mut self, request: Request) -> Reply {
         match request {
             Request::Take { seen, owner } => {
+                // A takeover is a compare-and-set: it fails if the log has changed since the caller
+                // read it.
                 if seen != self.seen || owner.is_empty() {
                     return Reply::Refused;
                 }
@@ -131,6 +134,7 @@ impl NodeLog {
                 over,
                 snapshot,
             } => self.change_as_owner(term, |log| {
+                // A compare-and-set on the current snapshot.
                 if log.snapshot != over {
                     return Reply::Refused;
                 }
@@ -138,6 +142,8 @@ impl NodeLog {
                 Reply::Done
             }),
             Request::Clean { term, keep, below } => self.change_as_owner(term, |log| {
+                // Delete the blocks before `below`, and the chunks of snapshots older than `keep`.
+                // The work per request is limited, and `more` makes the owner repeat it.
                 let blocks: Vec<u64> = log.blocks.range(..below).map(|entry| *entry.0).collect();
                 let pieces = log.snapshot_chunks.range(..(keep, 0)).map(|entry| *entry.0);
                 let pieces: Vec<(u64, u32)> = pieces.collect();

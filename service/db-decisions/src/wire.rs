@@ -310,6 +310,7 @@ mod tests {
 
     use super::*;
 
+    /// Generates requests of all ten kinds, each filled from the same set of random values.
     fn arbitrary_request() -> impl Strategy<Value = Request> {
         let bytes = || proptest::collection::vec(any::<u8>(), 0..30).prop_map(Bytes::from);
         let numbers = any::<(u64, u64, u64)>();

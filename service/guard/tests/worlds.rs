@@ -73,7 +73,7 @@ enum Event {
         started_ms: u64,
         age: u64,
     },
-    Ask {
+    TokenRequest {
         from: usize,
         to: usize,
         process: u32,
@@ -92,7 +92,7 @@ enum Event {
         epoch: u64,
         leader: usize,
     },
-    Trouble,
+    Fault,
 }
 
 struct Simulation {
@@ -112,6 +112,8 @@ struct Simulation {
 }
 
 impl Simulation {
+    /// Creates a cluster with one flow rule of `limit` tokens per second and with random clocks,
+    /// and schedules the first events.
     fn new(seed: u64, limit: f64) -> Self {
         let mut random = Random::new(seed);
         let rule = ClusterRule {
@@ -156,6 +158,7 @@ impl Simulation {
             now: 0,
             epoch: 0,
             rules,
+            // The ledger grants leases only from 1,000 tokens per second on.
             lease_request: if limit >= 1_000.0 { 200 } else { 0 },
             grants_immediately: false,
             faults_until: FAULTS_END_MS + MESSAGE_DELAY_MS_MAX,
@@ -167,7 +170,7 @@ impl Simulation {
             simulation.schedule(1, Event::Client(node));
         }
         simulation.schedule(10, Event::Elect);
-        simulation.schedule(1_500, Event::Trouble);
+        simulation.schedule(1_500, Event::Fault);
         simulation
     }
 
@@ -202,8 +205,8 @@ impl Simulation {
             let actor = match &event {
                 Event::Round(node) | Event::Client(node) | Event::Learn { node, .. } => Some(*node),
                 Event::Confirm { to, .. } | Event::Confirmed { to, .. } => Some(*to),
-                Event::Ask { to, .. } | Event::Granted { to, .. } => Some(*to),
-                Event::Elect | Event::Trouble => None,
+                Event::TokenRequest { to, .. } | Event::Granted { to, .. } => Some(*to),
+                Event::Elect | Event::Fault => None,
             };
 
             // A paused node processes its events when it resumes.
@@ -221,38 +224,7 @@ impl Simulation {
     fn handle_event(&mut self, event: Event) {
         let now = self.now;
         match event {
-            Event::Round(node) => {
-                self.schedule(ROUND_MS, Event::Round(node));
-
-                let clock = self.nodes[node].clock_reading(now);
-                let Some((epoch, leader)) = self.nodes[node].follows else {
-                    return;
-                };
-                if leader != node {
-                    return;
-                }
-
-                let Some(age) = self.nodes[node].witness.confirm(epoch, Some(epoch), clock) else {
-                    return;
-                };
-                self.nodes[node].round = (epoch, clock, vec![clock.saturating_sub(age)]);
-
-                let process = self.nodes[node].process;
-                for to in (0..NODES).filter(|to| *to != node) {
-                    let from = node;
-                    self.send(
-                        node,
-                        to,
-                        Event::Confirm {
-                            from,
-                            to,
-                            process,
-                            epoch,
-                            started_ms: clock,
-                        },
-                    );
-                }
-            }
+            Event::Round(node) => self.start_confirmation_round(node),
             Event::Confirm {
                 from,
                 to,
@@ -276,6 +248,7 @@ impl Simulation {
                     );
                 }
             }
+            // A response to a process that has since restarted is dropped.
             Event::Confirmed { to, process, .. } | Event::Granted { to, process, .. }
                 if process != self.nodes[to].process => {}
             Event::Confirmed {
@@ -284,142 +257,22 @@ impl Simulation {
                 started_ms,
                 age,
                 ..
-            } => {
-                let clock = self.nodes[to].clock_reading(now);
-
-                let node = &mut self.nodes[to];
-                if (node.round.0, node.round.1) == (epoch, started_ms) {
-                    node.round.2.push(clock.saturating_sub(age));
-                    if node.round.2.len() == NODES / 2 + 1 {
-                        let other_epoch_ms = node.round.2.iter().copied().max().unwrap();
-                        node.permit.renew(epoch, started_ms, other_epoch_ms);
-                    }
-                }
-            }
-            Event::Client(node) => {
-                let pause = if self.lease_request > 0 {
-                    1
-                } else {
-                    1 + self.random.below(12)
-                };
-
-                self.schedule(pause, Event::Client(node));
-                let started_ms = self.nodes[node].clock_reading(now);
-                if let Some((epoch, leader)) = self.nodes[node].follows {
-                    let request = Event::Ask {
-                        from: node,
-                        to: leader,
-                        process: self.nodes[node].process,
-                        epoch,
-                        started_ms,
-                    };
-                    if leader == node {
-                        self.handle_event(request)
-                    } else {
-                        self.send(node, leader, request)
-                    }
-                }
-            }
-            Event::Ask {
+            } => self.count_confirmation(to, epoch, started_ms, age),
+            Event::Client(node) => self.request_token(node),
+            Event::TokenRequest {
                 from,
                 to,
                 process,
                 epoch,
                 started_ms,
-            } => {
-                let node = &mut self.nodes[to];
-                let now_ms = node.clock_reading(now);
-                let Some(foreign_ms) = node.permit.predecessor_tokens_until(epoch, now_ms) else {
-                    return;
-                };
-
-                let foreign_ms = if self.grants_immediately {
-                    0
-                } else {
-                    foreign_ms
-                };
-                let context = DecisionContext {
-                    now_ms,
-                    foreign_ms,
-                    clients: &|_| 1,
-                };
-
-                let request = TokenDemand {
-                    flow_id: 1,
-                    count: 1,
-                    tokens: TokenKind::Flow {
-                        has_priority: false,
-                    },
-                    wish: if from == to { 0 } else { self.lease_request },
-                };
-
-                let grant = node.ledger.decide(&self.rules, &context, &request);
-                let granted = Event::Granted {
-                    to: from,
-                    process,
-                    started_ms,
-                    grant,
-                };
-                if from == to {
-                    self.handle_event(granted)
-                } else {
-                    self.send(to, from, granted)
-                }
-            }
+            } => self.decide_token_request(from, to, process, epoch, started_ms),
             Event::Granted {
                 to,
                 started_ms,
                 grant,
                 ..
-            } => {
-                let remaining_ms = (started_ms + TOKEN_LIFETIME_MS + 1)
-                    .saturating_sub(self.nodes[to].clock_reading(now));
-                if grant.status as i8 == 0 && remaining_ms > 0 {
-                    self.granted.push(now);
-                    // Leased tokens are used at random times before the lease expires.
-                    for _ in 0..grant.extra {
-                        let later = self.random.below(remaining_ms);
-                        self.granted.push(now + later);
-                    }
-                }
-            }
-            Event::Elect => {
-                let is_healthy = |node: &SimulatedNode| {
-                    now >= node.paused_until && now >= node.partitioned_until
-                };
-                let healthy: Vec<usize> = (0..NODES)
-                    .filter(|node| is_healthy(&self.nodes[*node]))
-                    .collect();
-
-                if healthy.len() > NODES / 2 {
-                    self.epoch += 1;
-                    let epoch = self.epoch;
-                    let leader = healthy[self.random.below(healthy.len() as u64) as usize];
-                    // The other nodes, including an old leader, learn of the election after a
-                    // delay.
-                    let voters = healthy
-                        .iter()
-                        .filter(|node| **node != leader)
-                        .take(NODES / 2);
-                    let voters: Vec<usize> = voters.copied().chain([leader]).collect();
-
-                    for node in 0..NODES {
-                        let delay_ms = if voters.contains(&node) {
-                            0
-                        } else {
-                            self.random.below(2_000)
-                        };
-                        self.schedule(
-                            delay_ms,
-                            Event::Learn {
-                                node,
-                                epoch,
-                                leader,
-                            },
-                        );
-                    }
-                }
-            }
+            } => self.use_grant(to, started_ms, grant),
+            Event::Elect => self.elect_leader(),
             Event::Learn {
                 node,
                 epoch,
@@ -431,45 +284,231 @@ impl Simulation {
                     self.faults_until = self.faults_until.max(now);
                 }
             }
-            Event::Trouble if now >= FAULTS_END_MS => {}
-            Event::Trouble => {
-                let victim = self.random.below(NODES as u64) as usize;
-                let ms = self.random.below(4_000);
+            Event::Fault if now >= FAULTS_END_MS => {}
+            Event::Fault => self.inject_fault(),
+        }
+    }
 
-                let drift = random_drift(&mut self.random);
-                let new_reading = self.random.below(2 * HOUR_MS);
-                let node = &mut self.nodes[victim];
-                let mut fault_end_ms = now;
+    /// Schedules the node's next round. If the node regards itself as the leader, it also asks the
+    /// other nodes to confirm its epoch.
+    fn start_confirmation_round(&mut self, node: usize) {
+        self.schedule(ROUND_MS, Event::Round(node));
 
-                match self.random.below(5) {
-                    0 => {
-                        fault_end_ms += ms;
-                        node.paused_until = fault_end_ms;
-                    }
-                    1 => {
-                        fault_end_ms += ms;
-                        node.partitioned_until = fault_end_ms;
-                    }
-                    2 => {
-                        // The node is killed and restarted with a stepped clock. Its log still
-                        // records which leader it follows.
-                        node.clock_base = (now, new_reading);
-                        node.process += 1;
-                        node.witness = LeaderWitness::new(new_reading);
-                        (node.permit, node.ledger) = (LeaderPermit::default(), Ledger::default());
-                        node.round = Default::default();
-                    }
-                    3 => (node.clock_base, node.drift) = ((now, node.clock_reading(now)), drift),
-                    _ => {}
-                }
+        let clock = self.nodes[node].clock_reading(self.now);
+        let Some((epoch, leader)) = self.nodes[node].follows else {
+            return;
+        };
+        if leader != node {
+            return;
+        }
 
-                self.faults_until = self.faults_until.max(fault_end_ms);
-                let later = 300 + self.random.below(800);
-                self.schedule(later, Event::Elect);
-                let next = 200 + self.random.below(3_000);
-                self.schedule(next, Event::Trouble);
+        let Some(age) = self.nodes[node].witness.confirm(epoch, Some(epoch), clock) else {
+            return;
+        };
+        self.nodes[node].round = (epoch, clock, vec![clock.saturating_sub(age)]);
+
+        let process = self.nodes[node].process;
+        for to in (0..NODES).filter(|to| *to != node) {
+            let from = node;
+            self.send(
+                node,
+                to,
+                Event::Confirm {
+                    from,
+                    to,
+                    process,
+                    epoch,
+                    started_ms: clock,
+                },
+            );
+        }
+    }
+
+    /// Adds a confirmation to the leader's current round, and renews its permit on a majority.
+    fn count_confirmation(&mut self, leader: usize, epoch: u64, started_ms: u64, age: u64) {
+        let node = &mut self.nodes[leader];
+        let clock = node.clock_reading(self.now);
+
+        let (round_epoch, round_started_ms, other_epoch_times) = &mut node.round;
+        if (*round_epoch, *round_started_ms) == (epoch, started_ms) {
+            other_epoch_times.push(clock.saturating_sub(age));
+            if other_epoch_times.len() == NODES / 2 + 1 {
+                let other_epoch_ms = other_epoch_times.iter().copied().max().unwrap();
+                node.permit.renew(epoch, started_ms, other_epoch_ms);
             }
         }
+    }
+
+    /// Sends a client's token request from `node` to the leader that it follows, and schedules the
+    /// next request.
+    fn request_token(&mut self, node: usize) {
+        let pause = if self.lease_request > 0 {
+            1
+        } else {
+            1 + self.random.below(12)
+        };
+
+        self.schedule(pause, Event::Client(node));
+        let started_ms = self.nodes[node].clock_reading(self.now);
+        if let Some((epoch, leader)) = self.nodes[node].follows {
+            let request = Event::TokenRequest {
+                from: node,
+                to: leader,
+                process: self.nodes[node].process,
+                epoch,
+                started_ms,
+            };
+            if leader == node {
+                self.handle_event(request)
+            } else {
+                self.send(node, leader, request)
+            }
+        }
+    }
+
+    /// Decides a token request on the node `to`. Without a valid permit, the node does not respond.
+    fn decide_token_request(
+        &mut self,
+        from: usize,
+        to: usize,
+        process: u32,
+        epoch: u64,
+        started_ms: u64,
+    ) {
+        let node = &mut self.nodes[to];
+        let now_ms = node.clock_reading(self.now);
+        let Some(foreign_ms) = node.permit.predecessor_tokens_until(epoch, now_ms) else {
+            return;
+        };
+
+        let foreign_ms = if self.grants_immediately {
+            0
+        } else {
+            foreign_ms
+        };
+        let context = DecisionContext {
+            now_ms,
+            foreign_ms,
+            clients: &|_| 1,
+        };
+
+        let request = TokenDemand {
+            flow_id: 1,
+            count: 1,
+            tokens: TokenKind::Flow {
+                has_priority: false,
+            },
+            wish: if from == to { 0 } else { self.lease_request },
+        };
+
+        let grant = node.ledger.decide(&self.rules, &context, &request);
+        let granted = Event::Granted {
+            to: from,
+            process,
+            started_ms,
+            grant,
+        };
+        if from == to {
+            self.handle_event(granted)
+        } else {
+            self.send(to, from, granted)
+        }
+    }
+
+    /// Records when the granted tokens are used. A grant that arrives after its lifetime is ignored.
+    fn use_grant(&mut self, to: usize, started_ms: u64, grant: Grant) {
+        let now = self.now;
+        let remaining_ms =
+            (started_ms + TOKEN_LIFETIME_MS + 1).saturating_sub(self.nodes[to].clock_reading(now));
+        if grant.status as i8 == 0 && remaining_ms > 0 {
+            self.granted.push(now);
+            // Leased tokens are used at random times before the lease expires.
+            for _ in 0..grant.extra {
+                let later = self.random.below(remaining_ms);
+                self.granted.push(now + later);
+            }
+        }
+    }
+
+    /// Elects a random healthy node in a new epoch, if a majority of the nodes is healthy.
+    fn elect_leader(&mut self) {
+        let now = self.now;
+        let is_healthy =
+            |node: &SimulatedNode| now >= node.paused_until && now >= node.partitioned_until;
+        let healthy: Vec<usize> = (0..NODES)
+            .filter(|node| is_healthy(&self.nodes[*node]))
+            .collect();
+
+        if healthy.len() > NODES / 2 {
+            self.epoch += 1;
+            let epoch = self.epoch;
+            let leader = healthy[self.random.below(healthy.len() as u64) as usize];
+            // The other nodes, including an old leader, learn of the election after a
+            // delay.
+            let voters = healthy
+                .iter()
+                .filter(|node| **node != leader)
+                .take(NODES / 2);
+            let voters: Vec<usize> = voters.copied().chain([leader]).collect();
+
+            for node in 0..NODES {
+                let delay_ms = if voters.contains(&node) {
+                    0
+                } else {
+                    self.random.below(2_000)
+                };
+                self.schedule(
+                    delay_ms,
+                    Event::Learn {
+                        node,
+                        epoch,
+                        leader,
+                    },
+                );
+            }
+        }
+    }
+
+    /// Injects a fault into a random node, and schedules an election and the next fault.
+    fn inject_fault(&mut self) {
+        let now = self.now;
+        let victim = self.random.below(NODES as u64) as usize;
+        let duration_ms = self.random.below(4_000);
+
+        let drift = random_drift(&mut self.random);
+        let new_reading = self.random.below(2 * HOUR_MS);
+        let node = &mut self.nodes[victim];
+        let mut fault_end_ms = now;
+
+        match self.random.below(5) {
+            0 => {
+                fault_end_ms += duration_ms;
+                node.paused_until = fault_end_ms;
+            }
+            1 => {
+                fault_end_ms += duration_ms;
+                node.partitioned_until = fault_end_ms;
+            }
+            2 => {
+                // The node is killed and restarted with a stepped clock. Its log still
+                // records which leader it follows.
+                node.clock_base = (now, new_reading);
+                node.process += 1;
+                node.witness = LeaderWitness::new(new_reading);
+                (node.permit, node.ledger) = (LeaderPermit::default(), Ledger::default());
+                node.round = Default::default();
+            }
+            // The clock continues from its current reading at another rate.
+            3 => (node.clock_base, node.drift) = ((now, node.clock_reading(now)), drift),
+            // No fault, so the election below replaces a healthy leader.
+            _ => {}
+        }
+
+        self.faults_until = self.faults_until.max(fault_end_ms);
+        let election_delay_ms = 300 + self.random.below(800);
+        self.schedule(election_delay_ms, Event::Elect);
+        let fault_delay_ms = 200 + self.random.below(3_000);
+        self.schedule(fault_delay_ms, Event::Fault);
     }
 }
 

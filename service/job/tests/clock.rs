@@ -132,7 +132,9 @@ fn due_times_that_ran_early_run_again_only_after_a_repair() {
 
 #[test]
 fn many_jobs_are_corrected_in_batches_with_the_same_result() {
-    let outcome = |other_jobs: usize, pauses: bool| {
+    // Returns the periods in which the job `poll` runs, when it shares the state with `other_jobs`
+    // jobs and the clock is set back.
+    let run_scenario = |other_jobs: usize, pauses: bool| {
         let mut harness = SchedulerHarness::new(Misfire::FireAll);
         harness.apply(Command::Remove("poll".into())).unwrap();
         for number in 0..other_jobs {
@@ -152,12 +154,15 @@ fn many_jobs_are_corrected_in_batches_with_the_same_result() {
         let chunks = (0..).map_while(|chunk| harness.state.outstanding(2, chunk));
         assert_eq!(chunks.count(), other_jobs / 10_000 + 1);
 
+        // Set the clock back by a minute. One entry corrects the job only if it is in the first
+        // batch.
         harness.report_wall_time(START_MS + 60_000);
         harness.set_wall_time(START_MS);
         harness.apply(Command::Tick).unwrap();
         let is_corrected = harness.poll_job().decided_until_ms <= START_MS;
         assert_eq!(is_corrected, other_jobs == 0);
 
+        // A command for the job corrects it ahead of its batch. Ticks work off the other batches.
         if pauses {
             harness.apply(Command::Pause("poll".into())).unwrap();
         }
@@ -171,14 +176,19 @@ fn many_jobs_are_corrected_in_batches_with_the_same_result() {
         harness.due_periods()
     };
 
-    assert_eq!(outcome(0, false), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
+    assert_eq!(run_scenario(0, false), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
     for pauses in [false, true] {
-        assert_eq!(outcome(25_000, pauses), outcome(0, pauses), "{pauses}");
+        assert_eq!(
+            run_scenario(25_000, pauses),
+            run_scenario(0, pauses),
+            "{pauses}"
+        );
     }
 }
 
 #[test]
 fn delays_retries_and_plans_do_not_wait_for_a_future_time() {
+    // A job with a fixed delay starts while the clock is a year ahead.
     let mut harness = SchedulerHarness::new(Misfire::DoNothing);
     harness.report_wall_time(START_MS + YEAR_MS);
     let schedule = Schedule {
@@ -195,6 +205,7 @@ fn delays_retries_and_plans_do_not_wait_for_a_future_time() {
     harness.advance_time(10_000);
     let future_run = harness.runs().pop().unwrap();
 
+    // After the clock is corrected, the retry and the next delay count from the corrected time.
     harness.report_wall_time(START_MS + 10_000);
     harness.report_result(future_run.id, 500);
     let retry = harness.runs().pop().unwrap();

@@ -85,15 +85,18 @@ fn child_jobs_start_after_all_shards_succeed() {
         ..Spec::default()
     });
 
+    // Two executors get one shard each. One fails, so the third run is its retry, not the child.
     let first = trigger_poll(&mut harness);
     harness.report_success(first);
     harness.report_result(first + 1, 500);
     assert_eq!(harness.runs().len(), 3);
 
+    // The child starts when the retry succeeds.
     harness.report_success(first + 2);
     let runs = harness.runs();
     assert_eq!((runs.len(), &*runs[3].name), (4, "report"));
 
+    // The child cannot have its parent as a child.
     let cyclic_put = Command::Put {
         name: "report".into(),
         spec: Box::new(Spec {

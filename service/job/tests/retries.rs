@@ -55,12 +55,14 @@ fn count_attempts(mut harness: SchedulerHarness, job: &str, scenario: &str) -> u
         _ => harness.report_lost(run),
     }
 
+    // These scenarios report a result after the run was marked as lost above.
     match scenario {
         "late failure" => harness.report_result(run, 500),
         "late success" => harness.report_success(run),
         _ => {}
     }
 
+    // Let twelve minutes pass, and fail each retry that appears.
     for _ in 0..24 {
         harness.advance_time(30_000);
         if scenario != "no result, executor offline" {

@@ -34,6 +34,7 @@ fn harness_with_varied_jobs(version: u32) -> SchedulerHarness {
         harness.apply(register).unwrap();
     }
 
+    // The jobs cycle through four schedules: once, cron, fixed delay and on demand.
     for number in 0..200 {
         let schedule = match number % 4 {
             0 => Schedule {
@@ -72,6 +73,7 @@ fn harness_with_varied_jobs(version: u32) -> SchedulerHarness {
         harness.apply(put).unwrap();
     }
 
+    // Plan the jobs, let some of them run, and remove one.
     for effect in harness.outstanding() {
         if let diwan_service_job::state::Effect::Plan(request) = effect {
             harness.apply(request.compute_plan()).unwrap();

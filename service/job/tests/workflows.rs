@@ -127,6 +127,8 @@ fn results_flow_through_branches_joins_and_approvals() {
         { "name": "close", "job": "work", "after": ["sign"] },
     ]));
 
+    // `finish_step` returns the parameters that the step received. The result "7" selects `book`,
+    // and deselects `empty` with its successor.
     assert_eq!(flow.finish_step(0, 200, "7").unwrap(), "in");
     assert_eq!(
         flow.states(),
@@ -141,6 +143,7 @@ fn results_flow_through_branches_joins_and_approvals() {
         ]
     );
 
+    // `audit` gets its substituted template, and both shards of `book` get the result of `load`.
     assert_eq!(flow.finish_step(4, 200, "ok").unwrap(), "in/7/${x}");
     assert_eq!(
         [flow.finish_step(1, 200, "3"), flow.finish_step(1, 200, "4")].map(Option::unwrap),
@@ -148,10 +151,12 @@ fn results_flow_through_branches_joins_and_approvals() {
     );
     assert_eq!(flow.states()[5..], [AwaitingApproval, Waiting]);
 
+    // The pending approval survives a snapshot, and can be given only once.
     flow.harness.state = snapshot_round_trip(&flow.harness.state, |snapshot| snapshot).0;
     flow.apply_action("sign", StepAction::Approve).unwrap();
     assert!(flow.apply_action("sign", StepAction::Approve).is_err());
 
+    // A join passes on the results of its selected predecessors by name.
     assert_eq!(
         flow.finish_step(6, 200, "closed").unwrap(),
         r#"{"audit":"ok","book":"[\"3\",\"4\"]"}"#
@@ -228,6 +233,7 @@ fn a_run_keeps_its_version_and_only_an_operator_can_end_it() {
     let mut flow = WorkflowHarness::start(
         json!([{ "name": "a", "job": "work" }, { "name": "b", "job": "work", "after": ["a"] }]),
     );
+    // The workflow is redefined while its first run is in progress.
     let new_definition = Spec {
         steps: parse_steps(json!([{ "name": "c", "job": "work" }])).into(),
         block: Block::DiscardLater,
@@ -235,6 +241,7 @@ fn a_run_keeps_its_version_and_only_an_operator_can_end_it() {
     };
     flow.harness.put_job("flow", new_definition).unwrap();
 
+    // The new block strategy skips a second run.
     let later = flow.harness.trigger("flow");
     flow.harness.apply(Command::Begin(later)).unwrap();
     assert_eq!(
@@ -242,6 +249,7 @@ fn a_run_keeps_its_version_and_only_an_operator_can_end_it() {
         RunState::Skipped
     );
 
+    // The first run cannot be started again, or be ended by an executor's result.
     assert!(flow.harness.apply(Command::Begin(flow.run)).is_err());
     assert!(
         flow.harness
@@ -252,6 +260,7 @@ fn a_run_keeps_its_version_and_only_an_operator_can_end_it() {
             .is_err()
     );
 
+    // An operator kills and resumes it. It continues with the steps of version 1.
     flow.harness.apply(Command::KillRun(flow.run)).unwrap();
     assert_eq!(
         (
@@ -319,6 +328,7 @@ fn errors_for_invalid_definitions_name_the_step() {
         assert!(error.contains(expected), "{error}");
     }
 
+    // A step's job must exist, and must not be a workflow.
     let mut harness = WorkflowHarness::start(json!([step("a", &[])])).harness;
     let workflow_with_job = |job: &str| Spec {
         steps: parse_steps(json!([{ "name": "s", "job": job }])).into(),
@@ -334,6 +344,7 @@ fn errors_for_invalid_definitions_name_the_step() {
         );
     }
 
+    // The job of a step cannot have the workflow as its child.
     let error = harness.put_job(
         "work",
         Spec {

@@ -153,6 +153,7 @@ fn ordered_group_waits_for_acknowledgement_before_the_next_message() {
     assert_ordered_delivery_blocks_later_messages(2, 1);
 }
 
+/// Checks that an ordered group gets no later message while an earlier one is unacknowledged.
 fn assert_ordered_delivery_blocks_later_messages(version: u32, retries_max: u32) {
     let mut log = TestLog::default();
     log.version = version;
@@ -179,6 +180,7 @@ fn assert_ordered_delivery_blocks_later_messages(version: u32, retries_max: u32)
         [0, 1]
     );
 
+    // Acknowledging only `a` leaves `b` in flight. It is redelivered after each timeout.
     let receipt = log.receipt_for("g", &repeated[0]);
     assert_eq!(log.ack(receipt), Ok(()));
     assert!(log.pop_bodies(9).is_empty());
@@ -188,6 +190,7 @@ fn assert_ordered_delivery_blocks_later_messages(version: u32, retries_max: u32)
         assert_eq!(log.pop_bodies(9), [("b".to_owned(), attempt)]);
     }
 
+    // Once `b` is acknowledged, `c` is delivered.
     log.advance_time(INVISIBLE_MS);
     let last = log.pop(pop_request(1));
     let receipt = log.receipt_for("g", &last[0]);
@@ -306,6 +309,7 @@ fn sent_back_message_is_retried_until_it_becomes_a_dead_letter() {
         })
     };
 
+    // Each of the two retries enters the retry topic exactly when its delay has passed.
     for times in 1..=2 {
         assert_eq!(log.apply(send_back(position)), CommandResult::Done);
         log.advance_time(999);
@@ -322,6 +326,7 @@ fn sent_back_message_is_retried_until_it_becomes_a_dead_letter() {
         assert_eq!(log.body(position), "m");
     }
 
+    // The third send-back exceeds the limit.
     assert_eq!(log.apply(send_back(position)), CommandResult::Done);
     assert_eq!(log.bodies("%DLQ%g", 0), ["m"]);
 
@@ -332,6 +337,7 @@ fn sent_back_message_is_retried_until_it_becomes_a_dead_letter() {
     });
     assert!(log.bodies("%RETRY%g", 0).is_empty());
 
+    // A deleted or unknown copy cannot be sent back.
     assert_eq!(
         log.apply(send_back(position)),
         CommandResult::Refused(Rejection::OldReceipt)
@@ -420,6 +426,7 @@ fn message_sent_back_by_a_pull_consumer_reaches_a_pop_consumer() {
         offsets: vec![("t".into(), 0, 1)],
     });
 
+    // A pull consumer has committed the message and sends it back.
     log.apply(Command::Back(SendBack {
         group: "g".into(),
         place: position,
@@ -431,6 +438,7 @@ fn message_sent_back_by_a_pull_consumer_reaches_a_pop_consumer() {
         from: None,
     }));
 
+    // The retry is delivered after its delay, and before a new message.
     assert!(log.pop_bodies(9).is_empty());
     log.advance_time(1_000);
     log.put(test_message("new"));

@@ -208,6 +208,7 @@ fn half_messages_are_visible_only_after_their_commit() {
     ));
     assert_eq!(log.apply(end(rolled_back, false)), CommandResult::Done);
 
+    // A transaction that is decided or unknown cannot be decided.
     for decided in [committed, rolled_back, Position(99)] {
         let result = log.apply(end(decided, true));
         assert_eq!(result, CommandResult::Refused(Rejection::NoHalf));
@@ -229,6 +230,7 @@ fn half_messages_are_visible_only_after_their_commit() {
     log.advance_time(100 * 30_000);
     assert_eq!(check_count(&mut log), 100);
 
+    // A check that is reported twice counts once. After the fifteenth, the message is moved aside.
     for sent in 1..=15 {
         assert_eq!(
             log.state.lock().half_message(forgotten).unwrap().checks,

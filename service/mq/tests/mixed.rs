@@ -124,6 +124,7 @@ impl MixedConsumers {
             .map(|(offset, record)| (offset, record.place))
             .collect();
 
+        // One message in four is sent back for a retry.
         for (offset, position) in &pulled {
             if self.random.chance(1, 4) {
                 let back = SendBack {

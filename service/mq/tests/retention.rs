@@ -184,7 +184,8 @@ fn offsets_from_before_a_restore_skip_no_new_messages() {
 
 #[test]
 fn version_3_is_not_affected_by_the_commands_of_version_4() {
-    let snapshot = |commands: [Command; 3]| {
+    // Version 3 neither limits a committed offset to its queue, nor gives an added queue an offset.
+    let snapshot_after = |commands: [Command; 3]| {
         let mut log = TestLog::at_version(3);
         log.put(test_message("queued"));
         log.put(Put {
@@ -206,14 +207,15 @@ fn version_3_is_not_affected_by_the_commands_of_version_4() {
         log.snapshot()
     };
 
-    let bytes = snapshot([
+    // The newer commands must have no effect, and the snapshot must have none of the newer keys.
+    let bytes = snapshot_after([
         Command::Seal { through: 3 },
         Command::Forget(vec![3]),
         Command::Restored,
     ]);
     assert_eq!(
         bytes,
-        snapshot([Command::Tick, Command::Tick, Command::Tick])
+        snapshot_after([Command::Tick, Command::Tick, Command::Tick])
     );
 
     let text = String::from_utf8_lossy(&bytes);
@@ -229,12 +231,13 @@ fn version_3_is_not_affected_by_the_commands_of_version_4() {
 #[test]
 fn removing_selected_dead_letters_loses_no_other_message() {
     for seed in 1..=4_u64 {
-        let mut state = seed;
+        let mut generator_state = seed;
+        // A linear congruential generator.
         let mut random_below = |bound: usize| {
-            state = state
+            generator_state = generator_state
                 .wrapping_mul(6_364_136_223_846_793_005)
                 .wrapping_add(1);
-            (state >> 33) as usize % bound
+            (generator_state >> 33) as usize % bound
         };
 
         let mut log = TestLog::default();
@@ -255,6 +258,7 @@ fn removing_selected_dead_letters_loses_no_other_message() {
                 log.seal_and_write();
             }
 
+            // Remove a random selection. Repeating the command removes nothing more.
             let stale = log.state.lock().frozen_view();
             let records = log.records("%DLQ%g", 0, 0);
             let chosen =
@@ -277,6 +281,7 @@ fn removing_selected_dead_letters_loses_no_other_message() {
                 "a repetition"
             );
 
+            // Update the model.
             resent.extend(
                 chosen
                     .iter()
@@ -288,6 +293,8 @@ fn removing_selected_dead_letters_loses_no_other_message() {
                 .rev()
                 .for_each(|index| drop(dead.remove(*index)));
 
+            // Garbage collection with an outdated state, and expiry, must leave all remaining
+            // messages.
             log.collect_garbage_as_of(&stale);
             log.advance_time(HOUR_MS);
             run_expiry(&mut log, 72 * HOUR_MS);

@@ -54,6 +54,7 @@ fn load_and_pop(log: &mut TestLog, count: u32) -> Vec<diwan_service_mq::state::D
 #[test]
 fn sealed_backlog_is_popped_in_order_and_redelivered_after_a_timeout() {
     let mut log = TestLog::default();
+    // Seal three segments of 300 messages. The first message is in flight during the seal.
     let all_bodies: Vec<String> = (0..900).map(|number| number.to_string()).collect();
     for bodies in all_bodies.chunks(300) {
         let puts = bodies
@@ -71,6 +72,7 @@ fn sealed_backlog_is_popped_in_order_and_redelivered_after_a_timeout() {
     }
     log.restore_from_snapshot();
 
+    // Consume all other messages.
     let mut received = Vec::new();
     while let deliveries @ [_, ..] = &load_and_pop(&mut log, 32)[..] {
         received.extend(deliveries.iter().map(|delivery| log.body(delivery.place)));
@@ -88,6 +90,7 @@ fn sealed_backlog_is_popped_in_order_and_redelivered_after_a_timeout() {
         "consumed records are dropped"
     );
 
+    // The unacknowledged message is redelivered.
     log.advance_time(2_000);
     let redelivered = load_and_pop(&mut log, 32);
     assert_eq!(
@@ -95,6 +98,7 @@ fn sealed_backlog_is_popped_in_order_and_redelivered_after_a_timeout() {
         (1, "0".into())
     );
 
+    // As a dead letter, it keeps its bytes after its queue is emptied.
     log.apply(Command::Bury(log.receipt_for("g", &redelivered[0])));
     drop_queue(&mut log, 0);
     log.collect_garbage();
@@ -204,6 +208,7 @@ fn file_and_object_faults_cause_errors_instead_of_wrong_results() {
     fs::write(&path, &intact).unwrap();
     let tiered = log.upload_segment(&local).unwrap();
 
+    // With an intact object in the tier, a corrupt local file is deleted.
     fs::write(&path, b"corrupt").unwrap();
     log.segments.reopen();
     assert_eq!(
@@ -213,6 +218,7 @@ fn file_and_object_faults_cause_errors_instead_of_wrong_results() {
     );
     assert!(log.segments.files().is_empty());
 
+    // An unreachable, corrupt or missing object each has its own error.
     let tier = log.segments.tier.clone();
     let mut read = || {
         log.segments.reopen();
@@ -268,6 +274,8 @@ impl SealingSimulation {
         }
     }
 
+    /// Uploads or releases a random half of the segments while the tier has a random fault, and
+    /// checks which of these operations fail.
     fn exercise_tier_with_fault(&mut self) {
         let faults = [
             TierFault::None,
@@ -286,6 +294,7 @@ impl SealingSimulation {
         for segment in state.segments().filter(|_| self.random.chance(1, 2)) {
             let store = &self.log.segments.store;
             if segment.object.is_none() {
+                // A segment that is not in the tier must keep its file. Any fault fails its upload.
                 assert!(store.delete_copy(segment).is_err());
                 if store.has_file(segment) {
                     assert_eq!(
@@ -294,6 +303,7 @@ impl SealingSimulation {
                     );
                 }
             } else if store.has_file(segment) && segment.last % 2 == 0 {
+                // Releasing a tiered segment's file fails only if the tier is unreachable.
                 assert_eq!(
                     store.keep_as_copy(segment).is_err(),
                     fault == TierFault::Down
@@ -310,17 +320,19 @@ impl SealingSimulation {
         *tier.fault.lock() = TierFault::None;
     }
 
+    /// Performs one random operation, and updates the model. Most operations are sends.
     fn run_random_step(&mut self) {
         self.log.advance_time(self.random.below(100));
 
         let queue = self.random.below(2) as u32;
         let retained = &mut self.queues[queue as usize];
-        let chosen = retained.iter().nth(self.random.below(4) as usize);
+        let early_message = retained.iter().nth(self.random.below(4) as usize);
 
         match (
             self.random.below(16),
-            chosen.map(|(offset, position)| (*offset, *position)),
+            early_message.map(|(offset, position)| (*offset, *position)),
         ) {
+            // Decide the oldest transaction.
             (0, _) if !self.halves.is_empty() => {
                 let (position, queue) = self.halves.remove(0);
                 let commit = self.random.chance(3, 4);
@@ -338,6 +350,7 @@ impl SealingSimulation {
                 );
                 self.dead_letters.push(self.sent[&position].0.clone());
             }
+            // Delete the start of the queue.
             (2 | 3, Some((before, _))) => {
                 *retained = retained.split_off(&before);
                 self.log.apply(Command::Drop {
@@ -346,6 +359,7 @@ impl SealingSimulation {
                     before,
                 });
             }
+            // Seal up to one of the newest entries.
             (4, _) => {
                 let through = (self.log.entries.len() as u64).saturating_sub(self.random.below(4));
                 self.log.apply(Command::Seal { through });
@@ -353,6 +367,7 @@ impl SealingSimulation {
             (5, _) => drop(self.log.write_segment()),
             (6, _) => self.log.collect_garbage(),
             (7, _) => self.exercise_tier_with_fault(),
+            // Restart the node.
             (8, _) => {
                 self.log.restore_from_snapshot();
                 self.log.segments.reopen();
@@ -361,6 +376,8 @@ impl SealingSimulation {
         }
     }
 
+    /// Checks that the queues, half messages, dead letters and the index of keys agree with the
+    /// model.
     fn assert_matches_model(&self) {
         let log = &self.log;
         let state = self.log.state.lock().frozen_view();
@@ -370,9 +387,10 @@ impl SealingSimulation {
         for (queue, expected) in (0..).zip(&self.queues) {
             let records = log.records("t", queue, 0).into_iter();
             assert_eq!(
-                BTreeMap::from_iter(records.map(|(offset, it)| (offset, it.place))),
+                BTreeMap::from_iter(records.map(|(offset, record)| (offset, record.place))),
                 *expected
             );
+            // Each message can be read, can be found by its position, and has kept its store time.
             for (offset, position) in expected {
                 assert_eq!(log.body(*position), self.sent[position].0);
                 let found = reader
@@ -383,10 +401,10 @@ impl SealingSimulation {
                 if let Some(diwan_service_mq::state::MessageLocation::Segment(segment, _)) =
                     state.locate(*position)
                 {
-                    let ms = reader
+                    let stored_ms = reader
                         .store
                         .stored_ms(&segment, *position, Access::Blocking);
-                    assert_eq!(ms.unwrap(), Some(self.sent[position].1));
+                    assert_eq!(stored_ms.unwrap(), Some(self.sent[position].1));
                 }
             }
         }
@@ -396,11 +414,12 @@ impl SealingSimulation {
         }
         assert_eq!(log.bodies("%DLQ%g", 0), self.dead_letters);
 
+        // Every third message has the key 1. A search needs the files of all segments.
         if state.first_unwritten().is_none() {
             let is_queued = |position| {
                 self.queues
                     .iter()
-                    .any(|it| it.values().any(|it| it == position))
+                    .any(|queue| queue.values().any(|queued| queued == position))
             };
             let keyed = self
                 .sent
@@ -410,7 +429,13 @@ impl SealingSimulation {
             let found = reader
                 .search(Some(&topic.config.name), &[1].into(), 0..=u64::MAX, 1_000)
                 .unwrap();
-            assert!(found.iter().rev().map(|it| &it.position).eq(keyed));
+            assert!(
+                found
+                    .iter()
+                    .rev()
+                    .map(|message| &message.position)
+                    .eq(keyed)
+            );
         }
     }
 }

@@ -96,11 +96,13 @@ impl QueueScript {
         self.check_all_bytes_exist(state)?;
         let retained = state.retained_bytes();
         let numbers = state.segments().map(|segment| segment.last);
-        let unneeded = numbers.filter(|it| self.drops_segments || !retained.contains_key(it));
+        let unneeded =
+            numbers.filter(|number| self.drops_segments || !retained.contains_key(number));
         self.storage_commands
             .push(Command::Forget(unneeded.collect()));
 
-        if let Some(segment) = state.segments().find(|it| it.object.is_none()) {
+        // Pretend that the oldest local segment has been uploaded.
+        if let Some(segment) = state.segments().find(|segment| segment.object.is_none()) {
             let object = TieredObject {
                 bytes: 1,
                 checksum: 1,
@@ -110,6 +112,12 @@ impl QueueScript {
                 .push(Command::Tiered { segment, object });
         }
 
+        self.plan_record_loads(state);
+        Ok(())
+    }
+
+    /// Plans the commands that load the sealed records which each pop group needs next.
+    fn plan_record_loads(&mut self, state: &Broker) {
         for (name, group) in state.groups() {
             for (_, number, progress) in group.all_progress().filter(|(topic, ..)| ***topic == *"t")
             {
@@ -135,6 +143,118 @@ impl QueueScript {
                         from,
                         records: self.records[&number][from as usize..run.end as usize].to_vec(),
                     }));
+                }
+            }
+        }
+    }
+
+    /// Returns a command that sends the next message. One in four is delayed, and one in four is a
+    /// half message.
+    fn random_put(&mut self, random: &mut Random) -> Command {
+        self.messages += 1;
+        let number = self.messages;
+        let unique = DeduplicationKey {
+            id: u128::from(number).to_be_bytes(),
+            body_crc: 0,
+        };
+        let after_ms = match random.below(4) {
+            0 => random.below(20_000),
+            _ => 0,
+        };
+
+        let hurry_ms = if self.expects_later_delivery {
+            1_000
+        } else {
+            0
+        };
+        self.not_before_ms
+            .insert(number, self.now_ms + after_ms + hurry_ms);
+        Command::Put(Arc::new(Put {
+            queue: random.below(QUEUES.into()) as u32,
+            id: number,
+            unique: (!self.ignores_unique_ids).then_some(unique),
+            due: match after_ms {
+                0 => DeliveryTime::Now,
+                after_ms => DeliveryTime::After(after_ms),
+            },
+            is_half: random.chance(1, 4) && self.step < LAST_DECISION_STEP,
+            ..test_message(&number.to_string())
+        }))
+    }
+
+    /// Returns a command that pops a few messages for a random group.
+    fn random_pop(&mut self, random: &mut Random) -> Command {
+        Command::Pop(Pop {
+            group: (*random.pick(&POP_GROUPS)).into(),
+            topic: "t".into(),
+            queue: None,
+            client: 1,
+            count: 1 + random.below(4) as u32,
+            tags: Vec::new(),
+            hide_ms: 1_000 + random.below(10_000),
+            renews: false,
+            // After a clock jump of an hour, a new group would start at the end of a queue.
+            from_first: true,
+            attempt: 0,
+            is_ordered: false,
+            id: self.next_pop_id(),
+        })
+    }
+
+    /// Checks that no pop group's offset in queue `number` has gone back, and that the pull group's
+    /// offset is one that was committed.
+    fn observe_offsets(&mut self, state: &Broker, number: u32) -> Result<(), String> {
+        for (index, name) in POP_GROUPS.iter().enumerate() {
+            let progress = state
+                .group(name)
+                .and_then(|group| group.progress("t", number));
+            let offset = progress.and_then(|progress| progress.offset).unwrap_or(0);
+            let previous_offset = self.offsets.insert((index, number), offset).unwrap_or(0);
+            if offset < previous_offset {
+                return Err(format!(
+                    "{name} was at {previous_offset} in queue {number}, and is at {offset}"
+                ));
+            }
+        }
+
+        let readers = state.group(PULL_GROUP);
+        let progress = readers.and_then(|group| group.progress("t", number));
+        let offset = progress.and_then(|progress| progress.offset);
+        if let Some(offset) = offset
+            && !self.sent_commits.contains(&(number, offset))
+        {
+            return Err(format!(
+                "the pull consumers of queue {number} are at offset {offset}, which was never committed"
+            ));
+        }
+
+        Ok(())
+    }
+
+    /// Checks that a pop group's offset has passed no message that is neither acknowledged nor a
+    /// dead letter.
+    fn check_no_message_is_skipped(&self, state: &Broker) -> Result<(), String> {
+        for (index, name) in POP_GROUPS.iter().enumerate() {
+            for (_, queue, progress) in state
+                .group(name)
+                .into_iter()
+                .flat_map(|group| group.all_progress())
+            {
+                let offset = progress.offset.unwrap_or(0);
+                let is_done = |offset: u64| {
+                    self.acknowledged_deliveries
+                        .contains(&(index, queue, offset))
+                };
+                let unacknowledged: Vec<_> =
+                    (0..offset).filter(|offset| !is_done(*offset)).collect();
+                let dead = state.topic(&format!("%DLQ%{name}"));
+                let dead = dead
+                    .and_then(|topic| topic.queue(0))
+                    .map_or(0, |queue| queue.next_offset());
+                if unacknowledged.len() as u64 > dead {
+                    return Err(format!(
+                        "{name} has passed over the offsets {unacknowledged:?} of queue {queue}, {dead} are dead letters"
+                    ));
                 }
             }
         }
@@ -174,6 +294,7 @@ impl Script for QueueScript {
     fn next_command(&mut self, random: &mut Random) -> Command {
         self.step += 1;
 
+        // The first steps create the topic and the two pop groups, of which the second is ordered.
         match self.step {
             1 => return Command::Topic(TopicConfig::new("t", QUEUES)),
             2 | 3 => {
@@ -205,37 +326,8 @@ impl Script for QueueScript {
             14 => Command::Seal {
                 through: self.newest.saturating_sub(random.below(8)),
             },
-            0..=5 => {
-                self.messages += 1;
-                let number = self.messages;
-                let unique = DeduplicationKey {
-                    id: u128::from(number).to_be_bytes(),
-                    body_crc: 0,
-                };
-                let after_ms = match random.below(4) {
-                    0 => random.below(20_000),
-                    _ => 0,
-                };
-
-                let hurry_ms = if self.expects_later_delivery {
-                    1_000
-                } else {
-                    0
-                };
-                self.not_before_ms
-                    .insert(number, self.now_ms + after_ms + hurry_ms);
-                Command::Put(Arc::new(Put {
-                    queue: random.below(QUEUES.into()) as u32,
-                    id: number,
-                    unique: (!self.ignores_unique_ids).then_some(unique),
-                    due: match after_ms {
-                        0 => DeliveryTime::Now,
-                        after_ms => DeliveryTime::After(after_ms),
-                    },
-                    is_half: random.chance(1, 4) && self.step < LAST_DECISION_STEP,
-                    ..test_message(&number.to_string())
-                }))
-            }
+            0..=5 => self.random_put(random),
+            // Decide a transaction.
             6 | 7 if !self.halves.is_empty() && self.step < LAST_DECISION_STEP => {
                 let index = random.below(self.halves.len() as u64) as usize;
                 let (number, position) = self.halves.swap_remove(index);
@@ -246,6 +338,7 @@ impl Script for QueueScript {
                     commit,
                 }
             }
+            // Acknowledge a delivery.
             8 | 9 if !self.in_flight.is_empty() => {
                 let index = random.below(self.in_flight.len() as u64) as usize;
                 let receipt = self.in_flight.swap_remove(index);
@@ -264,6 +357,7 @@ impl Script for QueueScript {
                 epoch: self.epoch,
                 wall_ms: self.now_ms + random.below(2_000),
             },
+            // Commit an offset of the pull group.
             10 => {
                 let queue = random.below(QUEUES.into()) as u32;
                 let offset =
@@ -281,21 +375,7 @@ impl Script for QueueScript {
                 pop: self.pops.saturating_sub(random.below(3)).max(1),
                 sent: Vec::new(),
             }),
-            _ => Command::Pop(Pop {
-                group: (*random.pick(&POP_GROUPS)).into(),
-                topic: "t".into(),
-                queue: None,
-                client: 1,
-                count: 1 + random.below(4) as u32,
-                tags: Vec::new(),
-                hide_ms: 1_000 + random.below(10_000),
-                renews: false,
-                // After a clock jump of an hour, a new group would start at the end of a queue.
-                from_first: true,
-                attempt: 0,
-                is_ordered: false,
-                id: self.next_pop_id(),
-            }),
+            _ => self.random_pop(random),
         }
     }
 
@@ -313,6 +393,8 @@ impl Script for QueueScript {
                     .position(|group| **group == *pop.group)
                     .unwrap();
                 for delivery in deliveries {
+                    // The ordered group must not get a new message while much earlier ones are
+                    // unacknowledged.
                     if group == 1 && delivery.attempt == 1 {
                         let mut unacknowledged_offsets = (0..delivery.offset).filter(|offset| {
                             !self.acknowledged_deliveries.contains(&(
@@ -368,9 +450,10 @@ impl Script for QueueScript {
             return Ok(());
         };
 
+        // No message may enter a queue before its time, and no queue may shrink.
         for (number, queue) in topic.queues() {
             let new_entries = self.new_records(state, number);
-            let seen = self.checked_offsets.entry(number).or_default();
+            let checked_offset = self.checked_offsets.entry(number).or_default();
             for record in new_entries {
                 self.records.entry(number).or_default().push(record);
                 let not_before_ms = self.not_before_ms[&record.id];
@@ -380,34 +463,12 @@ impl Script for QueueScript {
                 }
             }
 
-            if queue.next_offset() < *seen {
-                return Err(format!("queue {number} had {seen} messages"));
+            if queue.next_offset() < *checked_offset {
+                return Err(format!("queue {number} had {checked_offset} messages"));
             }
-            *seen = queue.next_offset();
+            *checked_offset = queue.next_offset();
 
-            for (index, name) in POP_GROUPS.iter().enumerate() {
-                let progress = state
-                    .group(name)
-                    .and_then(|group| group.progress("t", number));
-                let offset = progress.and_then(|progress| progress.offset).unwrap_or(0);
-                let previous_offset = self.offsets.insert((index, number), offset).unwrap_or(0);
-                if offset < previous_offset {
-                    return Err(format!(
-                        "{name} was at {previous_offset} in queue {number}, and is at {offset}"
-                    ));
-                }
-            }
-
-            let readers = state.group(PULL_GROUP);
-            let progress = readers.and_then(|group| group.progress("t", number));
-            let offset = progress.and_then(|progress| progress.offset);
-            if let Some(offset) = offset
-                && !self.sent_commits.contains(&(number, offset))
-            {
-                return Err(format!(
-                    "the pull consumers of queue {number} are at offset {offset}, which was never committed"
-                ));
-            }
+            self.observe_offsets(state, number)?;
         }
 
         self.observe_storage(state)
@@ -416,6 +477,8 @@ impl Script for QueueScript {
     fn check(&self, state: &Broker) -> Result<(), String> {
         self.check_all_bytes_exist(state)?;
 
+        // Count how often each message has entered a queue. An acknowledged or committed one must
+        // have entered once, and one that was rolled back never.
         let topic = state.topic("t").ok_or("there is no topic")?;
         let mut occurrences = BTreeMap::<u32, u32>::new();
         for (number, queue) in topic.queues() {
@@ -452,32 +515,7 @@ impl Script for QueueScript {
             }
         }
 
-        for (index, name) in POP_GROUPS.iter().enumerate() {
-            for (_, queue, progress) in state
-                .group(name)
-                .into_iter()
-                .flat_map(|group| group.all_progress())
-            {
-                let offset = progress.offset.unwrap_or(0);
-                let is_done = |offset: u64| {
-                    self.acknowledged_deliveries
-                        .contains(&(index, queue, offset))
-                };
-                let unacknowledged: Vec<_> =
-                    (0..offset).filter(|offset| !is_done(*offset)).collect();
-                let dead = state.topic(&format!("%DLQ%{name}"));
-                let dead = dead
-                    .and_then(|topic| topic.queue(0))
-                    .map_or(0, |queue| queue.next_offset());
-                if unacknowledged.len() as u64 > dead {
-                    return Err(format!(
-                        "{name} has passed over the offsets {unacknowledged:?} of queue {queue}, {dead} are dead letters"
-                    ));
-                }
-            }
-        }
-
-        Ok(())
+        self.check_no_message_is_skipped(state)
     }
 }
 

@@ -78,11 +78,13 @@ pub fn nodes_seeds() -> Vec<Vec<u8>> {
     sender.add_connection(ConnectionId(1));
 
     let mut seeds = vec![Vec::new()];
-    let mut record_seed = |response: bool, content: Vec<u8>| {
+    // Each record is appended to the first seed, which is the conversation, and is also a seed.
+    let mut record_seed = |is_response: bool, content: Vec<u8>| {
         let Ok(length) = u16::try_from(content.len()) else {
             return;
         };
-        let mut record = vec![20, u8::from(response)];
+        // A record has a pause in units of 10 ms, its direction, its length and its content.
+        let mut record = vec![20, u8::from(is_response)];
         record.extend(length.to_be_bytes());
         record.extend(content);
         seeds[0].extend(&record);
@@ -104,19 +106,20 @@ pub fn nodes_seeds() -> Vec<Vec<u8>> {
         // Publishing succeeds even though the node is not serving yet.
         let _ = sender.publish(ConnectionId(1), publication, now);
 
+        // Only what the receiver gets is recorded: the sender's messages, and its responses below.
         for (to, message) in sender.due_node_messages(now) {
             if &*to == NODES[0] {
                 record_seed(false, message.encode_to_vec());
-                let response = receiver.handle_node_message(message, now);
-                sender.handle_node_response(NODES[0], response, now);
+                let is_response = receiver.handle_node_message(message, now);
+                sender.handle_node_response(NODES[0], is_response, now);
             }
         }
 
         for (to, message) in receiver.due_node_messages(now) {
             if &*to == NODES[1] {
-                let response = sender.handle_node_message(message, now);
-                record_seed(true, response.encode_to_vec());
-                receiver.handle_node_response(NODES[1], response, now);
+                let is_response = sender.handle_node_message(message, now);
+                record_seed(true, is_response.encode_to_vec());
+                receiver.handle_node_response(NODES[1], is_response, now);
             }
         }
 

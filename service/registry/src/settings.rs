@@ -118,6 +118,8 @@ impl Service for SettingsTable {
         FORGETS_EDITS_SINCE
     }
 
+    /// Sets or removes a setting. An empty response means success, and any other is the reason for
+    /// the rejection.
     fn apply(
         &mut self,
         context: Context,
@@ -134,6 +136,8 @@ impl Service for SettingsTable {
             return VERSION_CONFLICT;
         }
 
+        // A removed edit leaves no entry, because the edits of replaced containers would fill the
+        // table.
         if context.version >= FORGETS_EDITS_SINCE
             && change.value.is_none()
             && change.name.group == EDITS_GROUP

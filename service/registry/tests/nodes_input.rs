@@ -97,6 +97,7 @@ fn arbitrary_change() -> impl Strategy<Value = InstanceChange> {
     })
 }
 
+/// Generates replication messages, including slot numbers and digest lengths beyond the 256 slots.
 fn arbitrary_message() -> impl Strategy<Value = NodesMessage> {
     let slot = (
         arbitrary_incarnation(),

@@ -40,6 +40,7 @@ async fn changes_get_increasing_versions_and_survive_a_snapshot() {
     let (sender, mut notifications) = tokio::sync::mpsc::unbounded_channel();
     settings.watch(move |_, setting| sender.send(setting.clone()).unwrap());
 
+    // The log is a single replica that applies each entry immediately.
     let machine = Arc::new(Mutex::new(settings.machine()));
     let log = machine.clone();
     let propose = proposer_fn(move |entry, _| {
@@ -49,17 +50,19 @@ async fn changes_get_increasing_versions_and_survive_a_snapshot() {
     let barrier = barrier_fn(|| true);
     let host = settings.start(signals, propose, barrier);
 
-    let mut last = Version::default();
+    // Every change, also a removal, gets a higher version.
+    let mut last_version = Version::default();
     for value in [Some("on"), None, Some("off")] {
         assert_eq!(host.submit(Some(setting_change(value))).await.unwrap(), "");
         let setting = notifications.recv().await.unwrap();
-        assert!(setting.version > last);
+        assert!(setting.version > last_version);
         assert_eq!(setting.value.as_deref(), value);
-        last = setting.version;
+        last_version = setting.version;
     }
 
     {
         let mut machine = machine.lock();
+        // A malformed entry is rejected, and the snapshot restores the last version.
         assert_eq!(
             apply_entry(&mut **machine, &Bytes::from_static(b"{}")),
             "not a change of this version"
@@ -73,14 +76,14 @@ async fn changes_get_increasing_versions_and_survive_a_snapshot() {
             .restore(&mut snapshot.as_slice())
             .unwrap();
         assert_eq!(restored.get(&setting_name()), settings.get(&setting_name()));
-        assert_eq!(restored.get(&setting_name()).unwrap().version, last);
+        assert_eq!(restored.get(&setting_name()).unwrap().version, last_version);
         assert!(restored.machine().restore(&mut &b"[1]"[..]).is_err());
 
         // Watchers are notified of the settings in a restored snapshot.
         machine.restore(&mut snapshot.as_slice()).unwrap();
     }
 
-    assert_eq!(notifications.recv().await.unwrap().version, last);
+    assert_eq!(notifications.recv().await.unwrap().version, last_version);
 }
 
 #[test]

@@ -120,6 +120,7 @@ fn shrink_guard_retains_a_mass_loss_until_it_expires_or_is_released() {
         }
         harness.run(1_000);
 
+        // All twenty instances lose their connections, and the subscriber is not told.
         harness
             .registry
             .handle_disconnect(ConnectionId(2), harness.now);
@@ -143,9 +144,11 @@ fn shrink_guard_retains_a_mass_loss_until_it_expires_or_is_released() {
             );
         }
 
+        // Without a release, the push comes when the guard's five minutes end. They began after the
+        // grace period of 1.5 s, and one minute has passed.
         let pushes = harness.run(300_000);
-        let after = if release { 0 } else { 300_000 - 60_000 + 1_500 };
-        assert_eq!(pushes, [(after, 1, strings(&["0"]))]);
+        let push_delay_ms = if release { 0 } else { 300_000 - 60_000 + 1_500 };
+        assert_eq!(pushes, [(push_delay_ms, 1, strings(&["0"]))]);
     }
 }
 
@@ -337,6 +340,7 @@ fn clients_that_never_acknowledge_do_not_block_other_clients() {
         }
     }
 
+    // Clients 0 to 4 never acknowledge, and clients 5 to 9 do so immediately.
     let mut push_counts = vec![0; 10];
     let mut unacknowledged_max = 0;
     for _ in 0..2_000 {
@@ -347,13 +351,9 @@ fn clients_that_never_acknowledge_do_not_block_other_clients() {
             push_counts[connection] += 1;
             unacknowledged += usize::from(connection < 5);
             if connection >= 5 {
-                let acknowledgement = (push.connection, push.push, true, harness.now);
-                harness.registry.acknowledge_push(
-                    acknowledgement.0,
-                    acknowledgement.1,
-                    acknowledgement.2,
-                    acknowledgement.3,
-                );
+                harness
+                    .registry
+                    .acknowledge_push(push.connection, push.push, true, harness.now);
             }
         }
         unacknowledged_max = unacknowledged_max.max(unacknowledged);
@@ -364,6 +364,7 @@ fn clients_that_never_acknowledge_do_not_block_other_clients() {
         push_counts[5..].iter().all(|pushes| *pushes == 20),
         "{push_counts:?}"
     );
+    // The silent clients get further pushes only after timeouts.
     assert!(
         push_counts[..5]
             .iter()

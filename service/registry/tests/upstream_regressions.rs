@@ -110,6 +110,7 @@ fn nacos_10209_no_push_before_the_first_synchronisation() {
     assert_eq!(response.wanted[0].slots, [3]);
     assert_eq!(harness.run(1_000), []);
 
+    // Once the digests agree, the node has synchronised and pushes.
     let response = harness
         .registry
         .handle_node_message(message_with(vec![0; 256]), harness.now);

@@ -42,6 +42,7 @@ fn view_reports_counts_and_subscriber_states() {
         registry.connected_from(ConnectionId(connection), address(connection));
     }
 
+    // Connection 1 subscribes, and connection 2 publishes twenty instances.
     let subscription = Subscription {
         service: service_name(),
         id: RegistId::new("sub"),
@@ -73,6 +74,7 @@ fn view_reports_counts_and_subscriber_states() {
         (2, 1, 1)
     );
 
+    // The acknowledgement clears that, and appears in the history with its delay.
     registry.acknowledge_push(ConnectionId(1), pushes[0].push, true, time_at(5_002));
     assert_eq!(registry.counts(time_at(9_000)).slow_clients, 0);
     assert_eq!(
@@ -89,14 +91,18 @@ fn view_reports_counts_and_subscriber_states() {
     registry.handle_disconnect(ConnectionId(2), time_at(20_000));
     assert_eq!(registry.instances(&service_name())[0].state, "grace");
     registry.advance(time_at(22_000));
-    let held = registry.guarded_services(time_at(22_000));
-    assert_eq!((held.len(), held[0].held, held[0].instances), (1, 20, 20));
-    assert_eq!(held[0].guard_ms, Some(300_000));
+    let guarded = registry.guarded_services(time_at(22_000));
+    assert_eq!(
+        (guarded.len(), guarded[0].held, guarded[0].instances),
+        (1, 20, 20)
+    );
+    assert_eq!(guarded[0].guard_ms, Some(300_000));
     assert_eq!(registry.instances(&service_name())[3].state, "held");
     assert_eq!(registry.counts(time_at(22_000)).held, 20);
-    assert_eq!(registry.slot_instances(held[0].slot).len(), 20);
-    assert_ne!(registry.slot_sums()[usize::from(held[0].slot)], 0);
+    assert_eq!(registry.slot_instances(guarded[0].slot).len(), 20);
+    assert_ne!(registry.slot_sums()[usize::from(guarded[0].slot)], 0);
 
+    // Releasing the guard removes the instances.
     assert!(registry.release_guarded_instances(&service_name(), time_at(22_000)));
     assert_eq!(registry.guarded_services(time_at(22_000)), []);
     assert_eq!(registry.slot_sums(), vec![0; 256]);
@@ -115,6 +121,7 @@ fn view_reports_counts_and_subscriber_states() {
     }
     assert_eq!(registry.resolve_abbreviated_name("com.x.S"), []);
 
+    // The listings now show only the subscriber.
     let (services, more) = registry.services("x.S", 0, time_at(22_000));
     assert_eq!((services.len(), more), (0, true));
     assert_eq!(registry.addresses(), [address(1)]);

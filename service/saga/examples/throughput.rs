@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Runs four rounds, each for the number of seconds in the first argument, and prints their rates.
 fn main() -> ExitCode {
     let seconds: f64 = std::env::args()
         .nth(1)
@@ -25,37 +26,24 @@ fn main() -> ExitCode {
         .unwrap_or(3.0);
 
     let mut sagas = Sagas::new(Config::default());
-    let state = |number: u32| {
-        let mut state = json!({
-            "Type": "ServiceTask", "ServiceName": "demoService", "ServiceMethod": "foo",
-            "Input": [{"fooInput": "$.[a]"}], "Output": {(format!("r{number}")): "$.#root"},
-        });
-        if number < 3 {
-            state["Next"] = format!("S{}", number + 1).into();
-        }
-        state
-    };
-    let machine = json!({
-        "Name": "three", "StartState": "S1", "Version": "1",
-        "States": {"S1": state(1), "S2": state(2), "S3": state(3)},
-    });
-
     let mut effects = Vec::new();
     let define = Command::Define {
         tenant: "t".into(),
-        text: machine.to_string(),
+        text: three_step_definition(),
     };
     if let Err(error) = sagas.apply(0, define, &mut effects) {
         eprintln!("{error}");
         return ExitCode::FAILURE;
     }
 
-    let [machine, tenant, a]: [Arc<str>; 3] = ["three", "t", "a"].map(Into::into);
+    let [machine, tenant, param_name]: [Arc<str>; 3] = ["three", "t", "a"].map(Into::into);
     for round in 0..4 {
         let start = Instant::now();
         let mut finished = 0_u64;
         let mut number = 0_u64;
 
+        // Start a batch of sagas, and run it to its end with participants that return their
+        // argument.
         loop {
             for _ in 0..1_024 {
                 number += 1;
@@ -64,7 +52,7 @@ fn main() -> ExitCode {
                     machine: machine.clone(),
                     tenant: tenant.clone(),
                     business_key: None,
-                    params: [(a.clone(), Value::from(number).into())]
+                    params: [(param_name.clone(), Value::from(number).into())]
                         .into_iter()
                         .collect(),
                 };
@@ -104,4 +92,23 @@ fn main() -> ExitCode {
     }
 
     ExitCode::SUCCESS
+}
+
+/// Returns a definition that calls a service three times in a row.
+fn three_step_definition() -> String {
+    let state = |number: u32| {
+        let mut state = json!({
+            "Type": "ServiceTask", "ServiceName": "demoService", "ServiceMethod": "foo",
+            "Input": [{"fooInput": "$.[a]"}], "Output": {(format!("r{number}")): "$.#root"},
+        });
+        if number < 3 {
+            state["Next"] = format!("S{}", number + 1).into();
+        }
+        state
+    };
+    let machine = json!({
+        "Name": "three", "StartState": "S1", "Version": "1",
+        "States": {"S1": state(1), "S2": state(2), "S3": state(3)},
+    });
+    machine.to_string()
 }

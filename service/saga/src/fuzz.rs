@@ -1,6 +1,6 @@
 //! Fuzz target of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Map, json};
 
 use crate::engine::{Command, Config, Effect, Outcome, Sagas};
 use crate::expr::{Dialect, Expr, Root};
@@ -23,6 +23,8 @@ pub fn fuzz_machines(data: &[u8]) {
     run_definition(text);
 }
 
+/// Loads `text` as a definition and, if it is valid, runs one saga of it. Each participant returns
+/// its first argument.
 fn run_definition(text: &str) {
     let mut sagas = Sagas::new(Config {
         records_max: 300,
@@ -68,10 +70,8 @@ fn run_definition(text: &str) {
             continue;
         };
         if let Effect::Call(call) = effect {
-            let value = call.args.first().cloned().unwrap_or_default();
-            let value: std::sync::Arc<Value> = value;
+            let outcome = Outcome::Value(call.args.first().cloned().unwrap_or_default());
             let call = call.id;
-            let outcome = Outcome::Value(value);
             let _ = sagas.apply(now_ms, Command::Returned { call, outcome }, &mut effects);
         }
     }

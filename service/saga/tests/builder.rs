@@ -15,6 +15,7 @@ fn build_transfer(check_task: Task) -> Value {
         .comment("A & B")
         .recover(Recover::Pivot);
 
+    // A state can refer only to existing ones, so the definition is built from its end.
     let succeed = machine.succeed("Succeed");
     let failed = machine.fail("Failed", "NOT_ENOUGH", "there is <too little>");
     let undo = machine.compensate("Undo", &failed);
@@ -36,15 +37,19 @@ fn build_transfer(check_task: Task) -> Value {
     let fee = machine.task("Fee", fee.next(&join));
     let pay = machine.fork("Pay", &[&net, &fee], 2);
 
-    let ask = machine.again("Ask", |machine, ask| {
+    // The check is repeated while its result is `wait`.
+    let check_state = machine.again("Ask", |machine, check_state| {
         let may = machine.choice(
             "May",
-            &[("[may] == 'wait'", ask), ("[may] == 'yes'", &pay)],
+            &[("[may] == 'wait'", check_state), ("[may] == 'yes'", &pay)],
             &undo,
         );
         check_task.catch(ANY, &undo).next(&may)
     });
-    let script = machine.task("Script", Task::script("if (a > 1) { return a }").next(&ask));
+    let script = machine.task(
+        "Script",
+        Task::script("if (a > 1) { return a }").next(&check_state),
+    );
 
     let debit = Task::call("bank", "debit")
         .input(json!(["$.[part]", 10]))

@@ -207,6 +207,7 @@ fn seata_go_definition_runs() {
         ]
     );
 
+    // A declined payment cancels the order.
     let mut harness = SagaHarness::with_definition(&order_definition(), move |call| {
         match &*call.service.method {
             "pay" => fails_with("*Declined"),
@@ -268,6 +269,7 @@ fn definition_selects_its_expression_dialect() {
             .map_err(|error| error.to_string())
     };
 
+    // Each dialect rejects what only the other one has.
     assert_eq!(load_with("cel".into(), "2 in order.items"), Ok(()));
     assert!(load_with("cel".into(), "[a].?[#this > 1]").is_err());
     let spring = load_with("spring".into(), "2 in order.items").unwrap_err();

@@ -120,6 +120,8 @@ fn each_rule_reports_the_path_that_violates_it() {
     let failed = json!({"Type": "Fail"});
     let any = json!(["java.lang.Throwable"]);
 
+    // Each case has a description, a flawed definition, and the prefixes of the expected findings:
+    // severity, rule, state, and the path that leads to the violation.
     let cases = [
         (
             "without a pivot the time may be over when the credit is paid",
@@ -253,15 +255,19 @@ fn each_rule_reports_the_path_that_violates_it() {
         ),
     ];
 
+    assert_findings(cases);
+}
+
+/// Checks that each definition has a finding for each of the expected prefixes, and reports all
+/// cases that do not.
+fn assert_findings<'a>(cases: impl IntoIterator<Item = (&'a str, Value, Vec<&'a str>)>) {
     let mut mismatches = Vec::new();
     for (description, machine, expected) in cases {
         let summaries = finding_summaries(&machine, false);
         let fits = summaries.len() >= expected.len()
-            && expected.iter().all(|prefix| {
-                summaries
-                    .iter()
-                    .any(|summaries| summaries.starts_with(prefix))
-            });
+            && expected
+                .iter()
+                .all(|prefix| summaries.iter().any(|summary| summary.starts_with(prefix)));
         if !fits {
             mismatches.push(format!(
                 "{description}:\n    {}\n  not\n    {}",

@@ -358,12 +358,14 @@ fn recursive_or_missing_child_sagas_stop_the_parent() {
         json!({"A": {"Type": "SubStateMachine", "StateMachineName": "one"}}),
     );
 
+    // Two definitions start each other until the nesting limit: the root and 16 levels of children.
     let mut harness = SagaHarness::with_definition(&first, echo_method_name);
     harness.define(&second);
     harness.start("one", json!({})).unwrap();
     assert_eq!(harness.sagas.len(), 17);
     assert!(!harness.saga().is_running);
 
+    // A child whose definition does not exist fails the parent's state.
     let missing = build_definition(
         "missing",
         json!(null),

@@ -97,6 +97,7 @@ fn statuses_are_decided_by_rules_exceptions_and_updates() {
     let states_with = |attributes: Value| json!({"A": service_task("a", attributes)});
     let rules = json!({"Status": {"#root.code == 'S'": "SU", "#root.code == 'U'": "UN", "$Exception{Known}": "FA", "$Exception{java.lang.Throwable}": "UN"}});
 
+    // Each row has a task's attributes, the outcome of its call, and the expected status.
     for (attributes, outcome, status) in [
         (rules.clone(), succeeds_with(json!({"code": "S"})), "SU"),
         (rules.clone(), succeeds_with(json!({"code": "U"})), "UN"),
@@ -127,6 +128,7 @@ fn statuses_are_decided_by_rules_exceptions_and_updates() {
             fails_with("Other"),
             "UN",
         ),
+        // Without rules, a failed update is unknown, unless the connection was refused.
         (json!(null), fails_with("Any"), "FA"),
         (json!({"IsForUpdate": true}), fails_with("Any"), "UN"),
         (
@@ -453,6 +455,7 @@ fn exceeding_a_limit_is_rejected_with_a_specific_error() {
         Err(Refused::SagaExists("s".into()))
     );
 
+    // Ended sagas are retained, so they count against the limit until they are forgotten.
     harness.start_as("t", "two", json!({})).unwrap();
     assert_eq!(
         harness.start_as("u", "two", json!({})),

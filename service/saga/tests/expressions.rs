@@ -340,6 +340,7 @@ fn invalid_expressions_fail_with_a_specific_message() {
 
 #[test]
 fn nesting_length_and_evaluation_steps_are_limited() {
+    // Every construct that nests or chains is limited in depth.
     let nested = "(".repeat(10_000) + "1" + &")".repeat(10_000);
     let chain = "1".to_owned() + &" + 1".repeat(10_000);
     let dots = "[a]".to_owned() + &".b".repeat(10_000);
@@ -362,6 +363,7 @@ fn nesting_length_and_evaluation_steps_are_limited() {
             .contains("the maximum is 65536")
     );
 
+    // Nested selections, and operations on a large list, exhaust the steps.
     let quadratic = "[collection].?[#root[collection].?[#root[collection].?[#root[collection].?[#root[collection].?[#root[collection].?[true].size() > 0].size() > 0].size() > 0].size() > 0].size() > 0].size()";
     assert_eq!(
         eval_on_saga_vars(quadratic).unwrap_err(),
@@ -384,6 +386,7 @@ fn nesting_length_and_evaluation_steps_are_limited() {
         );
     }
 
+    // The length of a resulting string is limited too.
     let long = vars_from_json(json!({"t": "x".repeat(600_000)}));
     let twice = Expr::parse("[t] + [t]").unwrap();
     assert!(twice.eval(Root::vars(&long)).is_err());
@@ -419,6 +422,7 @@ fn corpus_groovy_scripts_return_or_throw() {
     assert_eq!(unknown.unwrap_err().to_string(), "no such variable: inputA");
 }
 
+/// Generates random sequences of the languages' tokens, which get further than random text.
 fn almost_valid_expression() -> impl Strategy<Value = String> {
     let words = prop::sample::select(vec![
         "[",

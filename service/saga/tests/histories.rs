@@ -110,44 +110,7 @@ fn replayed_java_responses_produce_the_recorded_histories() {
     assert_eq!(records.len(), 34);
 
     for record in &records {
-        let mut responses = record["answers"].as_array().unwrap().clone();
-        let mut misses = 0;
-        let all_responses = responses.clone();
-
-        let respond = move |call: &Call| {
-            let state = match call.element {
-                Some(index) => format!("{}-loop-{index}", call.service.state),
-                None => call.service.state.to_string(),
-            };
-            let is_for_state = |entry: &Value| entry[0] == *state;
-            // For a retried state, the history holds the outcome of the last attempt.
-            let response = match responses.iter().position(is_for_state) {
-                Some(index) => responses.remove(index),
-                None => all_responses
-                    .iter()
-                    .rev()
-                    .find(|entry| is_for_state(entry))
-                    .cloned()
-                    .unwrap_or_else(|| {
-                        misses += 1;
-                        assert!(
-                            call.element.is_some() && misses <= LOOP_SLACK,
-                            "{state} was not called"
-                        );
-                        json!([state, [], call.args[0], null])
-                    }),
-            };
-
-            Some(match response[3].as_array() {
-                None => Outcome::Value(response[2].clone().into()),
-                Some(thrown) => Outcome::Exception(Exception {
-                    kind: serde_json::from_value(thrown[2].clone()).unwrap(),
-                    ..Exception::business(thrown[0].as_str().unwrap(), thrown[1].as_str().unwrap())
-                }),
-            })
-        };
-
-        let mut harness = harness::SagaHarness::new(config.clone(), respond);
+        let mut harness = harness::SagaHarness::new(config.clone(), recorded_responder(record));
         for (_, text) in files.iter().filter(|(_, text)| load(text).is_ok()) {
             let tenant = harness::TENANT.into();
             let text = text.clone();
@@ -173,6 +136,7 @@ fn replayed_java_responses_produce_the_recorded_histories() {
         harness.advance_to(60_000);
         assert_matches_record(record, "", &harness);
 
+        // Some records continue with an operator's action.
         match record["then"].as_str() {
             Some("forward") => drop(harness.forward(record["thenParams"].clone())),
             Some(_) => drop(harness.compensate(record["thenParams"].clone())),
@@ -180,6 +144,47 @@ fn replayed_java_responses_produce_the_recorded_histories() {
         }
         harness.advance_to(120_000);
         assert_matches_record(record, "then_", &harness);
+    }
+}
+
+/// Returns a participant that gives the responses in `record`. Each is a list of the state, the
+/// input, the result and the exception.
+fn recorded_responder(record: &Value) -> impl FnMut(&Call) -> Option<Outcome> + 'static {
+    let mut responses = record["answers"].as_array().unwrap().clone();
+    let mut misses = 0;
+    let all_responses = responses.clone();
+
+    move |call: &Call| {
+        let state = match call.element {
+            Some(index) => format!("{}-loop-{index}", call.service.state),
+            None => call.service.state.to_string(),
+        };
+        let is_for_state = |entry: &Value| entry[0] == *state;
+        // For a retried state, the history holds the outcome of the last attempt.
+        let response = match responses.iter().position(is_for_state) {
+            Some(index) => responses.remove(index),
+            None => all_responses
+                .iter()
+                .rev()
+                .find(|entry| is_for_state(entry))
+                .cloned()
+                .unwrap_or_else(|| {
+                    misses += 1;
+                    assert!(
+                        call.element.is_some() && misses <= LOOP_SLACK,
+                        "{state} was not called"
+                    );
+                    json!([state, [], call.args[0], null])
+                }),
+        };
+
+        Some(match response[3].as_array() {
+            None => Outcome::Value(response[2].clone().into()),
+            Some(thrown) => Outcome::Exception(Exception {
+                kind: serde_json::from_value(thrown[2].clone()).unwrap(),
+                ..Exception::business(thrown[0].as_str().unwrap(), thrown[1].as_str().unwrap())
+            }),
+        })
     }
 }
 
@@ -302,8 +307,9 @@ fn compare_histories(
         expected.entry(file).or_default().push(line);
     }
 
-    let mut agreed = 0;
-    let mut differing = Vec::new();
+    let mut match_count = 0;
+    let mut mismatches = Vec::new();
+    // A definition that does not load must be rejected by the corresponding rule of Seata.
     for (file, text) in files {
         match load(text) {
             Ok(_) => harness.define(text),
@@ -322,11 +328,12 @@ fn compare_histories(
                         .contains(rule),
                     "{file}: {error}"
                 );
-                agreed += 1;
+                match_count += 1;
             }
         }
     }
 
+    // Run the scenarios of every other definition.
     for (file, text) in files {
         let Some(seata) = expected.get(file) else {
             continue;
@@ -349,33 +356,38 @@ fn compare_histories(
             let diwan = normalize_history(run_scenario(&mut harness, file, scenario));
             let seata = normalize_history(seata.clone());
             if diwan == seata {
-                agreed += 1;
+                match_count += 1;
                 continue;
             }
 
-            let mut line = format!(
-                "{machine} {} {}\n",
-                scenario["params"],
-                scenario["then"].as_str().unwrap_or_default()
-            );
-            for (key, value) in seata.as_object().unwrap() {
-                if diwan.get(key) != Some(value) {
-                    line += &format!("  {key}\n    Seata's {value}\n    ours    {}\n", diwan[key]);
-                }
-            }
-            for key in diwan
-                .as_object()
-                .unwrap()
-                .keys()
-                .filter(|key| seata.get(key).is_none())
-            {
-                line += &format!("  {key}\n    Seata's none\n    ours    {}\n", diwan[key]);
-            }
-            differing.push(line);
+            mismatches.push(describe_mismatch(&machine, scenario, &seata, &diwan));
         }
     }
 
-    (agreed, differing)
+    (match_count, mismatches)
+}
+
+/// Lists the keys in which the two engines' results of a scenario differ.
+fn describe_mismatch(machine: &str, scenario: &Value, seata: &Value, diwan: &Value) -> String {
+    let mut line = format!(
+        "{machine} {} {}\n",
+        scenario["params"],
+        scenario["then"].as_str().unwrap_or_default()
+    );
+    for (key, value) in seata.as_object().unwrap() {
+        if diwan.get(key) != Some(value) {
+            line += &format!("  {key}\n    Seata's {value}\n    ours    {}\n", diwan[key]);
+        }
+    }
+    for key in diwan
+        .as_object()
+        .unwrap()
+        .keys()
+        .filter(|key| seata.get(key).is_none())
+    {
+        line += &format!("  {key}\n    Seata's none\n    ours    {}\n", diwan[key]);
+    }
+    line
 }
 
 /// Runs a scenario and returns its result in the harness's output format.
@@ -399,6 +411,7 @@ fn run_scenario(harness: &mut ComparisonHarness, file: &str, scenario: &Value) -
         .unwrap();
     describe_saga(&mut line, "", harness, &id);
 
+    // A scenario may continue with an operator's action, whose results have the prefix `then_`.
     let Some(then) = scenario["then"]
         .as_str()
         .filter(|_| line.get("threw").is_none())
@@ -466,6 +479,7 @@ fn describe_saga(
     line.insert(format!("{prefix}calls"), calls);
 }
 
+/// Describes a saga's history, including those of its children, in the harness's output format.
 fn describe_states(harness: &ComparisonHarness, saga: &Saga) -> Value {
     let machine: &Machine = harness.sagas.machine(saga.machine).unwrap();
     let name = |number: u32| saga.records[number as usize].name(machine);
@@ -543,28 +557,31 @@ fn normalize_history(mut line: Value) -> Value {
         line.as_object_mut().unwrap().remove("then_calls");
     }
 
+    // Each loop's completion condition holds after four elements, but more may have started. Keep
+    // the first four, in a fixed order.
     if line["machine"] == "simpleLoopTestStateMachine" {
         let states = line["states"].as_array().unwrap().clone();
         let calls = line["calls"].as_array().unwrap().clone();
         assert_eq!(states.len(), calls.len());
 
         let mut kept = Vec::new();
-        for (state, method, satisfied) in [("FirstState", "foo", 4), ("SecondState", "bar", 4)] {
-            let mut of_state: Vec<Value> = states
+        for (state, method, required_count) in [("FirstState", "foo", 4), ("SecondState", "bar", 4)]
+        {
+            let mut state_entries: Vec<Value> = states
                 .iter()
                 .filter(|entry| entry["name"].as_str().unwrap().starts_with(state))
                 .cloned()
                 .collect();
-            let mut of_method: Vec<Value> = calls
+            let mut method_calls: Vec<Value> = calls
                 .iter()
                 .filter(|call| call["method"] == method)
                 .cloned()
                 .collect();
-            of_state.sort_by_key(|entry| entry["name"].to_string());
-            of_method.sort_by_key(|call| call["input"][0]["loopCounter"].as_u64());
-            assert!((satisfied..=satisfied + LOOP_SLACK).contains(&of_state.len()));
-            kept.extend(of_state.into_iter().take(satisfied));
-            kept.extend(of_method.into_iter().take(satisfied));
+            state_entries.sort_by_key(|entry| entry["name"].to_string());
+            method_calls.sort_by_key(|call| call["input"][0]["loopCounter"].as_u64());
+            assert!((required_count..=required_count + LOOP_SLACK).contains(&state_entries.len()));
+            kept.extend(state_entries.into_iter().take(required_count));
+            kept.extend(method_calls.into_iter().take(required_count));
         }
 
         line["states"] = kept.into();

@@ -194,6 +194,7 @@ fn invalid_definitions_are_rejected_with_a_path_and_a_reason() {
         );
     }
 
+    // Invalid JSON has a position, and the size and the nesting of a definition are limited.
     let error = load("{\n \"Name\": }").unwrap_err();
     assert_eq!(error.place.line, Some((2, 10)));
 

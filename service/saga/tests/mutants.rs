@@ -138,24 +138,27 @@ fn unsafe_mutants_are_rejected() {
         .flat_map(|machines| single_mistake_mutants(machines))
         .collect();
 
-    let next = AtomicUsize::new(0);
-    let judged = Mutex::new(Vec::new());
+    // Judge the mutants on all cores.
+    let next_index = AtomicUsize::new(0);
+    let judgements = Mutex::new(Vec::new());
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
-                while let Some(mutant) = all_mutants.get(next.fetch_add(1, Ordering::Relaxed)) {
+                while let Some(mutant) = all_mutants.get(next_index.fetch_add(1, Ordering::Relaxed))
+                {
                     let verdict = judge_mutant(mutant);
-                    judged.lock().push((mutant, verdict));
+                    judgements.lock().push((mutant, verdict));
                 }
             });
         }
     });
 
-    let judged = judged.into_inner();
+    // Count the verdicts. A mutant that is unsafe but passes the checker is "missed".
+    let judgements = judgements.into_inner();
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     let mut missed = Vec::new();
-    for (mutant, (verdict, violation, findings)) in &judged {
+    for (mutant, (verdict, violation, findings)) in &judgements {
         if std::env::var("SHOW").is_ok_and(|show| format!("{verdict:?}").starts_with(&show)) {
             println!("{}", mutant.description);
             findings
@@ -189,6 +192,7 @@ fn unsafe_mutants_are_rejected() {
         missed.join("\n")
     );
 
+    // The mutations must produce enough unsafe definitions for the test to mean something.
     let count = |verdict: Verdict| counts.get(&format!("{verdict:?}")).copied().unwrap_or(0);
     assert!(count(Verdict::Unsafe) >= 500, "{counts:#?}");
 }

@@ -168,11 +168,12 @@ fn a_branch_may_loop() {
 
 #[test]
 fn branch_errors_are_reported_at_their_source_location() {
-    let fault = |attributes: Value, changes: Value| {
+    let load_error = |attributes: Value, changes: Value| {
         let text = serde_json::to_string_pretty(&parallel_definition(attributes, changes)).unwrap();
         load_named(Some("m.json"), &text).unwrap_err().to_string()
     };
 
+    // Each error names the state in the source, not the copy that is generated for a branch.
     for (attributes, changes, expected) in [
         (
             json!({"Branches": ["B", "Back"]}),
@@ -208,10 +209,11 @@ fn branch_errors_are_reported_at_their_source_location() {
             "two Parallel branches have the same generated name `A-parallel-0-0-parallel-1-B`",
         ),
     ] {
-        let messages = fault(attributes, changes);
+        let messages = load_error(attributes, changes);
         assert!(messages.contains(expected), "{messages}");
     }
 
+    // A warning about a branch is reported once.
     let text = parallel_definition(
         json!({"Loop": {}}),
         json!({"B": service_task("b", json!({"Catches": []}))}),

@@ -74,10 +74,12 @@ fn compensation_failure_retries_compensation() {
             _ => succeeds_with(json!(1)),
         });
 
+    // B fails, and so does the compensation of A.
     harness.start("two", json!({})).unwrap();
     harness.assert_history("UN/UN", &["A SU/UN", "B UN/SU", "UndoB SU", "UndoA UN"]);
     assert!(!harness.saga().recovery.as_ref().unwrap().is_forward);
 
+    // The first retry, after 1 s, fails again. The second one succeeds.
     harness.advance_to(2_000);
     broken.set(false);
     harness.advance_to(MINUTE);
@@ -322,6 +324,7 @@ fn without_recovery_a_timed_out_saga_stops_before_its_next_call() {
         ..config_retaining_ended()
     };
 
+    // A slow call within the saga's timeout lets the saga continue.
     let mut harness = SagaHarness::new(config, |call| match &*call.service.method {
         "a" => None,
         method => succeeds_with(json!(method)),
@@ -334,6 +337,7 @@ fn without_recovery_a_timed_out_saga_stops_before_its_next_call() {
     harness.deliver_outcome(a, succeeds_with(json!("a")).unwrap());
     harness.assert_history("SU", &["A SU", "B SU"]);
 
+    // A response after the timeout is recorded, but B is not called.
     let config = Config {
         recovers: false,
         call_timeout_ms: 60 * MINUTE,

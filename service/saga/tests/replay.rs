@@ -36,6 +36,8 @@ fn seed_range(count: u64) -> std::ops::Range<u64> {
     diwan_sim_cluster::seed_range(1..count + 1)
 }
 
+/// Returns definitions that together use retries, catches, child sagas, nested forks, a `Parallel`
+/// and loops.
 fn test_definitions() -> Vec<Value> {
     let catch = json!([{"Exceptions": ["Caught"], "Next": "Back"}]);
     let retry = json!([{"IntervalSeconds": 1, "MaxAttempts": 2, "BackoffRate": 2}]);
@@ -111,6 +113,7 @@ fn random_command(
     pending: &mut Vec<CallId>,
     started: &mut u32,
 ) -> Command {
+    // Operators' commands go to any saga that has been started, whatever its state.
     let id =
         |random: &mut Random, started: u32| format!("s{}", random.below(started.max(1) as usize));
     match random.below(20) {
@@ -216,6 +219,7 @@ fn the_same_commands_give_the_same_state_with_or_without_a_snapshot() {
         let mut log = Vec::new();
         let mut results = Vec::new();
 
+        // Run random commands, and record each with its reply and effects.
         for _ in 0..300 {
             let command = random_command(&mut random, &mut now_ms, &mut pending, &mut started);
             let mut effects = Vec::new();
@@ -245,13 +249,14 @@ fn the_same_commands_give_the_same_state_with_or_without_a_snapshot() {
             results.push((reply, effects));
         }
 
-        let end = snapshot_json(&sagas);
-        let half = random.below(log.len());
+        // Replay them on a replica, which is restored from its own snapshot at a random step.
+        let final_snapshot = snapshot_json(&sagas);
+        let snapshot_step = random.below(log.len());
         let mut replica = new_engine();
         for (number, ((now_ms, command), (reply, effects))) in
             log.into_iter().zip(results).enumerate()
         {
-            if number == half {
+            if number == snapshot_step {
                 let text = snapshot_json(&replica);
                 let snapshot: Snapshot = serde_json::from_str(&text).unwrap();
                 replica = Sagas::restore(snapshot).unwrap();
@@ -267,7 +272,7 @@ fn the_same_commands_give_the_same_state_with_or_without_a_snapshot() {
             assert_eq!(replayed, effects, "seed {seed}");
         }
 
-        assert_eq!(snapshot_json(&replica), end, "seed {seed}");
+        assert_eq!(snapshot_json(&replica), final_snapshot, "seed {seed}");
     }
 
     println!("{ends:?}");
@@ -347,6 +352,8 @@ fn snapshot_is_consistent_while_sagas_keep_running() {
                 .any(|effect| matches!(effect, Effect::Ended(_)))
         );
 
+        // The writer applies further commands during each write. The snapshot must still have the
+        // state from when it was taken.
         let expected = snapshot_json(&writer.shared.lock());
         let earlier = machine.snapshot();
         let write = machine.snapshot();
@@ -380,6 +387,7 @@ fn every_saga_finishes_once_participants_respond() {
             pending.extend(drain_calls(&mut effects));
         }
 
+        // From now on, every call succeeds, and time advances whenever nothing is in flight.
         for _ in 0..5_000 {
             for call in pending.drain(..) {
                 let outcome = Outcome::Value(json!({"n": 1}).into());
@@ -437,10 +445,10 @@ impl Bank {
 
 #[test]
 fn no_money_is_lost_under_random_call_failures() {
-    let mut ends = [0; 2];
+    let mut undone_count = 0;
+    let mut done_count = 0;
     for seed in seed_range(2_000) {
         let mut random = Random(seed.wrapping_mul(0xA076_1D64_78BD_642F) | 1);
-        let retry = json!([{"IntervalSeconds": 1, "MaxAttempts": 1, "BackoffRate": 1}]);
         let attributes = match random.below(3) {
             0 => json!(null),
             1 => json!({"RecoverStrategy": "Forward"}),
@@ -448,102 +456,11 @@ fn no_money_is_lost_under_random_call_failures() {
         };
         let is_pivot = attributes.get("Extensions").is_some();
 
-        let transfer = build_definition(
-            "transfer",
-            attributes,
-            json!({
-                "A": service_task("debit", json!({"CompensateState": "Refund", "Retry": retry, "Extensions": {"effect": "debit"}, "Next": "Credit"})),
-                "Credit": service_task("credit", json!({"CompensateState": "TakeBack", "Retry": retry, "Extensions": {"effect": "credit"}, "Next": "Tell"})),
-                "Tell": service_task("tell", json!(null)), "Refund": service_task("refund", json!(null)), "TakeBack": service_task("takeBack", json!(null)),
-            }),
-        );
-
-        let mut sagas = Sagas::new(Config {
-            retention_ms: 1 << 50,
-            ..Config::default()
-        });
         let mut effects = Vec::new();
-        sagas
-            .apply(
-                0,
-                Command::Define {
-                    tenant: TENANT.into(),
-                    text: transfer.to_string(),
-                },
-                &mut effects,
-            )
-            .unwrap();
+        let mut sagas = start_transfer(attributes, &mut effects);
+        let bank = run_with_faults(&mut sagas, effects, &mut random, seed);
 
-        let start = Command::Start {
-            id: "s".into(),
-            machine: "transfer".into(),
-            tenant: TENANT.into(),
-            business_key: None,
-            params: Vars::default(),
-        };
-        sagas.apply(0, start, &mut effects).unwrap();
-
-        let mut bank = Bank::default();
-        let mut now_ms = 0;
-        let mut faults_left = random.below(30);
-        loop {
-            let mut calls: Vec<Call> = effects
-                .drain(..)
-                .filter_map(|effect| match effect {
-                    Effect::Call(call) => Some(call),
-                    _ => None,
-                })
-                .collect();
-
-            if faults_left > 0 && random.below(5) == 0 {
-                // A new leader takes over and resends all calls.
-                sagas = Sagas::restore(sagas.snapshot()).unwrap();
-                calls = sagas.outstanding().collect();
-            }
-
-            for call in calls {
-                let exception = |kind| {
-                    Outcome::Exception(Exception {
-                        kind,
-                        ..Exception::business("E", "m")
-                    })
-                };
-                let is_faulty = faults_left > 0;
-                faults_left = faults_left.saturating_sub(1);
-                let outcome = match random.below(if is_faulty { 6 } else { 1 }) {
-                    0 if bank.execute(&call) => Outcome::Value(json!(1).into()),
-                    // The response is lost, with or without the call having been executed.
-                    1 if bank.execute(&call) => exception(Kind::ReadTimeout),
-                    2 => exception(Kind::ReadTimeout),
-                    3 => exception(Kind::Connect),
-                    4 => continue,
-                    _ => exception(Kind::Business),
-                };
-                sagas
-                    .apply(
-                        now_ms,
-                        Command::Returned {
-                            call: call.id,
-                            outcome,
-                        },
-                        &mut effects,
-                    )
-                    .unwrap();
-            }
-
-            let saga = sagas.get("s").unwrap();
-            if !effects.is_empty() {
-                continue;
-            }
-            if !saga.is_running && saga.recovery.is_none() {
-                break;
-            }
-
-            assert!(now_ms < 1 << 40, "seed {seed}: {saga:?}");
-            now_ms = now_ms.max(sagas.due_ms().unwrap());
-            sagas.apply(now_ms, Command::Tick, &mut effects).unwrap();
-        }
-
+        // The saga has ended, with either both the debit and the credit or neither.
         let saga = sagas.get("s").unwrap();
         let debit = bank.has_executed("s", "debit");
         let credit = bank.has_executed("s", "credit");
@@ -557,31 +474,138 @@ fn no_money_is_lost_under_random_call_failures() {
         assert_eq!((debit, credit), (is_done, is_done), "seed {seed}: {saga:?}");
 
         // A credit that may be spent is never taken back.
-        let taken_back = bank.0.get(&("s".into(), "credit".into())) == Some(&false);
-        let was_clear = saga.records.iter().all(|record| {
-            &*sagas
-                .machine(saga.machine)
-                .unwrap()
-                .state(record.state)
-                .name
-                != "Credit"
-                || record.status == Status::Failed
+        let is_taken_back = bank.0.get(&("s".into(), "credit".into())) == Some(&false);
+        let machine = sagas.machine(saga.machine).unwrap();
+        let may_have_credited = saga.records.iter().any(|record| {
+            &*machine.state(record.state).name == "Credit" && record.status != Status::Failed
         });
         assert!(
-            !(is_pivot && taken_back && !was_clear),
+            !(is_pivot && is_taken_back && may_have_credited),
             "seed {seed}: {saga:?}"
         );
 
-        ends[usize::from(is_done)] += 1;
+        done_count += usize::from(is_done);
+        undone_count += usize::from(!is_done);
     }
 
-    println!("{} undone, {} done", ends[0], ends[1]);
+    println!("{undone_count} undone, {done_count} done");
     assert!(
-        std::env::var("SEEDS").is_ok() || ends[0] > 100 && ends[1] > 100,
-        "{ends:?}"
+        std::env::var("SEEDS").is_ok() || undone_count > 100 && done_count > 100,
+        "[{undone_count}, {done_count}]"
     );
 }
 
+/// Creates an engine, and starts the saga `s`, which debits, credits and then sends a notice.
+fn start_transfer(attributes: Value, effects: &mut Vec<Effect>) -> Sagas {
+    let retry = json!([{"IntervalSeconds": 1, "MaxAttempts": 1, "BackoffRate": 1}]);
+    let transfer = build_definition(
+        "transfer",
+        attributes,
+        json!({
+            "A": service_task("debit", json!({"CompensateState": "Refund", "Retry": retry, "Extensions": {"effect": "debit"}, "Next": "Credit"})),
+            "Credit": service_task("credit", json!({"CompensateState": "TakeBack", "Retry": retry, "Extensions": {"effect": "credit"}, "Next": "Tell"})),
+            "Tell": service_task("tell", json!(null)), "Refund": service_task("refund", json!(null)), "TakeBack": service_task("takeBack", json!(null)),
+        }),
+    );
+
+    let mut sagas = Sagas::new(Config {
+        retention_ms: 1 << 50,
+        ..Config::default()
+    });
+    sagas
+        .apply(
+            0,
+            Command::Define {
+                tenant: TENANT.into(),
+                text: transfer.to_string(),
+            },
+            effects,
+        )
+        .unwrap();
+
+    let start = Command::Start {
+        id: "s".into(),
+        machine: "transfer".into(),
+        tenant: TENANT.into(),
+        business_key: None,
+        params: Vars::default(),
+    };
+    sagas.apply(0, start, effects).unwrap();
+    sagas
+}
+
+/// Runs the saga `s` to its end, with faults in up to 29 calls, and returns the bank's state.
+fn run_with_faults(
+    sagas: &mut Sagas,
+    mut effects: Vec<Effect>,
+    random: &mut Random,
+    seed: u64,
+) -> Bank {
+    let mut bank = Bank::default();
+    let mut now_ms = 0;
+    let mut faults_left = random.below(30);
+    loop {
+        let mut calls: Vec<Call> = effects
+            .drain(..)
+            .filter_map(|effect| match effect {
+                Effect::Call(call) => Some(call),
+                _ => None,
+            })
+            .collect();
+
+        if faults_left > 0 && random.below(5) == 0 {
+            // A new leader takes over and resends all calls.
+            *sagas = Sagas::restore(sagas.snapshot()).unwrap();
+            calls = sagas.outstanding().collect();
+        }
+
+        for call in calls {
+            let exception = |kind| {
+                Outcome::Exception(Exception {
+                    kind,
+                    ..Exception::business("E", "m")
+                })
+            };
+            let is_faulty = faults_left > 0;
+            faults_left = faults_left.saturating_sub(1);
+            let outcome = match random.below(if is_faulty { 6 } else { 1 }) {
+                0 if bank.execute(&call) => Outcome::Value(json!(1).into()),
+                // The response is lost, with or without the call having been executed.
+                1 if bank.execute(&call) => exception(Kind::ReadTimeout),
+                2 => exception(Kind::ReadTimeout),
+                3 => exception(Kind::Connect),
+                // The call is never answered.
+                4 => continue,
+                _ => exception(Kind::Business),
+            };
+            sagas
+                .apply(
+                    now_ms,
+                    Command::Returned {
+                        call: call.id,
+                        outcome,
+                    },
+                    &mut effects,
+                )
+                .unwrap();
+        }
+
+        let saga = sagas.get("s").unwrap();
+        if !effects.is_empty() {
+            continue;
+        }
+        if !saga.is_running && saga.recovery.is_none() {
+            return bank;
+        }
+
+        assert!(now_ms < 1 << 40, "seed {seed}: {saga:?}");
+        now_ms = now_ms.max(sagas.due_ms().unwrap());
+        sagas.apply(now_ms, Command::Tick, &mut effects).unwrap();
+    }
+}
+
+/// Generates random JSON from the keys and values of both definition formats, which gets further
+/// into the loader than arbitrary JSON.
 fn almost_valid_definition() -> impl Strategy<Value = String> {
     let keys = prop::sample::select(vec![
         "Name",

@@ -269,6 +269,7 @@ fn sort_key<'a>(field: &str, key: &'a Key, item: &'a Item) -> Option<(&'a str, u
     })
 }
 
+/// Lists one page of the configurations that the caller may read and that match the filter.
 async fn list_items(configuration: Configuration, call: ApiRequest) -> Reply<ConfigItemList> {
     let query = call
         .list_query()?
@@ -284,6 +285,7 @@ async fn list_items(configuration: Configuration, call: ApiRequest) -> Reply<Con
         let mut matches = configuration
             .scan(&caller)
             .filter(|(key, item)| is_selected(&filter, &query, key, item));
+        // Only a sorted list needs all matches in memory.
         let page = if filter.sort.is_empty() {
             query.scan(&mut matches)
         } else {

@@ -296,6 +296,8 @@ impl IntoResponse for ReadError {
     }
 }
 
+/// Authenticates an Apollo read and returns the releases and values that the client gets for the
+/// namespace, or `None` if it has no release. Records the client as a listener.
 async fn resolve_namespace(request: &ReadRequest) -> Result<Option<ResolvedNamespace>, ReadError> {
     let (State(configuration), ConnectInfo(peer), Path(path), Query(query), headers, uri) = request;
     let (application, cluster, namespace) = path;
@@ -303,9 +305,11 @@ async fn resolve_namespace(request: &ReadRequest) -> Result<Option<ResolvedNames
 
     // Another node may have notified the client of a change that this node has not applied yet.
     let messages: Messages = serde_json::from_str(&query.messages).unwrap_or_default();
-    let newest = messages.details.values().copied().max();
-    if let Some(newest) = newest.and_then(|newest| u64::try_from(newest).ok()) {
-        configuration.wait_applied(newest).await;
+    let notified_revision = messages.details.values().copied().max();
+    if let Some(notified_revision) =
+        notified_revision.and_then(|notified_revision| u64::try_from(notified_revision).ok())
+    {
+        configuration.wait_applied(notified_revision).await;
     }
 
     let resolver = KeyResolver {
@@ -316,20 +320,22 @@ async fn resolve_namespace(request: &ReadRequest) -> Result<Option<ResolvedNames
     };
     let client = query.client(application, *peer);
 
+    // If no key has a release, `find` catches up with the log and tries again. After a confirmed
+    // miss, the keys are still needed to record the client.
     let lookup = || resolve_releases(configuration, &resolver.lookup_keys(namespace), &client);
-    let with_release =
+    let lookup_if_released =
         || Some(lookup()).filter(|releases| releases.iter().any(|(_, release)| release.is_some()));
     let resolved = configuration
-        .find(with_release)
+        .find(lookup_if_released)
         .await?
         .unwrap_or_else(lookup);
 
-    let held_values = resolved
+    let client_md5s = resolved
         .iter()
         .map(|(key, release)| (Key::clone(key), Some(md5_or_empty(release.as_ref()))));
     configuration
         .polling_clients
-        .record_request(&client, held_values.collect());
+        .record_request(&client, client_md5s.collect());
 
     let releases: Vec<Release> = resolved
         .into_iter()
@@ -421,8 +427,9 @@ async fn poll_notifications(
     let client = query.client(&query.app_id, peer);
     let client = configuration.polling_clients.with_recorded_labels(client);
 
+    // Watch the keys before the first check, so that a change in between is not missed.
     let watcher = configuration.watchers().register_long_poll();
-    let mut held_values = Vec::new();
+    let mut client_md5s = Vec::new();
     let resolver = KeyResolver {
         configuration: &configuration,
         caller,
@@ -444,16 +451,18 @@ async fn poll_notifications(
             let revision = i64::try_from(configuration.item_revision(&key));
             let has_latest =
                 revision.is_ok_and(|revision| revision <= subscription.notification_id);
-            held_values.push((
+            client_md5s.push((
                 Key::clone(&key),
                 has_latest.then(|| md5_or_empty(release.as_ref())),
             ));
         }
     }
 
+    // The record lists the client as a listener. It does not affect the response.
     configuration
         .polling_clients
-        .record_request(&client, held_values);
+        .record_request(&client, client_md5s);
+
     loop {
         let changed: Vec<_> = subscriptions
             .iter()

@@ -145,6 +145,7 @@ fn enclosing_directory<'a>(mut names: impl Iterator<Item = &'a str> + Clone) -> 
 /// Fails if the file is not a valid zip file, if its entries exceed `bytes_max` in total, or if its
 /// metadata is malformed.
 pub fn read_export(file: &[u8], bytes_max: usize) -> Result<Export, ImportError> {
+    // Check the total size before anything is unpacked.
     unpacked_size(file, bytes_max)?;
 
     let mut export = Export::default();
@@ -159,20 +160,23 @@ pub fn read_export(file: &[u8], bytes_max: usize) -> Result<Export, ImportError>
         }
     }
 
+    // The export may be wrapped in a directory, which is then stripped from every name.
     let root = enclosing_directory(files.keys().map(String::as_str)).to_owned();
-    let mut metadata_file = |name: &str| match files.remove(&format!("{root}{name}")) {
+    let mut take_metadata_file = |name: &str| match files.remove(&format!("{root}{name}")) {
         None => Ok(String::new()),
         Some(entry) => String::from_utf8(entry.content(ENTRY_BYTES_MAX)?)
             .map_err(|_| ImportError::Metadata(format!("{name} is not UTF-8"))),
     };
 
-    let mut metadata_by_key = parse_metadata(&metadata_file(METADATA_FILE)?)?;
-    let old_metadata = metadata_file(OLD_METADATA_FILE)?;
+    // Nacos has two metadata formats. The old one has only lines of `name=application`.
+    let mut metadata_by_key = parse_metadata(&take_metadata_file(METADATA_FILE)?)?;
+    let old_metadata = take_metadata_file(OLD_METADATA_FILE)?;
     let old_metadata = old_metadata.lines().take(ENTRIES_MAX);
-    let applications: BTreeMap<_, _> = old_metadata
+    let application_by_old_name: BTreeMap<_, _> = old_metadata
         .filter_map(|line| line.split_once('='))
         .collect();
 
+    // Every remaining file must be named `group/dataId`.
     for (name, entry) in files {
         let parts = name[root.len()..].split_once('/');
         let Some((group, data_id)) = parts.filter(|(_, data_id)| !data_id.contains('/')) else {
@@ -187,6 +191,8 @@ pub fn read_export(file: &[u8], bytes_max: usize) -> Result<Export, ImportError>
             continue;
         };
 
+        // The old metadata writes the data ID's last dot as `~`. The extension is also the default
+        // format.
         let (old_name, extension) = match data_id.rsplit_once('.') {
             Some((stem, extension)) => (format!("{group}.{stem}~{extension}.app"), extension),
             None => (format!("{group}.{data_id}.app"), "text"),
@@ -194,7 +200,7 @@ pub fn read_export(file: &[u8], bytes_max: usize) -> Result<Export, ImportError>
         if about.kind.is_empty() {
             extension.clone_into(&mut about.kind);
         }
-        if let Some(application) = applications.get(&*old_name) {
+        if let Some(application) = application_by_old_name.get(&*old_name) {
             (*application).clone_into(&mut about.application);
         }
 
@@ -206,6 +212,7 @@ pub fn read_export(file: &[u8], bytes_max: usize) -> Result<Export, ImportError>
         });
     }
 
+    // Report metadata entries that have no file.
     let without_file = metadata_by_key.into_keys();
     let without_file =
         without_file.map(|(group, id)| format!("{group}/{id} (only in {METADATA_FILE})"));
@@ -226,17 +233,22 @@ fn parse_metadata(text: &str) -> Result<BTreeMap<(String, String), ReleaseMetada
 
     let mut entries = BTreeMap::new();
     let mut depth = 0_usize;
-    let (mut name, mut about) = <((String, String), ReleaseMetadata)>::default();
+    let (mut entry_key, mut metadata) = <((String, String), ReleaseMetadata)>::default();
+    // Scalars alternate between a field's name and its value. This holds the pending name.
     let mut field: Option<String> = None;
 
     for event in Parser::new_from_str(text.trim_start_matches('\u{feff}')) {
         let invalid = |error| ImportError::Metadata(format!("{METADATA_FILE}: {error}"));
         match event.map_err(invalid)?.0 {
+            // A nested collection or an alias as a field's value is ignored, with the field's name.
             Event::MappingStart(..) | Event::SequenceStart(..) => {
                 (depth, field) = (depth + 1, None)
             }
             Event::MappingEnd if depth == FIELD_DEPTH && entries.len() < ENTRIES_MAX => {
-                entries.insert(std::mem::take(&mut name), std::mem::take(&mut about));
+                entries.insert(
+                    std::mem::take(&mut entry_key),
+                    std::mem::take(&mut metadata),
+                );
                 depth -= 1;
             }
             Event::MappingEnd | Event::SequenceEnd => depth = depth.saturating_sub(1),
@@ -248,12 +260,12 @@ fn parse_metadata(text: &str) -> Result<BTreeMap<(String, String), ReleaseMetada
                 };
                 let target = match &*field {
                     _ if style == ScalarStyle::Plain && matches!(&*text, "null" | "~") => continue,
-                    "group" => &mut name.0,
-                    "dataId" => &mut name.1,
-                    "type" => &mut about.kind,
-                    "desc" => &mut about.description,
-                    "appName" => &mut about.application,
-                    "configTags" => &mut about.tags,
+                    "group" => &mut entry_key.0,
+                    "dataId" => &mut entry_key.1,
+                    "type" => &mut metadata.kind,
+                    "desc" => &mut metadata.description,
+                    "appName" => &mut metadata.application,
+                    "configTags" => &mut metadata.tags,
                     _ => continue,
                 };
                 *target = text.into_owned();

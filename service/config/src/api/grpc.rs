@@ -259,6 +259,8 @@ impl GrpcService {
         })
     }
 
+    /// Checks the connection's session and the caller, then runs the handler of a unary request.
+    /// Sets `class` to the response class in which the client expects a failure.
     async fn dispatch_request(
         &self,
         connection: &Arc<Connection>,
@@ -268,6 +270,7 @@ impl GrpcService {
         let request = Request::read(&payload).map_err(|error| parse_failure(&error))?;
 
         self.configuration.gate.check_membership()?;
+        // A server check opens a connection, so it arrives before the session is set up.
         if let Request::ServerCheck = request {
             return Ok(nacos::server_check_response(connection));
         }
@@ -295,7 +298,7 @@ impl GrpcService {
             configuration.gate.check_configurations()?;
         }
 
-        let change = nacos::describe_change(&request);
+        let change_description = nacos::describe_change(&request);
         let result = match request {
             Request::ConfigQuery(query) => {
                 nacos::query_config(configuration, caller, session, &payload, &query).await
@@ -316,10 +319,11 @@ impl GrpcService {
             Request::ConfigListen(listen) => {
                 nacos::update_listeners(configuration, caller, session, listen).await
             }
-            naming => match &self.naming {
+            // All other requests belong to the naming service, which shares the connection.
+            naming_request => match &self.naming {
                 Some(services) => {
                     let handled =
-                        services.handle_request(connection.clone(), caller.clone(), naming);
+                        services.handle_request(connection.clone(), caller.clone(), naming_request);
                     let result = handled.await;
                     // Nacos' naming handlers fail with this class, and Go's SDK returns an error
                     // only for it (alibaba/nacos:core/.../grpc/GrpcRequestAcceptor.java).
@@ -339,7 +343,7 @@ impl GrpcService {
         };
 
         if let Some(audit) = configuration.on_change.get()
-            && let Some(description) = change
+            && let Some(description) = change_description
         {
             audit(connection.peer, caller.name(), &description, result.is_ok());
         }
@@ -360,6 +364,7 @@ impl GrpcService {
         loop {
             let (payload, _reservation) = match timeout(IDLE_TIMEOUT, stream.next()).await {
                 Ok(Ok(Some(message))) => message,
+                // The stream has ended or failed.
                 Ok(_) => break,
                 // The stream is idle, but the client is alive: it has made unary calls on this
                 // connection.
@@ -368,6 +373,7 @@ impl GrpcService {
                     self.configuration.rejections.silent.fetch_add(1, Relaxed);
                     break;
                 }
+                // Probe an idle client once. It must respond before the next timeout.
                 Err(_) => {
                     was_probed = true;
                     let id = connection.session.get().map_or(0, Session::next_push_id);
@@ -379,6 +385,8 @@ impl GrpcService {
 
             was_probed = false;
             match Request::read(&payload) {
+                // The first setup request starts the session and the task that pushes its
+                // notifications.
                 Ok(Request::Setup(setup)) if connection.session.get().is_none() => {
                     let configuration = &self.configuration;
                     let pushes = pushes.clone();

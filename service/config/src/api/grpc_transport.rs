@@ -80,6 +80,7 @@ pub(super) async fn serve_connection(
     let mut last_active = Instant::now();
     let mut is_pinging = false;
 
+    // This one task drives the running calls, accepts new streams and sends keepalive pings.
     poll_fn(|cx| {
         loop {
             while let Poll::Ready(Some(_)) = calls.poll_next_unpin(cx) {}
@@ -98,6 +99,9 @@ pub(super) async fn serve_connection(
                 (last_active, is_pinging) = (Instant::now(), false);
             }
 
+            // The timer is not reset on every request, so check for activity when it fires. An idle
+            // connection gets one ping, and is closed if that has no response after another
+            // interval.
             ready!(idle.as_mut().poll(cx));
             if last_active.elapsed() < KEEPALIVE_INTERVAL {
                 idle.as_mut().reset(last_active + KEEPALIVE_INTERVAL);

@@ -194,6 +194,8 @@ fn plain_token(request: &Request) -> Option<&str> {
         .or_else(in_query)
 }
 
+/// Middleware that authenticates a request to Nacos' HTTP API, and attaches the caller as a
+/// `Principal`. If login is disabled, every caller is unrestricted.
 async fn authenticate_request(
     State(login): State<Option<Authenticator>>,
     mut request: Request,
@@ -214,6 +216,7 @@ async fn authenticate_request(
             .authenticate(request.headers())
             .await
     } else {
+        // The credentials may be in a form, so the body is read here and put back for the handler.
         let (head, body) = request.into_parts();
         let Ok(body) = to_bytes(body, BODY_BYTES_MAX).await else {
             return StatusCode::PAYLOAD_TOO_LARGE.into_response();

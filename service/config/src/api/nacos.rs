@@ -39,6 +39,8 @@ pub(super) fn server_check_response(connection: &Connection) -> Payload {
     response_payload("ServerCheckResponse", Ok(body))
 }
 
+/// Creates the connection's session from the client's setup request, and acknowledges the setup if
+/// the client supports that.
 pub(super) async fn start_session(
     configuration: &Configuration,
     connection: &Connection,
@@ -67,7 +69,7 @@ pub(super) async fn start_session(
 
     let watcher = configuration.watchers().register_client(client.clone());
     let session = Session::new(client, setup.client_version, pushes.clone(), watcher);
-    let id = session.next_push_id();
+    let push_id = session.next_push_id();
     let _ = connection.session.set(session);
 
     // Older clients send no ability table. They do not support this acknowledgement and do not wait
@@ -75,7 +77,7 @@ pub(super) async fn start_session(
     if setup.ability_table.is_some() {
         let abilities = json!({ "abilityTable": { "supportPersistentInstanceByGrpc": true } });
         let _ = pushes
-            .send(Ok(push_payload("SetupAckRequest", id, abilities)))
+            .send(Ok(push_payload("SetupAckRequest", push_id, abilities)))
             .await;
     }
 }
@@ -369,6 +371,8 @@ pub(super) async fn remove_release(
     Ok(configuration.apply_removal(caller, remove).await?)
 }
 
+/// Adds or removes a batch of listeners. The response names the added configurations for which the
+/// client's MD5 is outdated.
 pub(super) async fn update_listeners(
     configuration: &Configuration,
     caller: &Principal,
@@ -406,15 +410,16 @@ pub(super) async fn update_listeners(
         watched.push((key, context));
     }
 
-    let client_value: Vec<_> = watched
+    let client_md5s: Vec<_> = watched
         .iter()
-        .map(|(key, entry)| (key, &*entry.md5))
+        .map(|(key, context)| (key, &*context.md5))
         .collect();
     let outdated = configuration
-        .check_outdated(&session.client, &client_value)
+        .check_outdated(&session.client, &client_md5s)
         .await?;
 
     let mut changed = Vec::new();
+    // The revision is the cache key below, where exactly one configuration has changed.
     let mut revision = 0;
     for ((key, context), is_outdated) in watched.into_iter().zip(outdated) {
         if is_outdated {
@@ -466,6 +471,7 @@ pub(super) async fn push_change_notifications(
 
         configuration.pacer.wait_for_send_time().await;
         for (key, client_value) in changed {
+            // The change does not affect this client, for example a gray release for other clients.
             if configuration.md5(&key, &session.client) == client_value.md5 {
                 continue;
             }

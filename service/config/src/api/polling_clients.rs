@@ -72,15 +72,17 @@ impl PollingClients {
     /// Records a client's request and the MD5s of the values that it now has. An MD5 of `None`
     /// keeps the recorded one.
     pub(super) fn record_request(&self, client: &Client, values: Vec<(Key, Option<String>)>) {
-        let labels = client
+        let label_sizes = client
             .labels
             .iter()
             .map(|(name, value)| name.len() + value.len());
-        let bytes = client.ip.len() + client.application.len() + labels.sum::<usize>();
-        if values.is_empty() || bytes > NAMES_BYTES_MAX {
+        let names_bytes = client.ip.len() + client.application.len() + label_sizes.sum::<usize>();
+        if values.is_empty() || names_bytes > NAMES_BYTES_MAX {
             return;
         }
 
+        // Sweep expired values if the table has grown enough. If it is still full, the client is
+        // not listed.
         let table = &mut *self.lock_table();
         let new_value_count = table.value_count + values.len();
         let is_recent = |last_sweep: Instant| last_sweep.elapsed() < SWEEP_INTERVAL_MIN;

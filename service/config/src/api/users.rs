@@ -184,6 +184,7 @@ fn reject_removing_last_admin(
     Ok(())
 }
 
+/// Creates or updates a user. The request may omit the password.
 async fn put_user(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
     let name = call.path_parameter("name");
     let user = call.json::<PutUser>()?;
@@ -206,6 +207,7 @@ async fn put_user(configuration: Configuration, call: ApiRequest) -> Reply<Revis
                 "only a viewer can be limited to namespaces; use grants for other users",
             ));
         }
+        // Building a key validates the namespace. The group and the data ID are placeholders.
         Key::new(namespace, "group", "id")?;
     }
 

@@ -140,6 +140,7 @@ fn check_json_dialect(content: &str, is_fastjson2: bool) -> Result<(), SyntaxErr
         }
 
         let (offset, token) = tokens.next_token()?;
+        // The state that follows if this token is a complete value or key.
         let after_value = match expected {
             Expected::Value => Expected::Key,
             Expected::Key => Expected::Colon,
@@ -151,6 +152,7 @@ fn check_json_dialect(content: &str, is_fastjson2: bool) -> Result<(), SyntaxErr
             (_, End) => return Err((offset, "unclosed bracket")),
             (Expected::Colon, Punctuation(':')) => Expected::Value,
             (Expected::Colon, _) => return Err((offset, "expected `:`")),
+            // Commas are optional, and may be repeated.
             (Expected::Key | Expected::Element, Punctuation(',')) => expected,
             (Expected::Key, Punctuation('}')) | (Expected::Element, Punctuation(']')) => {
                 open_brackets.pop().unwrap_or(expected)
@@ -173,6 +175,7 @@ fn check_json_dialect(content: &str, is_fastjson2: bool) -> Result<(), SyntaxErr
             _ => return Err((offset, "expected a value")),
         };
 
+        // The top-level value is complete. Any text after it is not checked.
         if open_brackets.is_empty() {
             return Ok(());
         }

@@ -57,6 +57,7 @@ pub fn check_syntax(kind: &str, content: &str) -> Result<(), FormatError> {
         "toml" if has_more_separators_than(content, b",[{=.\n", TOML_SEPARATORS_MAX) => Ok(()),
         "yaml" | "yml" => match Parser::new_from_str(content).find_map(Result::err) {
             None => Ok(()),
+            // The first parser implements YAML 1.2. Java clients also accept YAML 1.1.
             Some(_) if is_yaml_1_1(content) => Ok(()),
             Some(error) => {
                 let marker = error.marker();
@@ -229,6 +230,8 @@ mod tests {
 
     #[test]
     fn syntax_errors_are_reported_with_line_and_column() {
+        // Each row has a valid and an invalid document, and the position of the error. A byte order
+        // mark changes neither result.
         for (kind, valid, invalid, line, column) in [
             ("json", "{\"a\": [1, 2]}", "{\n \"a\": }", 2, 7),
             (
@@ -257,11 +260,14 @@ mod tests {
             );
         }
 
+        // A format without a parser is accepted. A malformed YAML tag is an ordinary error.
         assert_eq!(check_syntax("properties", "{"), Ok(()));
         for tag in ["!,", "!<a>,", "!a!b,"] {
             assert!(check_syntax("yaml", &format!("a: [{tag}b")).is_err());
         }
 
+        // Deep nesting must not overflow the stack, and many attributes must not take quadratic
+        // time.
         assert!(check_syntax("json", &"[".repeat(100_000)).is_err());
         assert!(check_syntax("yaml", &"[".repeat(100_000)).is_err());
         assert!(check_syntax("xml", &"<a>".repeat(100_000)).is_err());

@@ -169,6 +169,8 @@ async fn load_and_enable(node: &Node, configuration: &Configuration) {
 }
 
 impl Config {
+    /// Starts the configuration service, opens its Nacos and Apollo ports, and registers the
+    /// handlers for queries from other nodes.
     async fn start(
         self,
         node: Node,
@@ -196,6 +198,7 @@ impl Config {
             lists_peers: self.list_peers,
         });
 
+        // Other nodes ask for this node's watchers to list those of the whole cluster.
         let watchers_source = configuration.clone();
         node.cluster.serve(
             WATCHERS_CLASS,
@@ -218,14 +221,14 @@ impl Config {
         }
 
         // Other nodes list this one only after its ports are open.
-        let queried = configuration.clone();
+        let service = configuration.clone();
         let runtime = tokio::runtime::Handle::current();
         node.cluster.serve(
             NODE_CLASS,
             Box::new(move |content, reply| {
-                let queried = queried.clone();
+                let service = service.clone();
                 runtime.spawn(async move {
-                    if let Some(response) = queried.handle_node_query(&content).await {
+                    if let Some(response) = service.handle_node_query(&content).await {
                         reply(response);
                     }
                 });

@@ -122,6 +122,9 @@ impl Configs {
         Some(self.items.range(key..).next()?.0)
     }
 
+    /// Creates a release as the live value or as a named gray release, and returns its revision.
+    /// With `expected_md5`, the value that it replaces must have that MD5, which is empty for no
+    /// value.
     fn publish(
         &mut self,
         context: Context,
@@ -162,10 +165,10 @@ impl Configs {
 
         // Share the content with an identical retained release to save memory.
         let shared_content = existing.and_then(|item| {
-            let mut releases = item.releases();
-            let shared_content =
-                releases.find(|release| release.md5 == md5 && release.content == content);
-            shared_content.map(|release| release.content.clone())
+            let identical_release = item
+                .releases()
+                .find(|release| release.md5 == md5 && release.content == content);
+            identical_release.map(|release| release.content.clone())
         });
         let content = shared_content.unwrap_or(content);
 
@@ -198,6 +201,72 @@ impl Configs {
 
         output.event(key);
         Ok(self.revision)
+    }
+
+    /// Removes the named gray release, or the live value if `gray` is `None`. The live value stays
+    /// in the history, where its deletion is recorded.
+    fn remove(
+        &mut self,
+        context: Context,
+        key: Key,
+        gray: Option<String>,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        let subject = gray.as_ref().map(|gray| format!("gray release {gray:?}"));
+        let subject = subject.as_deref().unwrap_or("value");
+        self.modify_item(
+            key,
+            subject,
+            output,
+            |key, item, revision, output| match gray {
+                Some(name) => item.grays.remove(&name).is_some(),
+                None if item.live.is_none() => false,
+                None => {
+                    if let Some(live) = &mut item.live
+                        && context.version >= DELETIONS_SINCE
+                    {
+                        let at_ms = context.date_ms();
+                        live.deletion = Some(Deletion { revision, at_ms });
+                    }
+                    replace_live_release(key, item, None, output);
+                    true
+                }
+            },
+        )
+    }
+
+    /// Publishes a copy of the earlier release `number` as a new live release. Without a number,
+    /// it copies the most recent earlier release.
+    fn roll_back(
+        &mut self,
+        context: Context,
+        key: Key,
+        number: Option<u64>,
+        author: String,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        self.modify_item(
+            key,
+            "earlier release",
+            output,
+            |key, item, revision, output| {
+                let is_requested =
+                    |release: &&Release| number.is_none_or(|requested| requested == release.number);
+                let Some(mut release) = item.earlier.iter().find(is_requested).cloned() else {
+                    return false;
+                };
+
+                item.newest += 1;
+                release.number = item.newest;
+                release.revision = revision;
+                release.at_ms = context.date_ms();
+                release.about.author = author;
+                release.deletion = None;
+
+                replace_live_release(key, item, Some(release), output);
+                true
+            },
+        )
     }
 
     /// Modifies an existing configuration and advances the revision. The closure returns false if
@@ -307,6 +376,7 @@ impl Service for Configs {
         command: Command,
         output: &mut Output<Self>,
     ) -> CommandResult {
+        // Formats that older binaries cannot read are enabled once the log's version allows them.
         self.deduplicates_values = context.version >= DEDUPLICATION_SINCE;
         if context.version >= SESSIONS_SINCE && !self.users.is_upgraded() {
             Arc::make_mut(&mut self.users).set_upgraded();
@@ -314,56 +384,12 @@ impl Service for Configs {
 
         match command {
             Command::Publish(publish) => self.publish(context, publish, output),
-            Command::Remove { key, gray } => {
-                let subject = gray.as_ref().map(|gray| format!("gray release {gray:?}"));
-                let subject = subject.as_deref().unwrap_or("value");
-                self.modify_item(
-                    key,
-                    subject,
-                    output,
-                    |key, item, revision, output| match gray {
-                        Some(name) => item.grays.remove(&name).is_some(),
-                        None if item.live.is_none() => false,
-                        None => {
-                            if let Some(live) = &mut item.live
-                                && context.version >= DELETIONS_SINCE
-                            {
-                                let at_ms = context.date_ms();
-                                live.deletion = Some(Deletion { revision, at_ms });
-                            }
-                            replace_live_release(key, item, None, output);
-                            true
-                        }
-                    },
-                )
-            }
+            Command::Remove { key, gray } => self.remove(context, key, gray, output),
             Command::Rollback {
                 key,
                 number,
                 author,
-            } => self.modify_item(
-                key,
-                "earlier release",
-                output,
-                |key, item, revision, output| {
-                    let is_requested = |release: &&Release| {
-                        number.is_none_or(|requested| requested == release.number)
-                    };
-                    let Some(mut release) = item.earlier.iter().find(is_requested).cloned() else {
-                        return false;
-                    };
-
-                    item.newest += 1;
-                    release.number = item.newest;
-                    release.revision = revision;
-                    release.at_ms = context.date_ms();
-                    release.about.author = author;
-                    release.deletion = None;
-
-                    replace_live_release(key, item, Some(release), output);
-                    true
-                },
-            ),
+            } => self.roll_back(context, key, number, author, output),
             Command::Widen {
                 key,
                 gray,

@@ -45,9 +45,11 @@ pub(super) fn write_snapshot(configs: &Configs, out: &mut dyn Write) -> io::Resu
     Ok(())
 }
 
+/// Reads a snapshot of any log version.
 pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Configs> {
     let header = read_part(input)?.ok_or(io::ErrorKind::UnexpectedEof)?;
-    let (revision, removed, users, writes_once) = match serde_json::from_slice(&header) {
+    // The header has a fourth element only if the values are preceded by indexes.
+    let (revision, removed, users, has_indexes) = match serde_json::from_slice(&header) {
         Ok((revision, removed, users)) => (revision, removed, users, false),
         Err(_) => serde_json::from_slice(&header)?,
     };
@@ -58,12 +60,13 @@ pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Configs> {
 
         let mut contents: Vec<Arc<str>> = Vec::new();
         for release in item.releases_mut() {
-            if writes_once {
+            // An index that refers to an earlier value of this configuration replaces the value.
+            if has_indexes {
                 let mut index = [0; 8];
                 input.read_exact(&mut index)?;
                 let index = usize::try_from(u64::from_be_bytes(index));
-                if let Some(existing) = index.ok().and_then(|index| contents.get(index)) {
-                    release.content = existing.clone();
+                if let Some(earlier_content) = index.ok().and_then(|index| contents.get(index)) {
+                    release.content = earlier_content.clone();
                     continue;
                 }
             }
@@ -72,11 +75,11 @@ pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Configs> {
 
             // Snapshots of log version 1 repeat identical values, which are shared again here to
             // save memory.
-            let existing = contents
+            let earlier_content = contents
                 .iter()
-                .find(|existing| **existing == content)
+                .find(|earlier_content| **earlier_content == content)
                 .cloned();
-            release.content = existing.unwrap_or(content);
+            release.content = earlier_content.unwrap_or(content);
             contents.push(release.content.clone());
         }
 
@@ -88,6 +91,6 @@ pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Configs> {
         items: Arc::new(items),
         removed,
         users,
-        deduplicates_values: writes_once,
+        deduplicates_values: has_indexes,
     })
 }

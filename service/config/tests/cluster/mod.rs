@@ -87,6 +87,8 @@ impl Cluster {
         Self { log, nodes }
     }
 
+    /// Adds a replica with the state `configs` to the shared log, and starts a service on it. Its
+    /// read barrier fails while the replica is cut off.
     fn start_node(log: &Arc<Mutex<SharedLog>>, index: usize, configs: Configs) -> Node {
         let options = log.lock().options.clone();
         let (state, signals) = State::new(configs, options.archive);

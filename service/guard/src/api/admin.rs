@@ -57,8 +57,10 @@ impl From<ChangeError> for ApiError {
     }
 }
 
+/// Reports the leader, each namespace's limits, the other nodes, the leases and this node's totals.
 async fn get_status(quota: Quota, _: ApiRequest) -> Reply<QuotaStatus> {
     let leadership = quota.inner.leadership.borrow().clone();
+    // Deciding an empty batch tests whether the leader may grant tokens, without granting any.
     let is_granting = match leadership {
         Leadership::Here(epoch) => quota.decide_as_leader(epoch, &[]).await.is_some(),
         _ => false,
@@ -228,10 +230,11 @@ async fn put_rules(quota: Quota, call: ApiRequest) -> Reply<WrittenRules> {
         try_rules::validate_local_rules(&call, local)?;
     }
 
-    let ignored = request.unknown.keys();
-    let ignored = ignored.map(|key| format!("the key {key:?} is ignored: expected flow or param"));
+    let ignored_keys = request.unknown.keys();
+    let ignored_keys =
+        ignored_keys.map(|key| format!("the key {key:?} is ignored: expected flow or param"));
     let mut changes = Vec::new();
-    let mut warnings = Vec::from_iter(ignored);
+    let mut warnings = Vec::from_iter(ignored_keys);
 
     for (kind, rules) in [
         (StoredRuleKind::Flow, request.flow),
@@ -259,6 +262,7 @@ async fn put_rules(quota: Quota, call: ApiRequest) -> Reply<WrittenRules> {
         ));
     }
 
+    // With an expected revision, all kinds are changed atomically in one command.
     if let Some(revision) = expected_revision {
         require_upgrade(&quota).await?;
         let command = Command::RulesIf {

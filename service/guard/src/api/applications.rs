@@ -241,11 +241,11 @@ impl Quota {
             let dead_servers = dead_servers.clone();
 
             // The applications are spread evenly over the live nodes.
-            let to = live_servers[index % live_servers.len()].clone();
+            let new_server = live_servers[index % live_servers.len()].clone();
             tokio::spawn(async move {
-                if redirect_client(address, &dead_servers, &to).await == Some(true) {
+                if redirect_client(address, &dead_servers, &new_server).await == Some(true) {
                     quota.inner.totals.lock().redirected += 1;
-                    tracing::info!(application = %address, %to, "redirected a Sentinel client to a live token server");
+                    tracing::info!(application = %address, to = %new_server, "redirected a Sentinel client to a live token server");
                 }
             });
         }

@@ -205,6 +205,8 @@ pub(crate) fn fuzz_parsers(bytes: &[u8]) {
 }
 
 impl Quota {
+    /// Executes a command of Sentinel's command centre, and returns the response text. Returns
+    /// `None` if no command has this path.
     async fn execute_command(
         &self,
         path: &str,
@@ -232,6 +234,8 @@ impl Quota {
                     .await
             }
             "cluster/server/info" => Ok(self.server_info().to_string()),
+            // With a namespace, the response has its flow settings. Without one, it has the
+            // server's.
             "cluster/server/fetchConfig" if !namespace.is_empty() => {
                 let config = self.with_rules(|quotas| {
                     let existing = quotas.namespaces().get(namespace);

@@ -101,25 +101,27 @@ impl Delivery {
         let centre = CommandCentre::new(address);
         let revision = namespace.revision;
         let current_rules = enforced_rules(&namespace.rules);
-        let earlier = self.inherited_rules(namespace);
+        let inherited_rules = self.inherited_rules(namespace);
 
+        // Also visit kinds that have no rules any more, because the instance may still enforce old
+        // ones.
         let kinds = current_rules
             .keys()
-            .chain(earlier.keys())
+            .chain(inherited_rules.keys())
             .chain(self.pushed.keys());
         let mut errors = Vec::new();
-        let mut changed = Vec::new();
+        let mut changed_kinds = Vec::new();
 
         for kind in BTreeSet::from_iter(kinds.copied()) {
             let result = match current_rules.get(&kind) {
                 Some(rules) => self.push_rules(&centre, kind, rules).await,
                 None => {
-                    let earlier = earlier.get(&kind).map_or(&[][..], Vec::as_slice);
-                    self.clear_stale_rules(&centre, kind, earlier).await
+                    let inherited_rules = inherited_rules.get(&kind).map_or(&[][..], Vec::as_slice);
+                    self.clear_stale_rules(&centre, kind, inherited_rules).await
                 }
             };
             match result {
-                Ok(has_changed) => changed.extend(has_changed.then_some(kind.name())),
+                Ok(has_changed) => changed_kinds.extend(has_changed.then_some(kind.name())),
                 Err(error @ CommandError::Http(_)) => {
                     errors.push(format!("{} rules: {error}", kind.name()));
 
@@ -130,11 +132,12 @@ impl Delivery {
             }
         }
 
-        if !changed.is_empty() {
-            let kinds = changed.join(", ");
+        if !changed_kinds.is_empty() {
+            let kinds = changed_kinds.join(", ");
             tracing::info!(application = %address, revision, kinds, "pushed rules to a Sentinel application");
         }
 
+        // A persistent error is logged only once.
         let error = (!errors.is_empty()).then(|| errors.join("; "));
         match &error {
             None => self.status.revision = Some(revision),

@@ -108,6 +108,8 @@ fn command_failure<T>(message: &str) -> Result<T, CommandFailure> {
 }
 
 impl Quota {
+    /// Executes a command that every Sentinel process supports, and returns Sentinel's response
+    /// text. Returns `None` if no command has this path.
     pub(super) async fn execute_general_command(
         &self,
         path: &str,
@@ -136,6 +138,7 @@ impl Quota {
             "setParamFlowRules" if parameter("data").is_empty() => command_failure("Bad data"),
             "setParamFlowRules" => self.set_own_rules("param", parameters).await,
             "metric" => self.host_metric_lines(parameters),
+            // A node guards no resources, so the statistics commands return empty results.
             "clusterNode" => Ok("[]".into()),
             "clusterNodeById" | "cnode" if parameter("id").is_empty() => {
                 command_failure("Invalid parameter: empty clusterNode name")
@@ -188,6 +191,8 @@ impl Quota {
             .collect()
     }
 
+    /// Replaces the node's own rules of one kind with the list in the parameter `data`. Like
+    /// Sentinel, it silently discards invalid rules.
     async fn set_own_rules(
         &self,
         kind: &str,
@@ -214,6 +219,8 @@ impl Quota {
             .filter_map(|rule| complete_rule(kind, rule))
             .collect();
 
+        // All kinds are stored in one document. The lock keeps concurrent commands on this node
+        // from overwriting each other's kind.
         let _change_guard = self.inner.general.change_lock.lock().await;
         let rules_by_kind = self.with_rules(|quotas| {
             quotas
@@ -277,8 +284,35 @@ fn call_tree_root() -> Json {
 /// Fills in a rule's missing fields with Sentinel's defaults. Returns `None` if Sentinel would
 /// discard the rule as invalid (`*Rule.java`, `*RuleUtil.java`).
 fn complete_rule(kind: &str, rule: &Json) -> Option<Json> {
-    let given = rule.as_object()?;
-    let (defaults, optional): (Json, &[&str]) = match kind {
+    let supplied_fields = rule.as_object()?;
+    let (defaults, optional) = rule_defaults(kind);
+
+    let defaults = defaults.as_object()?;
+    let mut fields = Map::new();
+    for (field, default) in defaults {
+        let value = supplied_fields.get(field).filter(|value| !value.is_null());
+        let value = match (value, default) {
+            (None, default) => default.clone(),
+            // A field with a fractional default is always stored as a float, also if it was an
+            // integer.
+            (Some(value), Json::Number(default)) if default.is_f64() => json!(value.as_f64()?),
+            (Some(value), _) => value.clone(),
+        };
+        fields.insert(field.clone(), value);
+    }
+
+    for field in optional {
+        let value = supplied_fields.get(*field).filter(|value| !value.is_null());
+        fields.extend(value.map(|value| ((*field).to_owned(), value.clone())));
+    }
+
+    is_valid_rule(kind, &fields).then_some(Json::Object(fields))
+}
+
+/// Returns the default field values of a kind of rule, and the names of the fields that have no
+/// default.
+fn rule_defaults(kind: &str) -> (Json, &'static [&'static str]) {
+    match kind {
         "flow" => (
             json!({ "resource": "", "limitApp": "default", "grade": 1, "count": 0.0, "strategy": 0, "controlBehavior": 0, "warmUpPeriodSec": 10,
                 "maxQueueingTimeMs": 500, "clusterMode": false, "regex": false }),
@@ -298,35 +332,23 @@ fn complete_rule(kind: &str, rule: &Json) -> Option<Json> {
             json!({ "highestSystemLoad": -1.0, "highestCpuUsage": -1.0, "qps": -1.0, "avgRt": -1, "maxThread": -1, "regex": false }),
             &[],
         ),
+        // An authority rule.
         _ => (
             json!({ "resource": "", "limitApp": "", "strategy": 0, "regex": false }),
             &[],
         ),
-    };
-
-    let defaults = defaults.as_object()?;
-    let mut fields = Map::new();
-    for (field, default) in defaults {
-        let value = given.get(field).filter(|value| !value.is_null());
-        let value = match (value, default) {
-            (None, default) => default.clone(),
-            (Some(value), Json::Number(default)) if default.is_f64() => json!(value.as_f64()?),
-            (Some(value), _) => value.clone(),
-        };
-        fields.insert(field.clone(), value);
     }
+}
 
-    for field in optional {
-        let value = given.get(*field).filter(|value| !value.is_null());
-        fields.extend(value.map(|value| ((*field).to_owned(), value.clone())));
-    }
-
+/// Returns whether Sentinel accepts a rule whose defaults have been filled in.
+fn is_valid_rule(kind: &str, fields: &Map<String, Json>) -> bool {
     let is_text = |field: &str| {
         fields[field]
             .as_str()
             .is_some_and(|text| !text.trim().is_empty())
     };
     let is_positive = |field: &str| fields[field].as_i64().is_some_and(|number| number > 0);
+    // A negative `paramIdx` is valid: it counts from the last parameter.
     let has_negative = || {
         let numbers = fields.iter().filter(|(field, _)| *field != "paramIdx");
         numbers
@@ -334,7 +356,7 @@ fn complete_rule(kind: &str, rule: &Json) -> Option<Json> {
             .any(|number| number < 0.0)
     };
 
-    let is_valid = match kind {
+    match kind {
         "system" => true,
         _ if !is_text("resource") || has_negative() => false,
         "degrade" => ["timeWindow", "minRequestAmount", "statIntervalMs"]
@@ -343,8 +365,7 @@ fn complete_rule(kind: &str, rule: &Json) -> Option<Json> {
         "param" => fields.contains_key("paramIdx") && is_positive("durationInSec"),
         "authority" => is_text("limitApp"),
         _ => true,
-    };
-    is_valid.then_some(Json::Object(fields))
+    }
 }
 
 #[cfg(test)]

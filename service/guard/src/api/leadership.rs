@@ -58,13 +58,14 @@ impl Quota {
     /// majority did.
     async fn confirm_with_majority(&self, epoch: u64) -> bool {
         let started_ms = now_ms();
+        // This node confirms first. The result is the time since it last confirmed another leader.
         let own_age = self
             .inner
             .decider
             .lock()
             .witness
             .confirm(epoch, Some(epoch), started_ms);
-        let Some(age) = own_age else {
+        let Some(own_age_ms) = own_age else {
             return false;
         };
 
@@ -72,9 +73,11 @@ impl Quota {
         let others = members.into_iter().filter(|node| *node != self.inner.node);
         let others: Vec<String> = others.collect();
         // Number of other nodes that form a majority together with this one.
-        let needed = others.len().div_ceil(2);
+        let confirmations_needed = others.len().div_ceil(2);
 
-        let mut other_epoch_ms = started_ms.saturating_sub(age);
+        // The latest time at which any confirming node supported another leader. The permit derives
+        // from it how long that leader's tokens may still be used.
+        let mut other_epoch_ms = started_ms.saturating_sub(own_age_ms);
         let (sender, mut confirmations) = mpsc::channel(others.len().max(1));
         for node in others {
             let quota = self.clone();
@@ -90,7 +93,7 @@ impl Quota {
         drop(sender);
 
         let majority = async {
-            for _ in 0..needed {
+            for _ in 0..confirmations_needed {
                 other_epoch_ms = other_epoch_ms.max(confirmations.recv().await?);
             }
             Some(())

@@ -50,6 +50,39 @@ const SUBMIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// time out after 20 ms.
 const PERMIT_TIMEOUT: Duration = Duration::from_millis(15);
 
+/// Spawns a task that tracks the leader from the log's signals, before the host receives them.
+/// Returns the leadership, and the channel to which the task forwards every signal.
+fn track_leadership(
+    mut signals: mpsc::UnboundedReceiver<Signal<Quotas>>,
+) -> (
+    watch::Receiver<Leadership>,
+    mpsc::UnboundedReceiver<Signal<Quotas>>,
+) {
+    let (leadership_sender, leadership) = watch::channel(Leadership::Nobody);
+    let (forward, forwarded) = mpsc::unbounded_channel();
+
+    tokio::spawn(async move {
+        while let Some(signal) = signals.recv().await {
+            match &signal {
+                Signal::Leads { epoch } => {
+                    drop(leadership_sender.send_replace(Leadership::Here(*epoch)))
+                }
+                Signal::Follows(Some(leader)) => {
+                    let leader = Leadership::There(leader.node.clone(), leader.epoch);
+                    leadership_sender.send_replace(leader);
+                }
+                Signal::Follows(None) => drop(leadership_sender.send_replace(Leadership::Nobody)),
+                Signal::Effects(_) | Signal::Events(_) => {}
+            }
+            if forward.send(signal).is_err() {
+                return;
+            }
+        }
+    });
+
+    (leadership, forwarded)
+}
+
 /// Options for starting the token server.
 pub struct QuotaOptions {
     /// The replicated log that stores the rules.
@@ -167,37 +200,13 @@ impl Quota {
     pub fn start(options: QuotaOptions) -> Self {
         let diwan_storage_service_host::Options {
             state,
-            mut signals,
+            signals,
             propose,
             barrier,
         } = options.host;
 
         let rules = Arc::new(RuleSources::new(state.clone()));
-        let (leadership_sender, leadership) = watch::channel(Leadership::Nobody);
-        let (forward, forwarded) = mpsc::unbounded_channel();
-
-        // Signals pass through this task, so that it can track the leader before the host receives
-        // them.
-        tokio::spawn(async move {
-            while let Some(signal) = signals.recv().await {
-                match &signal {
-                    Signal::Leads { epoch } => {
-                        drop(leadership_sender.send_replace(Leadership::Here(*epoch)))
-                    }
-                    Signal::Follows(Some(leader)) => {
-                        let leader = Leadership::There(leader.node.clone(), leader.epoch);
-                        leadership_sender.send_replace(leader);
-                    }
-                    Signal::Follows(None) => {
-                        drop(leadership_sender.send_replace(Leadership::Nobody))
-                    }
-                    Signal::Effects(_) | Signal::Events(_) => {}
-                }
-                if forward.send(signal).is_err() {
-                    return;
-                }
-            }
-        });
+        let (leadership, forwarded) = track_leadership(signals);
 
         let host = diwan_storage_service_host::Options {
             state,
@@ -205,6 +214,7 @@ impl Quota {
             propose,
             barrier,
         };
+        // The service has no effects. Every change of the log rebuilds the rule set.
         let sources = rules.clone();
         let host = diwan_storage_service_host::start(
             host,

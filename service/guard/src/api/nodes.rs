@@ -152,6 +152,7 @@ impl Quota {
         });
     }
 
+    /// Handles a request from another node of the group.
     async fn process_message(&self, message: NodeRequest) -> NodeResponse {
         match message {
             NodeRequest::Confirm {
@@ -159,14 +160,15 @@ impl Quota {
                 clients,
                 nodes,
             } => {
-                let followed = self.inner.leadership.borrow().epoch();
-                let age_ms = self
-                    .inner
-                    .decider
-                    .lock()
-                    .witness
-                    .confirm(epoch, followed, now_ms());
+                let followed_epoch = self.inner.leadership.borrow().epoch();
+                let age_ms =
+                    self.inner
+                        .decider
+                        .lock()
+                        .witness
+                        .confirm(epoch, followed_epoch, now_ms());
 
+                // Accept the cluster-wide data only from a leader that this node has confirmed.
                 if age_ms.is_some() {
                     *self.inner.remote_clients.lock() = clients;
                     self.store_token_addresses(nodes);
@@ -199,11 +201,13 @@ impl Quota {
                 until_ms,
                 for_ms,
             } => {
+                // A duration takes precedence over a deadline, because it does not depend on the
+                // sender's clock.
                 let until_ms = for_ms.map_or(until_ms, |ms| now_ms().saturating_add(ms));
-                if let Err(why) = self.start_local_recording(&resource, until_ms) {
+                if let Err(error) = self.start_local_recording(&resource, until_ms) {
                     tracing::warn!(
                         resource,
-                        why = why.to_string(),
+                        why = error.to_string(),
                         "cannot start recording calls on this node"
                     );
                 }
@@ -317,44 +321,7 @@ impl Quota {
         let requested_ms = now_ms();
         let mut grants = undecided_grants(demands);
 
-        let mut indexes = Vec::new();
-        let mut forwarded = Vec::new();
-        {
-            let mut leases = self.inner.leases.lock();
-            for (index, demand) in demands.iter().enumerate() {
-                let mut demand = demand.clone();
-                let is_plain = matches!(
-                    demand.tokens,
-                    TokenKind::Flow {
-                        has_priority: false
-                    }
-                );
-
-                let lease = leases.get_mut(&demand.flow_id);
-                if let Some(lease) = lease.filter(|_| is_plain && demand.count > 0) {
-                    let count = demand.count.unsigned_abs();
-                    lease.requested = lease.requested.saturating_add(count);
-                    if lease.tokens_left >= count && requested_ms < lease.until_ms {
-                        lease.tokens_left -= count;
-                        grants[index] = Grant {
-                            status: Status::Ok,
-                            remaining: lease.remaining,
-                            wait_ms: 0,
-                            extra: 0,
-                        };
-                        continue;
-                    }
-
-                    // The node asks for twice as many extra tokens as its clients have requested
-                    // since the last contact.
-                    demand.wish = std::mem::take(&mut lease.requested).saturating_mul(2);
-                }
-
-                indexes.push(index);
-                forwarded.push(demand);
-            }
-        }
-
+        let (indexes, forwarded) = self.grant_from_leases(demands, &mut grants, requested_ms);
         if forwarded.is_empty() {
             return grants;
         }
@@ -381,6 +348,7 @@ impl Quota {
             let mut leases = self.inner.leases.lock();
             for ((index, demand), grant) in indexes.into_iter().zip(&forwarded).zip(leader_grants) {
                 grants[index] = grant;
+                // Extra tokens in the leader's grant replace the rule's lease.
                 if grant.status == Status::Ok && matches!(demand.tokens, TokenKind::Flow { .. }) {
                     let lease = leases.entry(demand.flow_id).or_default();
                     if grant.extra > 0 {
@@ -392,5 +360,53 @@ impl Quota {
             }
         }
         grants
+    }
+
+    /// Fills in `grants` for the demands that this node's leases cover. Returns the indexes of the
+    /// other demands, and their copies for the leader.
+    fn grant_from_leases(
+        &self,
+        demands: &[TokenDemand],
+        grants: &mut [Grant],
+        requested_ms: u64,
+    ) -> (Vec<usize>, Vec<TokenDemand>) {
+        let mut indexes = Vec::new();
+        let mut forwarded = Vec::new();
+
+        let mut leases = self.inner.leases.lock();
+        for (index, demand) in demands.iter().enumerate() {
+            let mut demand = demand.clone();
+            let may_use_lease = matches!(
+                demand.tokens,
+                TokenKind::Flow {
+                    has_priority: false
+                }
+            );
+
+            let lease = leases.get_mut(&demand.flow_id);
+            if let Some(lease) = lease.filter(|_| may_use_lease && demand.count > 0) {
+                let count = demand.count.unsigned_abs();
+                lease.requested = lease.requested.saturating_add(count);
+                if lease.tokens_left >= count && requested_ms < lease.until_ms {
+                    lease.tokens_left -= count;
+                    grants[index] = Grant {
+                        status: Status::Ok,
+                        remaining: lease.remaining,
+                        wait_ms: 0,
+                        extra: 0,
+                    };
+                    continue;
+                }
+
+                // The node asks for twice as many extra tokens as its clients have requested
+                // since the last contact.
+                demand.wish = std::mem::take(&mut lease.requested).saturating_mul(2);
+            }
+
+            indexes.push(index);
+            forwarded.push(demand);
+        }
+
+        (indexes, forwarded)
     }
 }

@@ -20,6 +20,8 @@ use super::{Quota, now_ms};
 use crate::state::{RuleText, StoredRuleKind};
 
 const PROCESSES_MAX: usize = 10_000;
+/// Length to which a reported application name is truncated.
+const APP_NAME_CHARS_MAX: usize = 200;
 /// Time without a report after which a process is removed, in milliseconds.
 const REPORT_TIMEOUT_MS: u64 = 10_000;
 
@@ -59,43 +61,61 @@ impl Quota {
     /// Stores a process's report. The response includes its rules if they have changed.
     pub(super) fn handle_process_report(&self, message: ProcessReport, from: IpAddr) -> Json {
         let now_ms = now_ms();
-        let client_revision = message.revision;
-        let name: String = message.app.chars().take(200).collect();
-        let program = format!("{from} {}", message.process);
-        self.inner.recordings.add(&name, &program, message.recorded);
+        let app: String = message.app.chars().take(APP_NAME_CHARS_MAX).collect();
+        let instance = format!("{from} {}", message.process);
+        self.inner.recordings.add(&app, &instance, message.recorded);
         let recorded_resources = self.inner.recordings.active_resources();
 
+        let key = (app.clone(), from, message.process);
+        self.store_resource_metrics(key, &instance, message.resources, now_ms);
+
+        let (revision, rules) = self.changed_local_rules(&app, message.revision);
+        json!({ "revision": revision, "rules": rules, "record": recorded_resources, "tokens": self.inner.advertise })
+    }
+
+    /// Replaces a process's resource metrics, and appends them to the metrics store. A new process
+    /// is ignored if the table is full after expired ones have been removed.
+    fn store_resource_metrics(
+        &self,
+        key: (String, IpAddr, u32),
+        instance: &str,
+        resources: Vec<Json>,
+        now_ms: u64,
+    ) {
         let mut programs = self.inner.programs.by_process.lock();
         programs.retain(|_, program| now_ms < program.seen_ms + REPORT_TIMEOUT_MS);
-        let key = (name.clone(), from, message.process);
-
-        if programs.len() < PROCESSES_MAX || programs.contains_key(&key) {
-            let mut totals = programs
-                .remove(&key)
-                .map(|entry| entry.totals)
-                .unwrap_or_default();
-            let store = self.inner.programs.metrics.get().cloned();
-            if let Some(store) = store.filter(|_| !message.resources.is_empty()) {
-                let batch =
-                    totals.add_report(&name, &program, &message.resources, unix_ms() as i64);
-                // The store counts what it rejects, and the next samples include these calls.
-                self.inner.runtime.spawn(async move {
-                    if let Ok(Some(store)) = store.get() {
-                        let _ = store.append("sentinel", batch).await;
-                    }
-                });
-            }
-
-            let program = ReportingProcess {
-                seen_ms: now_ms,
-                resources: message.resources,
-                totals,
-            };
-            programs.insert(key, program);
+        if programs.len() >= PROCESSES_MAX && !programs.contains_key(&key) {
+            return;
         }
-        drop(programs);
 
-        let namespace = self.with_rules(|quotas| quotas.namespaces().get(&name).cloned());
+        let mut totals = programs
+            .remove(&key)
+            .map(|entry| entry.totals)
+            .unwrap_or_default();
+        let store = self.inner.programs.metrics.get().cloned();
+        if let Some(store) = store.filter(|_| !resources.is_empty()) {
+            let (app, ..) = &key;
+            let batch = totals.add_report(app, instance, &resources, unix_ms() as i64);
+            // The store counts what it rejects, and the next samples include these calls.
+            self.inner.runtime.spawn(async move {
+                if let Ok(Some(store)) = store.get() {
+                    let _ = store.append("sentinel", batch).await;
+                }
+            });
+        }
+
+        let program = ReportingProcess {
+            seen_ms: now_ms,
+            resources,
+            totals,
+        };
+        programs.insert(key, program);
+    }
+
+    /// Returns the revision that a process should have, and the application's local rules if the
+    /// process has another revision.
+    fn changed_local_rules(&self, app: &str, client_revision: u64) -> (u64, Option<Json>) {
+        let namespace = self.with_rules(|quotas| quotas.namespaces().get(app).cloned());
         let changed = namespace
             .filter(|entry| entry.revision != client_revision && entry.has_had_local_rules());
         let revision = changed
@@ -113,7 +133,7 @@ impl Quota {
             rules.into_json()
         });
 
-        json!({ "revision": revision, "rules": rules, "record": recorded_resources, "tokens": self.inner.advertise })
+        (revision, rules)
     }
 
     /// Returns the last second's resource metrics of all processes in the cluster. Java

@@ -23,8 +23,10 @@ impl Quota {
         warnings: &mut Vec<String>,
     ) -> Result<Vec<RuleText>, ApiError> {
         let list: Vec<Json> = list.iter().map(without_dashboard_fields).collect();
-        let unknown = unknown_fields(kind.sentinel_kind(), &list);
+        let field_warnings = unknown_fields(kind.sentinel_kind(), &list);
 
+        // Only the first error is reported: a parse error, then an invalid rule, then a duplicate
+        // flow ID.
         let rules = list.iter().enumerate();
         let rules = rules.map(|(index, rule)| ClusterRule::parse(kind, index, rule));
         let rules = rules.collect::<Result<Vec<_>, _>>().and_then(|rules| {
@@ -35,7 +37,9 @@ impl Quota {
 
         let rules = rules.map_err(|error| {
             // A misspelt name often explains a missing field.
-            let hint = unknown.iter().find(|warning| warning.index == error.index);
+            let hint = field_warnings
+                .iter()
+                .find(|warning| warning.index == error.index);
             let hint = hint
                 .map(|warning| format!("; {}", warning.why))
                 .unwrap_or_default();
@@ -45,7 +49,7 @@ impl Quota {
         let flow_ids: HashSet<i64> = rules.iter().map(|rule| rule.flow_id).collect();
         self.reject_flow_ids_of_other_namespaces(namespace, kind, &flow_ids)?;
 
-        warnings.extend(unknown.iter().map(ToString::to_string));
+        warnings.extend(field_warnings.iter().map(ToString::to_string));
         for (data_id, entry) in self.inner.rules.store_rules().0 {
             let overridden = entry.rules.iter().map(|(rule, _)| rule);
             let overridden =

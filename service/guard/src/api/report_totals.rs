@@ -56,6 +56,8 @@ impl ReportTotals {
                 ]
             };
 
+            // A report has the counts of one interval, whereas a counter's sample is the running
+            // total.
             for ((key, index), total) in REPORT_KEYS.into_iter().zip(totals) {
                 batch.start(&mut labels(COUNTERS[index].0));
                 // Without the previous total, `rate` would miss the first calls after a pause.

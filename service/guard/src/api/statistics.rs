@@ -55,10 +55,10 @@ impl InstanceTotals {
         let since_ms = std::mem::replace(&mut self.until_ms, until_ms);
         let mut new_resources = std::collections::BTreeSet::new();
 
-        for (ms, resource, numbers) in parse_metric_lines(text) {
+        for (time_ms, resource, numbers) in parse_metric_lines(text) {
             let has_capacity =
                 self.resources.len() < RESOURCES_MAX && resource.len() <= RESOURCE_BYTES_MAX;
-            if !(since_ms..until_ms).contains(&ms) {
+            if !(since_ms..until_ms).contains(&time_ms) {
                 continue;
             } else if has_capacity && !self.resources.contains_key(resource) {
                 self.resources
@@ -66,14 +66,17 @@ impl InstanceTotals {
                 new_resources.insert(resource);
             }
 
+            let [passed, blocked, completed, errors, average_ms, ..] = numbers[..] else {
+                continue;
+            };
             // Sentinel reports an average duration, so it is multiplied by the number of completed
             // calls.
             let increment = [
-                numbers[0],
-                numbers[1],
-                numbers[2],
-                numbers[3],
-                numbers[4].saturating_mul(numbers[2]),
+                passed,
+                blocked,
+                completed,
+                errors,
+                average_ms.saturating_mul(completed),
             ];
             for (total, increment) in self
                 .resources
@@ -86,6 +89,17 @@ impl InstanceTotals {
             }
         }
 
+        self.build_samples(application, since_ms, &new_resources)
+    }
+
+    /// Returns a sample of every counter at `until_ms`. The counters of `new_resources` also get a
+    /// zero at `since_ms`.
+    fn build_samples(
+        &self,
+        application: &Application,
+        since_ms: u64,
+        new_resources: &std::collections::BTreeSet<&str>,
+    ) -> Batch {
         let mut batch = Batch::default();
         let instance = application.address().to_string();
         for (index, (name, help)) in COUNTERS.into_iter().enumerate() {
@@ -105,10 +119,11 @@ impl InstanceTotals {
                     });
                 }
 
-                let unit = if name.contains("seconds") { 1e3 } else { 1.0 };
+                // Durations are summed in milliseconds and exported in seconds.
+                let divisor = if name.contains("seconds") { 1e3 } else { 1.0 };
                 batch.push(Sample {
-                    time_ms: until_ms as i64,
-                    value: totals[index] as f64 / unit,
+                    time_ms: self.until_ms as i64,
+                    value: totals[index] as f64 / divisor,
                 });
             }
         }

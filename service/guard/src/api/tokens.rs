@@ -140,6 +140,7 @@ impl TokenClient {
             });
         }
 
+        // At most one incomplete frame remains, with its two-byte length prefix.
         debug_assert!(bytes.len() - consumed <= FRAME_BYTES_MAX + 2);
 
         // All token requests of one read are decided together, so a follower contacts the leader
@@ -150,6 +151,7 @@ impl TokenClient {
             self.quota.decide(demands).await
         };
 
+        // Responses are written in request order, which is also the order of the grants.
         let mut grants = grants.into_iter();
         for response in responses {
             match response {

@@ -4,6 +4,7 @@ use diwan_core_metrics::Readings;
 
 use crate::api::Quota;
 
+/// Adds this node's token server metrics to `readings`.
 pub(crate) fn collect_readings(quota: &Quota, readings: &Readings) {
     let totals = quota.totals();
     let clients = quota

@@ -118,6 +118,7 @@ impl Role for Config {
 }
 
 impl Config {
+    /// Starts the token server, and opens its token port and its port for Sentinel's HTTP commands.
     async fn start(self, node: Node, options: Options<Quotas>) -> Result<Quota, RoleError> {
         let members = node.watch_members(GROUP).await;
         let quota = Quota::start(api::QuotaOptions {
@@ -129,6 +130,7 @@ impl Config {
             trusts_addresses: self.trust_addresses,
         });
 
+        // Rules can also come from a group of the configuration store.
         if !self.rules_group.is_empty() {
             quota.follow_store(node.config.clone(), self.rules_namespace, self.rules_group);
         }
@@ -150,6 +152,7 @@ impl Config {
             .layer(from_fn_with_state(self.open, reject_web_pages));
         let commands = node.serve_http("quota.commands", self.commands, commands);
 
+        // Both ports are tried before a failure of either is handled.
         for (key, addr, result) in [
             ("quota.listen", self.listen, tokens),
             ("quota.commands", self.commands, commands.await),

@@ -16,6 +16,8 @@ use crate::state::{ClusterRule, Ruleset, StoredRuleKind};
 const PARAMETER_VALUES_MAX: usize = 50_000;
 /// Minimum limit, in tokens per second, at which followers receive extra tokens as a lease.
 const LEASE_LIMIT_MIN: f64 = 1_000.0;
+/// A lease is at most this fraction of the remaining capacity, so that other nodes still get some.
+const LEASE_SHARE_MAX: f64 = 0.25;
 
 /// A client's request for tokens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,29 +153,12 @@ impl Ledger {
             return Grant::without_tokens(Status::Fail);
         }
 
-        if !self.request_windows.contains_key(namespace) {
-            self.request_windows
-                .insert(namespace.clone(), SlidingWindow::new(1_000, 10));
-        }
-        let mut extra_max = 0;
-        if let Some(requests) = self.request_windows.get_mut(namespace) {
-            requests.advance_to(context.now_ms);
-            if (requests.sum().pass + 1) as f64 > config.max_allowed_qps {
-                return Grant::without_tokens(Status::TooMany);
-            }
-            requests.add(Bucket {
-                pass: 1,
-                ..Bucket::default()
-            });
-            // Leased tokens also count against the namespace's request limit.
-            let remaining_requests = config.max_allowed_qps - requests.sum().pass as f64;
-            extra_max = if config.max_allowed_qps >= LEASE_LIMIT_MIN {
-                (remaining_requests / 4.0) as u32
-            } else {
-                0
-            };
-        }
+        let Some(extra_max) = self.admit_request(namespace, config.max_allowed_qps, context.now_ms)
+        else {
+            return Grant::without_tokens(Status::TooMany);
+        };
 
+        // The limit of a per-client rule is multiplied by the number of connected clients.
         let clients = if rule.is_per_client {
             (context.clients)(namespace) as f64
         } else {
@@ -194,6 +179,7 @@ impl Ledger {
             }
         };
 
+        // Leased tokens also count against the namespace's request limit.
         if grant.extra > 0
             && let Some(requests) = self.request_windows.get_mut(namespace)
         {
@@ -203,6 +189,33 @@ impl Ledger {
             });
         }
         grant
+    }
+
+    /// Counts a request against its namespace's limit of requests per second. Returns the largest
+    /// lease that the limit allows, or `None` if the request exceeds the limit.
+    fn admit_request(&mut self, namespace: &str, qps_max: f64, now_ms: u64) -> Option<u32> {
+        // Unlike `entry`, this allocates the name only for a new namespace.
+        if !self.request_windows.contains_key(namespace) {
+            self.request_windows
+                .insert(namespace.to_owned(), SlidingWindow::new(1_000, 10));
+        }
+        let requests = self.request_windows.get_mut(namespace)?;
+
+        requests.advance_to(now_ms);
+        if (requests.sum().pass + 1) as f64 > qps_max {
+            return None;
+        }
+        requests.add(Bucket {
+            pass: 1,
+            ..Bucket::default()
+        });
+
+        let remaining_requests = qps_max - requests.sum().pass as f64;
+        Some(if qps_max >= LEASE_LIMIT_MIN {
+            (remaining_requests * LEASE_SHARE_MAX) as u32
+        } else {
+            0
+        })
     }
 
     /// Returns the number of token requests decided for a namespace in the last second.
@@ -265,6 +278,9 @@ impl Ledger {
 }
 
 impl RuleCounter {
+    /// Decides a request for a flow rule with `limit` tokens per second. A prioritised request has
+    /// a `borrow_limit`, and may wait for tokens of the next bucket. Any other may get a lease of
+    /// up to `extra_max` extra tokens.
     fn decide_flow(
         &mut self,
         rule: &ClusterRule,
@@ -278,10 +294,12 @@ impl RuleCounter {
         let seconds = rule.window_ms as f64 / 1_000.0;
         let remaining = limit - window.sum().pass as f64 / seconds - count as f64;
 
-        // A lease is at most a quarter of the remaining tokens, so that other nodes still get some.
         if remaining >= 0.0 {
             let extra = if limit >= LEASE_LIMIT_MIN && borrow_limit.is_none() {
-                demand.wish.min((remaining / 4.0) as u32).min(extra_max)
+                demand
+                    .wish
+                    .min((remaining * LEASE_SHARE_MAX) as u32)
+                    .min(extra_max)
             } else {
                 0
             };
@@ -299,12 +317,12 @@ impl RuleCounter {
 
         if let Some(borrowed_max) = borrow_limit
             && window.sum().borrowed as f64 / seconds <= borrowed_max
-            && let Some(wait) = window.borrow_from_next_bucket(count, limit)
+            && let Some(wait_ms) = window.borrow_from_next_bucket(count, limit)
         {
             return Grant {
                 status: Status::Wait,
                 remaining: 0,
-                wait_ms: wait as i32,
+                wait_ms: wait_ms as i32,
                 extra: 0,
             };
         }
@@ -319,6 +337,8 @@ impl RuleCounter {
         Grant::without_tokens(Status::Blocked)
     }
 
+    /// Decides a request for a parameter flow rule. It passes only if every value is within its own
+    /// limit. `bucket` is the number of the current window bucket.
     fn decide_param(
         &mut self,
         rule: &ClusterRule,
@@ -327,6 +347,7 @@ impl RuleCounter {
         values: &[Vec<u8>],
         count: u64,
     ) -> Grant {
+        // Drop the buckets that have left the window.
         self.arguments
             .retain(|(number, _)| *number + rule.samples > bucket);
 
@@ -336,7 +357,7 @@ impl RuleCounter {
             let passed = self
                 .arguments
                 .iter()
-                .filter_map(|(_, bucket)| bucket.get(value));
+                .filter_map(|(_, counts)| counts.get(value));
             let passed: u64 = passed.sum();
             let limit = rule.items.get(value).copied().unwrap_or(rule.count) * clients;
             remaining = limit - passed as f64 / seconds - count as f64;
@@ -345,6 +366,7 @@ impl RuleCounter {
             }
         }
 
+        // All values have passed, so count them in the current bucket.
         if self
             .arguments
             .last()
@@ -352,12 +374,12 @@ impl RuleCounter {
         {
             self.arguments.push((bucket, ParameterCounts::new()));
         }
-        if let Some((_, bucket)) = self.arguments.last_mut() {
-            if bucket.len() + values.len() > PARAMETER_VALUES_MAX {
+        if let Some((_, counts)) = self.arguments.last_mut() {
+            if counts.len() + values.len() > PARAMETER_VALUES_MAX {
                 return Grant::without_tokens(Status::TooMany);
             }
             for value in values {
-                *bucket.entry(value.clone()).or_default() += count;
+                *counts.entry(value.clone()).or_default() += count;
             }
         }
 
@@ -367,6 +389,7 @@ impl RuleCounter {
         });
         Grant {
             status: Status::Ok,
+            // Several values have no single remainder, which is reported as -1.
             remaining: if values.len() > 1 {
                 -1
             } else {

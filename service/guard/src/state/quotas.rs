@@ -167,6 +167,8 @@ impl Quotas {
         &self.namespaces
     }
 
+    /// Applies `change` to a namespace, which is created if necessary, and returns the new
+    /// revision. If the rules change, the previous ones are kept for rollback.
     fn update_namespace(
         &mut self,
         context: Context,
@@ -186,15 +188,22 @@ impl Quotas {
         let mut namespace = namespaces
             .get(name)
             .map_or(empty_namespace, |existing| Namespace::clone(existing));
-        let before = (namespace.revision, namespace.rules.clone());
+        // The change works on a copy, so that a rejection leaves the state untouched.
+        let previous_revision = namespace.revision;
+        let previous_rules = namespace.rules.clone();
         change(&mut namespace)?;
 
         self.revision += 1;
-        if namespace.rules != before.1 && before.0 > 0 {
+        // A new namespace has revision 0, and no rules to keep.
+        if namespace.rules != previous_rules && previous_revision > 0 {
             if context.version >= WALL_CLOCK_LOG_VERSION {
-                namespace.earlier_ms.insert(before.0, namespace.changed_ms);
+                namespace
+                    .earlier_ms
+                    .insert(previous_revision, namespace.changed_ms);
             }
-            namespace.earlier.insert(0, before);
+            namespace
+                .earlier
+                .insert(0, (previous_revision, previous_rules));
             namespace.earlier.truncate(EARLIER_REVISIONS_MAX);
             let oldest = namespace
                 .earlier
@@ -274,6 +283,7 @@ impl Service for Quotas {
         command: Command,
         output: &mut Output<Self>,
     ) -> CommandResult {
+        // The event makes the node rebuild its rule set.
         output.event(());
         self.is_upgraded = context.version >= WALL_CLOCK_LOG_VERSION;
 
@@ -297,6 +307,7 @@ impl Service for Quotas {
                 }
                 self.replace_rules(context, namespace, rules, output)
             }
+            // Settings without a namespace apply to all namespaces.
             Command::Config { namespace, config } if namespace.is_empty() => {
                 if context.version >= WALL_CLOCK_LOG_VERSION {
                     self.global_config = Some(config);
@@ -316,10 +327,16 @@ impl Service for Quotas {
                 namespace,
                 revision,
             } => self.update_namespace(context, &namespace, |namespace| {
-                let requested =
-                    |existing: &&(u64, _)| revision.is_none_or(|requested| requested == existing.0);
-                let existing = namespace.earlier.iter().find(requested);
-                namespace.rules = existing.ok_or(Rejection::NotFound)?.1.clone();
+                // Without a revision, the most recent earlier rules are restored.
+                let is_requested = |(earlier, _): &&(u64, _)| {
+                    revision.is_none_or(|requested| requested == *earlier)
+                };
+                let (_, rules) = namespace
+                    .earlier
+                    .iter()
+                    .find(is_requested)
+                    .ok_or(Rejection::NotFound)?;
+                namespace.rules = rules.clone();
                 Ok(())
             }),
             Command::Tick => Ok(self.revision),

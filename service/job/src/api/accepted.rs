@@ -31,18 +31,21 @@ pub(super) async fn record_accepted_runs(
 ) {
     let mut runs = Vec::new();
     while accepted.recv_many(&mut runs, usize::MAX).await > 0 {
-        // A run that is not in the state may have been withdrawn, and its record restores it.
+        // A run whose result has already arrived needs no record. One that is not in the state may
+        // have been withdrawn, and its record restores it.
         let ended = {
             let scheduler = host.state().lock();
-            let has_ended = |entry: &mut AcceptedRun| {
+            let has_ended = |run_entry: &mut AcceptedRun| {
                 scheduler
-                    .run(entry.run)
+                    .run(run_entry.run)
                     .is_some_and(|run| !run.state.is_open())
             };
             Vec::from_iter(runs.extract_if(.., has_ended))
         };
+        // Dropping a run releases its dispatch guard, which is done outside the state's lock.
         drop(ended);
 
+        // Each batch is one log entry. Its runs are watched only after that has been submitted.
         while !runs.is_empty() {
             let batch = runs.drain(..runs.len().min(Scheduler::BATCH_MAX));
             let split = |AcceptedRun {
@@ -58,7 +61,7 @@ pub(super) async fn record_accepted_runs(
                 // The receiver is dropped when the node shuts down.
                 watches
                     .into_iter()
-                    .for_each(|entry| drop(watched.send(entry)));
+                    .for_each(|run_entry| drop(watched.send(run_entry)));
             });
         }
 

@@ -131,6 +131,7 @@ mod tests {
             )
         };
 
+        // The result is inline, nested in `executeResult`, or in a list inside an object.
         for (body, message) in [
             (r#"[{"logId":7,"logDateTim":1,"handleCode":200}]"#, ""),
             (
@@ -149,6 +150,7 @@ mod tests {
             );
         }
 
+        // A malformed body is rejected with its reason.
         for (body, reason) in [
             ("<html>", "expected value at line 1 column 1"),
             ("{}", "the callback body is not a list of results"),
@@ -161,6 +163,7 @@ mod tests {
             );
         }
 
+        // The number of JSON values is limited, and a long message is truncated.
         let dense = format!(r#"[{{"handleMsg":[{}]}}]"#, vec!["{}"; 200_000].join(","));
         assert!(
             parse_callback(dense.as_bytes())

@@ -179,9 +179,10 @@ impl ExecutorHandle<'_> {
         let peer_protocol = || self.peer.protocol.lock();
 
         let mut protocol = *peer_protocol();
-        let mut changes = 0;
+        let mut protocol_changes = 0;
         loop {
             let (status, body) = self.exchange(protocol, method, run, body).await?;
+            // The common case, an accepted run, needs no JSON parsing.
             if run.is_some() && protocol != Protocol::Hessian && is_success(&body) {
                 return Ok(ExecutorResponse {
                     code: 200,
@@ -196,22 +197,24 @@ impl ExecutorHandle<'_> {
                 .as_ref()
                 .or(json.as_ref())
                 .and_then(parse_executor_response);
-            let has_no_path = run.is_some()
+            let is_path_unknown = run.is_some()
                 && reply.as_ref().is_some_and(|response| {
                     response.code != 200 && response.message.contains(UNKNOWN_PATH_MARKER)
                 });
 
             // The response reveals the executor's protocol. The request is repeated if it used
             // another one.
-            let actual = match protocol {
+            let detected_protocol = match protocol {
                 _ if hessian.is_some() => Protocol::Hessian,
-                Protocol::Run if has_no_path => Protocol::Trigger,
-                Protocol::Trigger if !has_no_path => Protocol::Trigger,
+                Protocol::Run if is_path_unknown => Protocol::Trigger,
+                Protocol::Trigger if !is_path_unknown => Protocol::Trigger,
                 _ => Protocol::Run,
             };
-            if actual != protocol && changes < 2 {
-                (protocol, changes) = (actual, changes + 1);
-                *peer_protocol() = actual;
+            // There are three protocols, so two changes can try them all.
+            if detected_protocol != protocol && protocol_changes < 2 {
+                protocol = detected_protocol;
+                protocol_changes += 1;
+                *peer_protocol() = detected_protocol;
                 continue;
             }
 
@@ -221,6 +224,8 @@ impl ExecutorHandle<'_> {
                     "{}: HTTP {status} with a body that is not an executor response",
                     self.address
                 );
+                // After a 4xx status the request was not executed. After any other, it may have
+                // been.
                 if status.is_client_error() {
                     CallError::NotSent(message)
                 } else {
@@ -230,6 +235,8 @@ impl ExecutorHandle<'_> {
         }
     }
 
+    /// Sends one HTTP request in `protocol`, and returns the status and body of the response. A
+    /// request that starts a run also carries trace headers.
     async fn exchange(
         &self,
         protocol: Protocol,
@@ -263,7 +270,8 @@ impl ExecutorHandle<'_> {
         }
 
         if let Some((job, run)) = run {
-            // SOFATracer's HTTP plugins read only Zipkin's B3 headers.
+            // SOFATracer's HTTP plugins read only Zipkin's B3 headers. Their IDs are the fields of
+            // `traceparent`, which has the form `00-<32 digits>-<16 digits>-01`.
             let parent = traceparent(job, run);
             request = request
                 .header(
@@ -482,17 +490,21 @@ mod tests {
 
     #[tokio::test]
     async fn a_run_reaches_executors_of_all_versions() {
-        for (path, paths) in [("/run", 1), ("/trigger", 2)] {
+        // The client tries `/run` first. XXL-JOB 3.5 has only `/trigger`, so it needs a second
+        // request.
+        for (path, expected_requests) in [("/run", 1), ("/trigger", 2)] {
             let executor = bind_listener().await;
             let address = format!("http://{}/", executor.local_addr().unwrap());
 
-            let served = tokio::spawn(async move {
-                let mut count = 0;
+            // The mock executor knows one path, and returns the number of requests that it
+            // received.
+            let request_count_task = tokio::spawn(async move {
+                let mut request_count = 0;
                 loop {
                     let (mut stream, _) = executor.accept().await.unwrap();
                     let mut request = [0; 4_096];
                     let length = stream.read(&mut request).await.unwrap();
-                    count += 1;
+                    request_count += 1;
                     let is_known =
                         request[..length].starts_with(format!("POST {path} ").as_bytes());
                     let response = if is_known {
@@ -507,7 +519,7 @@ mod tests {
                     let response = head + response;
                     stream.write_all(response.as_bytes()).await.unwrap();
                     if is_known {
-                        return count;
+                        return request_count;
                     }
                 }
             });
@@ -529,7 +541,10 @@ mod tests {
                 .send_run(&trigger, Block::default())
                 .await
                 .unwrap();
-            assert_eq!((reply.code, served.await.unwrap()), (200, paths));
+            assert_eq!(
+                (reply.code, request_count_task.await.unwrap()),
+                (200, expected_requests)
+            );
         }
     }
 
@@ -540,6 +555,7 @@ mod tests {
         let caller = ExecutorClient::new("", HttpClient::new(None));
         let timed_out = Arc::new(AtomicU64::new(0));
 
+        // Each hanging executor accepts connections but never responds, and gets 400 calls.
         for _ in 0..HANGING {
             let hanging_listener = bind_listener().await;
             let hanging = address(&hanging_listener);
@@ -561,6 +577,7 @@ mod tests {
             }
         }
 
+        // A working executor must respond while those calls are pending.
         tokio::task::yield_now().await;
         let working_listener = bind_listener().await;
         let working = address(&working_listener);

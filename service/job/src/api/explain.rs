@@ -102,7 +102,7 @@ pub(super) async fn explain_due_time(
     name: &str,
     time: u64,
 ) -> Result<Explanation, ChangeError> {
-    let (job, record) = jobs.with_state(|scheduler| {
+    let (job, history) = jobs.with_state(|scheduler| {
         (
             scheduler.job(name).cloned(),
             scheduler.history_at(name, time),
@@ -110,13 +110,14 @@ pub(super) async fn explain_due_time(
     });
     let job = job.ok_or_else(|| Rejection::NoJob(name.to_owned()))?;
 
-    let runs: Vec<Run> = match &record {
+    // Runs that are no longer in memory may be in the archive.
+    let runs: Vec<Run> = match &history {
         Ok(DueTimeHistory::Runs(runs)) => runs.iter().map(|run| (**run).clone()).collect(),
         Ok(DueTimeHistory::NotYet) => Vec::new(),
         _ => find_archived_runs(jobs, job.id, time).await,
     };
 
-    let (verdict, text) = match record? {
+    let (verdict, text) = match history? {
         _ if !runs.is_empty() => explain_runs(&runs),
         DueTimeHistory::TooEarly { .. } => (
             "TOO_EARLY",

@@ -95,12 +95,14 @@ impl Jobs {
         let executor_client = caller.clone();
         let queues = DispatchQueues::default();
 
+        // All calls to executors run on one thread of their own.
         let thread = Workers::start("diwan-job", Some(1))?;
-        let watcher = thread.clone();
+        let background_thread = thread.clone();
 
+        // An accepted run is first recorded in the log, and then watched until its result arrives.
         let (watched, watched_runs) = mpsc::unbounded_channel();
         let (accepted, accepted_runs) = mpsc::unbounded_channel();
-        let recorded = watched.clone();
+        let recorded_runs = watched.clone();
         let mails = mailer.clone();
         let sender = OnceLock::new();
 
@@ -120,6 +122,8 @@ impl Jobs {
                     "queued a run for dispatch"
                 );
 
+                // The dispatcher needs the host, which exists only once this closure has been
+                // passed to it.
                 let sender = sender.get_or_init(|| {
                     Arc::new(RunDispatcher {
                         host: host.clone(),
@@ -157,14 +161,14 @@ impl Jobs {
         };
 
         let host = diwan_storage_service_host::start(options, effects, |()| {});
-        let watching = host.clone();
-        let recording = host.clone();
+        let watcher_host = host.clone();
+        let recorder_host = host.clone();
         let executor_client = caller.clone();
-        watcher.spawn(0, move || {
-            watch::watch_sent_runs(watching, executor_client, watched_runs)
+        background_thread.spawn(0, move || {
+            watch::watch_sent_runs(watcher_host, executor_client, watched_runs)
         });
-        watcher.spawn(0, move || {
-            accepted::record_accepted_runs(recording, accepted_runs, recorded)
+        background_thread.spawn(0, move || {
+            accepted::record_accepted_runs(recorder_host, accepted_runs, recorded_runs)
         });
 
         Ok(Self {

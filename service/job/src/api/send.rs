@@ -93,19 +93,19 @@ impl RunDispatcher {
 
     /// Dispatches a run and records the outcome, unless its job was changed in the meantime.
     async fn dispatch_and_record(&self, run: u64, is_repeated: bool, guard: DispatchGuard) {
-        let due = Instant::now();
+        let due_at = Instant::now();
 
         // If the previous run found no executor, its search time counts toward this run's timeout.
         let search_start = if guard.wait_for_turn().await {
-            due
+            due_at
         } else {
             Instant::now()
         };
 
-        let Some(current) = self.host.state().lock().pending_dispatch(run) else {
+        let Some(pending) = self.host.state().lock().pending_dispatch(run) else {
             return;
         };
-        if current.run.has_steps() {
+        if pending.run.has_steps() {
             tracing::debug!(run, "starting the steps of a workflow run");
             guard.leave_queue(false);
             let _ = submit_until_applied(&self.host, Command::Begin(run)).await;
@@ -114,9 +114,10 @@ impl RunDispatcher {
 
         let trigger = RunDispatch {
             is_repeated,
-            ..current
+            ..pending
         };
         let outcome = self.offer_to_executors(&trigger, search_start).await;
+        // Let the job's next run proceed, and tell it whether this one found no executor.
         guard.leave_queue(matches!(
             outcome,
             Some(Command::Refused { executor: None, .. })
@@ -124,7 +125,8 @@ impl RunDispatcher {
 
         let watch = SentRun::new(&trigger, guard);
         match outcome {
-            // If an operator kills the run from now on, the request goes to the right executor.
+            // The log already names this executor, so a request to kill the run reaches it even
+            // before the acceptance is recorded. That record can therefore wait for a batch.
             Some(Command::Sent { executor, .. })
                 if trigger.run.executor.as_ref() == Some(&executor)
                     && self.run_state(run) != Some(RunState::Killed) =>
@@ -196,8 +198,9 @@ impl RunDispatcher {
         None
     }
 
-    /// Offers a run to executors and returns the command that records the outcome. Returns `None`
-    /// if the run was resolved in the meantime.
+    /// Offers a run to executors, in rounds until one accepts or rejects it or the search times
+    /// out. Returns the command that records the outcome, or `None` if the run was resolved in the
+    /// meantime.
     async fn offer_to_executors(
         &self,
         trigger: &RunDispatch,
@@ -206,8 +209,8 @@ impl RunDispatcher {
         let run = trigger.run.id;
         let app = &trigger.spec.app;
         let mut deadline = search_start + Duration::from_millis(LATE_MS);
-        let mut was_rejected = false;
-        let mut unavailable = None;
+        let mut was_declined = false;
+        let mut last_unavailable_reason = None;
 
         loop {
             if trigger.is_repeated
@@ -218,27 +221,7 @@ impl RunDispatcher {
 
             let mut pause = EXECUTOR_SEARCH_INTERVAL;
             for address in self.candidate_addresses(trigger) {
-                let (overlap, must_wait) = {
-                    let scheduler = self.host.state().lock();
-                    scheduler
-                        .run(run)
-                        .filter(|run| run.state == RunState::Decided)?;
-                    (
-                        scheduler.find_overlap(&trigger.run, &address),
-                        scheduler.waits_for_catch_up(&trigger.run),
-                    )
-                };
-
-                let block = match overlap {
-                    Some(Overlap::OtherShard) => Block::SerialExecution,
-                    _ if must_wait => Block::SerialExecution,
-                    _ => trigger.spec.block,
-                };
-                let route = match trigger.spec.route {
-                    Route::Busyover if must_wait => Route::Failover,
-                    route => route,
-                };
-
+                let (route, block, overlap) = self.offer_terms(trigger, &address)?;
                 let offer_result = offer_run(
                     &self.caller.executor(app, &address),
                     trigger,
@@ -262,32 +245,17 @@ impl RunDispatcher {
                         });
                     }
                     OfferResult::Unavailable(reason) => {
-                        unavailable = Some(reason);
+                        last_unavailable_reason = Some(reason);
                         continue;
                     }
-                    OfferResult::Busy(mut outcome) if block == Block::DiscardLater => {
-                        if let Some(running_run) = self
-                            .host
-                            .state()
-                            .lock()
-                            .blocking_run(&trigger.run, &address)
-                        {
-                            outcome = Outcome::new(
-                                outcome.code,
-                                format!("run {running_run} was still running: {}", outcome.message),
-                            );
-                        }
-                        return Some(Command::Skipped {
-                            run,
-                            executor: address,
-                            outcome,
-                        });
+                    OfferResult::Busy(outcome) if block == Block::DiscardLater => {
+                        return Some(self.skip_command(trigger, address, outcome));
                     }
                     OfferResult::Busy(_) => pause = BUSY_RETRY_DELAY,
                     // The Go and Node.js executors have no queue. One that is idle now may have
                     // been busy when it rejected the run, so retry once.
                     OfferResult::Rejected(_)
-                        if block == Block::SerialExecution && !was_rejected => {}
+                        if block == Block::SerialExecution && !was_declined => {}
                     OfferResult::Rejected(outcome) => {
                         return Some(Command::Refused {
                             run,
@@ -297,15 +265,17 @@ impl RunDispatcher {
                     }
                 }
 
-                was_rejected = true;
+                // The executor is reachable, so the search gets a new deadline and starts another
+                // round.
+                was_declined = true;
                 deadline = Instant::now() + Duration::from_millis(LATE_MS);
                 break;
             }
 
             if Instant::now() > deadline {
                 tracing::debug!(run, app, "found no executor for a run");
-                let reason =
-                    unavailable.unwrap_or_else(|| format!("no executor of {app:?} is registered"));
+                let reason = last_unavailable_reason
+                    .unwrap_or_else(|| format!("no executor of {app:?} is registered"));
                 return Some(Command::Refused {
                     run,
                     executor: None,
@@ -316,8 +286,68 @@ impl RunDispatcher {
             sleep(pause).await;
         }
     }
+
+    /// Returns the route and the block strategy with which a run is offered to an executor, and its
+    /// overlap with the job's other runs there. Returns `None` if the run no longer awaits
+    /// dispatch.
+    fn offer_terms(
+        &self,
+        trigger: &RunDispatch,
+        address: &str,
+    ) -> Option<(Route, Block, Option<Overlap>)> {
+        let (overlap, must_wait) = {
+            let scheduler = self.host.state().lock();
+            scheduler
+                .run(trigger.run.id)
+                .filter(|run| run.state == RunState::Decided)?;
+            (
+                scheduler.find_overlap(&trigger.run, address),
+                scheduler.waits_for_catch_up(&trigger.run),
+            )
+        };
+
+        // A run that has to queue behind another overrides the job's strategy and route, which
+        // would skip it, kill the other run or avoid a busy executor.
+        let block = match overlap {
+            Some(Overlap::OtherShard) => Block::SerialExecution,
+            _ if must_wait => Block::SerialExecution,
+            _ => trigger.spec.block,
+        };
+        let route = match trigger.spec.route {
+            Route::Busyover if must_wait => Route::Failover,
+            route => route,
+        };
+        Some((route, block, overlap))
+    }
+
+    /// Returns the command that skips a run because its executor is busy. The message names the run
+    /// that blocks it, if the state has one.
+    fn skip_command(
+        &self,
+        trigger: &RunDispatch,
+        address: String,
+        mut outcome: Outcome,
+    ) -> Command {
+        if let Some(running_run) = self
+            .host
+            .state()
+            .lock()
+            .blocking_run(&trigger.run, &address)
+        {
+            outcome = Outcome::new(
+                outcome.code,
+                format!("run {running_run} was still running: {}", outcome.message),
+            );
+        }
+        Command::Skipped {
+            run: trigger.run.id,
+            executor: address,
+            outcome,
+        }
+    }
 }
 
+/// Offers a run to one executor, after probing the executor if the route asks for that.
 async fn offer_run(
     executor: &ExecutorHandle<'_>,
     trigger: &RunDispatch,
@@ -340,6 +370,7 @@ async fn offer_run(
         ));
     }
 
+    // The Java executor would kill a running run that has an earlier script or handler.
     if overlap == Some(Overlap::OtherCode)
         && block != Block::CoverEarly
         && is_busy().await == Ok(true)
@@ -354,6 +385,7 @@ async fn offer_run(
         Ok(reply) if reply.code == 200 || reply.message.contains(ALREADY_QUEUED_MARKER) => {
             OfferResult::Accepted
         }
+        // The executor declined the run. Ask whether that is because it is busy.
         Ok(reply) => {
             let outcome = Outcome::new(i32::try_from(reply.code).unwrap_or(500), reply.message);
             if block != Block::CoverEarly && is_busy().await == Ok(true) {

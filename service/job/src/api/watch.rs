@@ -70,43 +70,55 @@ pub(super) async fn watch_sent_runs(
     mut sent: mpsc::UnboundedReceiver<SentRun>,
 ) {
     let started_at = Instant::now();
-    let tick =
+    let tick_after =
         |after: Duration| ((started_at.elapsed() + after).as_millis() / TICK.as_millis()) as u64;
 
-    let mut waiting = Wheel::new(0);
+    let mut poll_wheel = Wheel::new(0);
     let mut polls = JoinSet::<Option<SentRun>>::new();
     let mut timer = interval(TICK);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
     loop {
         tokio::select! {
+            // A new run waits for its first poll.
             run = sent.recv() => match run {
                 Some(run) => {
                     let run = SentRun { accepted_ms: last_entry_ms(&host), ..run };
-                    waiting.insert(tick(run.poll_delay), run);
+                    poll_wheel.insert(tick_after(run.poll_delay), run);
                 }
                 None => return,
             },
+            // A finished poll returns its run if that needs another one.
             Some(run) = polls.join_next() => if let Ok(Some(run)) = run {
-                waiting.insert(tick(run.poll_delay), run);
+                poll_wheel.insert(tick_after(run.poll_delay), run);
             },
             _ = timer.tick() => {
-                let mut due: Vec<SentRun> = Vec::new();
-                waiting.advance(tick(Duration::ZERO), |run| due.push(run));
-                let is_running = |sent: &SentRun, scheduler: &Scheduler| {
-                    scheduler.run(sent.run).is_some_and(|run| run.state == RunState::Running)
-                };
-                let (running, ended): (Vec<_>, Vec<_>) = {
-                    let scheduler = host.state().lock();
-                    due.into_iter().partition(|sent| is_running(sent, &scheduler))
-                };
-                drop(ended);
-                for run in running {
+                let mut due = Vec::new();
+                poll_wheel.advance(tick_after(Duration::ZERO), |run| due.push(run));
+                for run in still_running(&host, due) {
                     polls.spawn(poll_executor(host.clone(), caller.clone(), run));
                 }
             }
         }
     }
+}
+
+/// Returns those of `runs` that still have no result, and drops the others.
+fn still_running(host: &Host<Scheduler>, runs: Vec<SentRun>) -> Vec<SentRun> {
+    let is_running = |sent: &SentRun, scheduler: &Scheduler| {
+        scheduler
+            .run(sent.run)
+            .is_some_and(|run| run.state == RunState::Running)
+    };
+    let (running, ended): (Vec<_>, Vec<_>) = {
+        let scheduler = host.state().lock();
+        runs.into_iter()
+            .partition(|sent| is_running(sent, &scheduler))
+    };
+
+    // Dropping a run releases its dispatch guard, which is done outside the state's lock.
+    drop(ended);
+    running
 }
 
 /// Polls the executor of a run, and returns the run if it must be polled again.
@@ -135,6 +147,7 @@ async fn poll_executor(
             sent.idle_polls += 1;
             "the executor has started later runs but reported no result for this one"
         }
+        // The run is in progress, so poll less and less often.
         Ok(true) => {
             (sent.idle_polls, sent.failed_polls) = (0, 0);
             sent.poll_delay = (sent.poll_delay * 2).min(POLL_DELAY_MAX);

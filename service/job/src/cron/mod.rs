@@ -171,6 +171,7 @@ impl Cron {
 
     /// Returns the first matching local time at or after `from`.
     fn next_local(&self, from: DateTime) -> Option<DateTime> {
+        // Round up to a whole second.
         let from = match from.subsec_nanosecond() {
             0 => from,
             _ => from
@@ -182,6 +183,7 @@ impl Cron {
                 .ok()?,
         };
 
+        // Try the rest of the first day.
         let mut date = from.date();
         if self.matches_day(date)
             && let Some((hour, minute, second)) =
@@ -190,6 +192,8 @@ impl Cron {
             return Some(date.at(hour, minute, second, 0));
         }
 
+        // On any later day, the match is the day's first matching time. Search day by day, and skip
+        // months that do not match.
         let last_year = YEAR_MAX.min(date.year().checked_add(SEARCHED_YEARS)?);
         let (hour, minute, second) = self.next_time(0, 0, 0)?;
 

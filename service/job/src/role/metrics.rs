@@ -4,6 +4,7 @@ use diwan_core_metrics::Readings;
 
 use crate::api::Jobs;
 
+/// Adds the scheduler's metrics to `readings`.
 pub(crate) fn record_metrics(jobs: &Jobs, readings: &Readings) {
     let (counts, executors, totals) = jobs.with_state(|scheduler| {
         (
@@ -12,13 +13,13 @@ pub(crate) fn record_metrics(jobs: &Jobs, readings: &Readings) {
             scheduler.totals(),
         )
     });
-    let [count, open] = counts.map(|count| count as u64);
+    let [job_count, open_runs] = counts.map(|count| count as u64);
     let executors = executors.count() as u64;
 
     let figures = [
-        ("jobs", "Scheduled jobs", count),
+        ("jobs", "Scheduled jobs", job_count),
         ("executors", "Registered job executors", executors),
-        ("open_runs", "Job runs that have no result yet", open),
+        ("open_runs", "Job runs that have no result yet", open_runs),
         ("runs_total", "Job runs created", totals.decided),
         (
             "runs_succeeded_total",

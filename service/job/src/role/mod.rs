@@ -187,12 +187,15 @@ impl Config {
         Mailer::new(&settings).map_err(|error| ConfigError(error.to_string()))
     }
 
+    /// Starts the scheduler, and serves the executor API, XXL-JOB's web API and the admin API on
+    /// one port.
     async fn start(self, node: Node, options: Options<Scheduler>) -> Result<Jobs, RoleError> {
         let addr = self.listen;
-        let trust = self.ca_file.as_deref();
-        let trust = trust.map(|file| ClientTls::from_files(file, "localhost", None));
-        let trust = trust.transpose();
-        let trust = trust
+        let trust = self
+            .ca_file
+            .as_deref()
+            .map(|file| ClientTls::from_files(file, "localhost", None))
+            .transpose()
             .map_err(|error| RoleError::Config(ConfigError(format!("job.ca_file: {error}"))))?;
 
         let jobs = Jobs::start(

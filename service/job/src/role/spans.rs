@@ -30,24 +30,26 @@ pub(crate) fn with_run_tracing(
         barrier,
     } = options;
 
+    // The task sits between the log and the host. It notes the runs that the signals mention, and
+    // checks periodically which of them have finished.
     let (forward, forwarded) = mpsc::unbounded_channel();
     let scheduler = state.clone();
     tokio::spawn(async move {
-        let mut sent = OpenRuns::default();
+        let mut tracked_runs = OpenRuns::default();
         let mut timer = tokio::time::interval(CHECK_INTERVAL);
         loop {
             tokio::select! {
                 signal = signals.recv() => {
                     let Some(signal) = signal else { return };
                     if traces.is_on() {
-                        sent.track_signal(&signal, || open_runs(&scheduler.lock()));
+                        tracked_runs.track_signal(&signal, || open_runs(&scheduler.lock()));
                     }
                     if forward.send(signal).is_err() {
                         return;
                     }
                 }
                 _ = timer.tick() => {
-                    for run in sent.take_finished(&scheduler.lock()) {
+                    for run in tracked_runs.take_finished(&scheduler.lock()) {
                         traces.record(run_span(&run));
                     }
                 }

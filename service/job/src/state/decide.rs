@@ -99,7 +99,7 @@ impl Scheduler {
     /// Creates the runs for a job's due times that have arrived.
     pub(super) fn decide_due_runs(&mut self, id: i32, output: &mut Output<Self>) {
         let now_ms = self.head.now_ms;
-        let mut late = None;
+        let mut first_late_ms = None;
 
         while !self.is_full()
             && let Some(due_ms) = self.jobs.get(id).and_then(Job::next_due)
@@ -107,6 +107,7 @@ impl Scheduler {
             && due_ms <= now_ms + AHEAD_MS
             && let Some(job) = self.jobs.get_mut(id)
         {
+            // A late time runs only under the policy `FireAll` or with a fixed delay.
             let is_late = due_ms + LATE_MS < now_ms;
             if is_late
                 && job.misfire_at(due_ms) != Misfire::FireAll
@@ -127,9 +128,10 @@ impl Scheduler {
             );
             job.decided_until_ms = due_ms;
 
-            late = late.or(is_late.then_some(due_ms));
+            first_late_ms = first_late_ms.or(is_late.then_some(due_ms));
+            // A catch-up run makes up for a past due time, after a resume or an outage.
             let is_catch_up = due_ms <= job.rare_state().start.catch_up_until_ms
-                || late.is_some() && job.template.misfire == Misfire::FireAll;
+                || first_late_ms.is_some() && job.template.misfire == Misfire::FireAll;
             if !self.is_decided(id, due_ms, output) {
                 let new_run = NewRun {
                     is_catch_up: is_catch_up && self.has_version_4(),
@@ -139,7 +141,7 @@ impl Scheduler {
             }
         }
 
-        if let Some(due_ms) = late {
+        if let Some(due_ms) = first_late_ms {
             self.raise_alarm(
                 id,
                 ("LATE", due_ms, None),
@@ -159,9 +161,11 @@ impl Scheduler {
             return true;
         };
 
+        // The time already ran while the clock was ahead.
         if job.early_period_containing(due_ms).is_some() {
             return true;
         }
+        // A time after every time that was ever decided cannot have runs.
         let is_new = due_ms > job.last_due_ms.max(job.rare_state().ran_early_until_ms);
         job.last_due_ms = job.last_due_ms.max(due_ms);
         if is_new {
@@ -170,12 +174,13 @@ impl Scheduler {
 
         let spec = job.spec();
         let changed_ms = job.script_ms();
-        let withdrawn = self.head.taken_back.values();
-        let withdrawn =
-            withdrawn.filter(|run| run.job == id && !run.is_orphan && run.due_ms == due_ms);
-        let withdrawn: Vec<u64> = withdrawn.map(|run| run.id).collect();
+        let withdrawn_runs = self.head.taken_back.values();
+        let withdrawn_runs =
+            withdrawn_runs.filter(|run| run.job == id && !run.is_orphan && run.due_ms == due_ms);
+        let withdrawn_runs: Vec<u64> = withdrawn_runs.map(|run| run.id).collect();
 
-        for &run_id in &withdrawn {
+        // A withdrawn run returns with the job's current definition, and is dispatched again.
+        for &run_id in &withdrawn_runs {
             self.reinstate_run(run_id);
             if let Some(run) = self.run_mut(run_id) {
                 run.spec = Some(spec.clone());
@@ -190,9 +195,10 @@ impl Scheduler {
             }
         }
 
-        let is_same =
+        // A run with a request ID was triggered by hand, and does not count for the due time.
+        let is_for_due_time =
             |run: &Arc<Run>| !run.is_orphan && run.due_ms == due_ms && run.request_id.is_none();
-        !withdrawn.is_empty() || self.runs_of(id, 0).rev().any(is_same)
+        !withdrawn_runs.is_empty() || self.runs_of(id, 0).rev().any(is_for_due_time)
     }
 
     /// Withdraws runs that are decided but not yet due. One that was sent anyway is restored by
@@ -267,35 +273,32 @@ impl Scheduler {
         let spec = job.spec();
         let app = &job.template.app;
         let addresses = self.candidates(app, &new_run.addresses);
-        let count = u32::try_from(addresses.len()).unwrap_or(1).max(1);
+        let executor_count = u32::try_from(addresses.len()).unwrap_or(1).max(1);
+        // Each run is a shard index and a shard count. A retry repeats only its own shard.
         let shards: Vec<(u32, u32)> = match (new_run.shard, spec.route) {
             (Some(shard), _) => vec![shard],
-            (None, Route::ShardingBroadcast) => (0..count).map(|shard| (shard, count)).collect(),
+            (None, Route::ShardingBroadcast) => (0..executor_count)
+                .map(|shard| (shard, executor_count))
+                .collect(),
             _ => vec![(0, 1)],
         };
 
+        // A firing groups the shards and retries that must succeed before the child jobs start.
         let starts_firing =
             new_run.attempt == 1 && !spec.children.is_empty() && self.head.version >= VERSION_3;
-        let mut first = None;
+        let mut first_run_id = None;
 
         for (shard, shards) in shards {
-            let head = &mut self.head;
-            // Start IDs at the current time, because executors may still hold results from a
-            // previous cluster.
-            head.last_run = match head.last_run {
-                0 => now_ms,
-                last => last + 1,
-            };
-            head.totals.decided += 1;
-            let run_id = head.last_run;
+            let run_id = self.allocate_run_id();
 
+            // The retries of a shard whose executor is unreachable try the other executors.
             let position = if self.has_version_3() {
-                // The retries of a shard whose executor is unreachable try the other executors.
-                shard.wrapping_add(if new_run.was_undelivered {
+                let executors_skipped = if new_run.was_undelivered {
                     new_run.attempt - 1
                 } else {
                     0
-                }) % count
+                };
+                shard.wrapping_add(executors_skipped) % executor_count
             } else {
                 shard
             };
@@ -316,7 +319,7 @@ impl Scheduler {
                 request_id: new_run.request_id.clone(),
                 firing: new_run
                     .firing
-                    .or(starts_firing.then(|| first.unwrap_or(run_id))),
+                    .or(starts_firing.then(|| first_run_id.unwrap_or(run_id))),
                 shard,
                 shards,
                 attempt: new_run.attempt,
@@ -338,15 +341,30 @@ impl Scheduler {
             };
 
             let run = Arc::new(run);
-            first = first.or(Some(run.id));
+            first_run_id = first_run_id.or(Some(run.id));
             send_effect(&run, false)
                 .into_iter()
                 .for_each(|effect| output.effect(effect));
             self.add_run(run);
         }
-        first
+        first_run_id
     }
 
+    /// Returns the ID of a new run, and counts the run.
+    fn allocate_run_id(&mut self) -> u64 {
+        let head = &mut self.head;
+        // Start IDs at the current time, because executors may still hold results from a
+        // previous cluster.
+        head.last_run = match head.last_run {
+            0 => head.now_ms,
+            last => last + 1,
+        };
+        head.totals.decided += 1;
+        head.last_run
+    }
+
+    /// Starts a run by hand, and returns its ID. A repeated request ID returns the earlier run
+    /// instead.
     pub(super) fn trigger_run(
         &mut self,
         name: &str,
@@ -357,7 +375,7 @@ impl Scheduler {
         let request_id = &new_run.request_id;
         let job = self.job_by_name_mut(name)?;
         let id = job.id;
-        let open = job.open;
+        let open_runs = job.open;
 
         if let Some(run) = request_id
             .as_ref()
@@ -367,15 +385,15 @@ impl Scheduler {
         }
 
         // Triggers from before version 3 are only in the history of runs.
-        let is_same = |run: &&Arc<Run>| !run.is_orphan && run.request_id == *request_id;
+        let has_request_id = |run: &&Arc<Run>| !run.is_orphan && run.request_id == *request_id;
         if request_id.is_some()
-            && let Some(run) = self.runs_of(id, 0).rev().find(is_same)
+            && let Some(run) = self.runs_of(id, 0).rev().find(has_request_id)
         {
             return Ok(run.id);
         }
 
-        if open >= OPEN_MAX || self.is_full() {
-            return Err(Rejection::TooManyRuns(open));
+        if open_runs >= OPEN_MAX || self.is_full() {
+            return Err(Rejection::TooManyRuns(open_runs));
         }
 
         let run = self.create_runs(id, &new_run, output);
@@ -388,6 +406,31 @@ impl Scheduler {
                 .add(TriggerRequest::new(id, &request_id, run, time));
         }
         Ok(run)
+    }
+
+    /// Returns whether a job still awaits the plan that was computed at `planned_at_ms`, for
+    /// `version` of the job and the due times after `after_ms`. If the clock was set back since
+    /// then, the plan is void and a new one is requested.
+    pub(super) fn accept_plan(
+        &mut self,
+        id: i32,
+        (version, after_ms): (u32, u64),
+        planned_at_ms: u64,
+        output: &mut Output<Self>,
+    ) -> bool {
+        let is_awaited = self.jobs.get(id).is_some_and(|job| {
+            job.rare_state().planning.is_some()
+                && (job.version, job.planned_until_ms()) == (version, after_ms)
+        });
+
+        if is_awaited && planned_at_ms > self.head.now_ms {
+            if let Some(job) = self.jobs.get_mut(id) {
+                job.update_rare_state(|rare| rare.planning = None);
+            }
+            self.request_plan_if_needed(id, output);
+            return false;
+        }
+        is_awaited
     }
 
     /// Applies a plan of due times. The due times from `missed_ms` until the first planned one were
@@ -424,6 +467,7 @@ impl Scheduler {
 
         let misfire = job.template.misfire;
         job.planned.extend(times);
+        // Under `FireOnceNow`, one run replaces all missed times. Otherwise they are only counted.
         if let Some(due_ms) = missed_ms {
             if misfire == Misfire::FireOnceNow {
                 if !has_run {

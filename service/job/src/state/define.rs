@@ -26,6 +26,8 @@ impl Scheduler {
         false
     }
 
+    /// Creates a job or replaces its definition, and returns its ID. With `paused`, it also pauses
+    /// or resumes the job.
     pub(super) fn put_job(
         &mut self,
         name: String,
@@ -37,6 +39,7 @@ impl Scheduler {
             return Err(Rejection::Cycle(name));
         }
 
+        // A step's job must exist, and must not be a workflow itself.
         for step in spec.steps.iter() {
             if let Some(job) = step
                 .job
@@ -98,6 +101,8 @@ impl Scheduler {
     pub(super) fn replace_definition(&mut self, id: i32, spec: Spec) {
         let now_ms = self.head.now_ms;
         let has_version_3 = self.has_version_3();
+        // A job that was just inserted has version 0. Otherwise, an identical definition changes
+        // nothing.
         let is_changed = |job: &&Job| job.version == 0 || *job.spec() != spec;
         let Some(job) = self.jobs.get(id).filter(is_changed) else {
             return;
@@ -112,6 +117,8 @@ impl Scheduler {
             return;
         };
         job.version += 1;
+        // An unchanged script keeps its time, by which executors recognise a change. Zero stands
+        // for the time of this change.
         let keeps_script =
             has_version_3 && spec.script.is_some() && job.template.script == spec.script;
         let script_ms = if keeps_script { job.script_ms() } else { 0 };
@@ -126,6 +133,7 @@ impl Scheduler {
         job.record_graph_version(&spec.steps, now_ms);
         job.changed_ms = now_ms;
 
+        // The links between jobs derive from the definition, so they are indexed again.
         self.links.remove(job);
         job.set_spec(spec, &mut self.templates);
         self.links.add(job);

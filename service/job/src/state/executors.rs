@@ -236,10 +236,13 @@ impl Job {
 
         let route = self.template.route;
         let index = match route {
+            // The dispatcher probes the executors in order for `Failover` and `Busyover`.
             Route::First | Route::Failover | Route::Busyover => 0,
             Route::Last => count - 1,
             Route::Round => usize::try_from(self.runs).unwrap_or_default() % count,
             Route::ShardingBroadcast => shard as usize,
+            // All replicas must choose the same executor, so the run's ID takes the place of a
+            // random number.
             Route::Random => {
                 usize::try_from(stable_hash(&[&run.to_le_bytes()]) >> 33).unwrap_or_default()
                     % count
@@ -253,6 +256,7 @@ impl Job {
             Route::LeastRecentlyUsed => index_of_min(&|address| usage(address).last),
         };
 
+        // Only these two routes need usage statistics. Those of removed executors are dropped.
         let is_counted = matches!(route, Route::LeastFrequentlyUsed | Route::LeastRecentlyUsed);
         if is_counted && let Some(address) = addresses.get(index) {
             self.update_rare_state(|rare| {

@@ -158,6 +158,8 @@ impl Scheduler {
         }
     }
 
+    /// Creates or updates one imported job. A new job gets its XXL-JOB ID. If that conflicts with
+    /// an existing job, the import fails unless `renumber` is set.
     fn store_job(
         &mut self,
         imported: &ImportedJob,
@@ -175,7 +177,9 @@ impl Scheduler {
             spec.alarm = current.and_then(|job| job.template.alarm.clone());
         }
 
+        // Match on the job that has this name and the job that has this ID.
         match (current, self.jobs.get(imported.id)) {
+            // An earlier import has already brought in this job, possibly under another ID.
             (Some(current), _) if current.rare_state().source_id == Some(imported.id) => {}
             (Some(current), _) if current.id != imported.id && !renumber => {
                 return Err(Rejection::Conflict(format!(
@@ -203,9 +207,12 @@ impl Scheduler {
                     ..Job::new(imported.id, name, now_ms)
                 });
             }
+            // The job is updated in place, or `put_job` assigns it a new ID.
             _ => {}
         }
 
+        // Unless it is already running, the job is stored paused, and started below after its phase
+        // has been set.
         self.put_job(name.to_owned(), spec, Some(!keeps_running), output)?;
         let source_id = self.has_version_4().then_some(imported.id);
 

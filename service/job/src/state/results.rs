@@ -6,11 +6,79 @@ use std::sync::Arc;
 use diwan_storage_service_host::{Ended, Output};
 
 use super::decide::NewRun;
+use super::scheduler::VERSION_4;
 use super::{
     CommandResult, ENDED_KEPT, OPEN_MAX, Outcome, Rejection, Run, RunState, Scheduler, Spec,
 };
 
 impl Scheduler {
+    /// Records that an executor has accepted a run, also if the run was withdrawn meanwhile.
+    pub(super) fn record_sent(&mut self, id: u64, executor: String) -> CommandResult {
+        self.reinstate_run(id);
+        match self.run_mut(id) {
+            Some(run) if run.state == RunState::Decided => {
+                run.state = RunState::Running;
+                run.executor = Some(executor);
+                Ok(0)
+            }
+            // The result arrived before this command.
+            Some(run) if !run.state.is_open() => {
+                run.executor = Some(executor);
+                Err(Rejection::NoRun(id))
+            }
+            _ => Err(Rejection::NoRun(id)),
+        }
+    }
+
+    /// Fails a run that `executor` has rejected, or for which no executor was found.
+    pub(super) fn record_rejection(
+        &mut self,
+        id: u64,
+        executor: Option<String>,
+        outcome: Outcome,
+        log_version: u32,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        let run = self.decided_run_mut(id)?;
+        run.executor = executor;
+        run.was_rejected = log_version >= VERSION_4;
+        self.end_run(id, RunState::Failed, outcome, output)
+    }
+
+    /// Ends a run that was skipped because `executor` was busy.
+    pub(super) fn record_skip(
+        &mut self,
+        id: u64,
+        executor: String,
+        outcome: Outcome,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        self.decided_run_mut(id)?.executor = Some(executor);
+        self.end_run(id, RunState::Skipped, outcome, output)
+    }
+
+    /// Ends a run with the result that its executor has reported, also if the run was withdrawn.
+    pub(super) fn record_result(
+        &mut self,
+        id: u64,
+        outcome: Outcome,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        self.reinstate_run(id);
+        let state = match outcome.code {
+            200 => RunState::Succeeded,
+            _ => RunState::Failed,
+        };
+        self.end_run(id, state, outcome, output)
+    }
+
+    /// Returns a run that no executor has accepted yet.
+    fn decided_run_mut(&mut self, id: u64) -> Result<&mut Run, Rejection> {
+        self.run_mut(id)
+            .filter(|run| run.state == RunState::Decided)
+            .ok_or(Rejection::NoRun(id))
+    }
+
     /// Stores the result of a run. Returns the run and the definition with which it ran.
     pub(super) fn record_end(
         &mut self,
@@ -38,6 +106,8 @@ impl Scheduler {
             run.invocation = run.invocation().map(Box::new);
         }
 
+        // Only a run that may continue keeps its definition: a lost run, or a workflow that an
+        // operator can resume.
         let is_resumable = run.progress.is_some() && state != RunState::Succeeded;
         let spec = if state == RunState::Unknown || is_resumable {
             run.spec.clone()
@@ -48,14 +118,16 @@ impl Scheduler {
         let run = self.run(id).ok_or(Rejection::NoRun(id))?.clone();
 
         let totals = &mut self.head.totals;
-        *match state {
+        let state_total = match state {
             RunState::Succeeded => &mut totals.succeeded,
             RunState::Killed => &mut totals.killed,
             RunState::Skipped => &mut totals.skipped,
             RunState::Unknown => &mut totals.unknown,
             _ => &mut totals.failed,
-        } += 1;
+        };
+        *state_total += 1;
 
+        // A late result only moves the run between totals. It was closed when it was lost.
         if previous_state == RunState::Unknown {
             totals.unknown -= 1;
         } else {
@@ -81,11 +153,14 @@ impl Scheduler {
         outcome: Outcome,
         output: &mut Output<Self>,
     ) -> CommandResult {
+        // A result is late if the run had already been marked as lost.
         let is_late = self
             .run(id)
             .is_some_and(|run| run.state == RunState::Unknown);
         let (run, spec) = self.record_end(id, state, outcome)?;
 
+        // A lost run may already have a retry. A late failure must not start a second one, and a
+        // late success cancels it if possible.
         let was_retried = is_late && self.is_retried(&run, &spec, RunState::Unknown);
         let may_retry =
             !is_late || self.has_version_4() && !was_retried && self.accepts_late_retry(&run);
@@ -104,18 +179,22 @@ impl Scheduler {
             RunState::Unknown => {
                 self.raise_alarm(run.job, ("UNKNOWN", run.due_ms, Some(id)), message, output);
             }
+            // A failure raises an alarm only after the last attempt.
             RunState::Failed if !needs_retry && run.retry.is_none() => {
                 self.raise_alarm(run.job, ("FAILED", run.due_ms, Some(id)), message, output);
             }
             _ => {}
         }
 
+        // If the run is a workflow's step, pass its result on. A late failure is ignored if a retry
+        // has taken over.
         if !is_late || replaces_retry {
             self.handle_step_run_end(&run, retry, output);
         } else if state == RunState::Succeeded || !was_retried {
             self.handle_late_step_result(&run, retry, output);
         }
 
+        // The end of this run may unblock the job's next runs.
         if !spec.steps.is_empty() {
             self.wake_waiting_workflow(run.job, output);
         }

@@ -33,7 +33,7 @@ pub(super) const VERSION_3: u32 = 3;
 /// start retries and reach workflows, and catching up ignores the block strategy. In workflows, a
 /// failure excludes later joins, and conditions apply to each shard. Deleting a job cancels its
 /// waiting runs, and its other runs never affect a job that takes its ID or name.
-const VERSION_4: u32 = 4;
+pub(super) const VERSION_4: u32 = 4;
 /// Time by which a run is decided before it is due, in milliseconds.
 pub const AHEAD_MS: u64 = 200;
 /// Delay after which a due time counts as missed, in milliseconds, as in XXL-JOB.
@@ -293,6 +293,159 @@ pub(super) fn send_effect(run: &Arc<Run>, is_repeated: bool) -> Option<Effect> {
 /// restore.
 const RUNS_PER_MS_MAX: u64 = 200;
 
+impl Scheduler {
+    /// Executes a command, after the clock has been updated for its entry.
+    fn execute_command(
+        &mut self,
+        context: Context,
+        command: Command,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        // An executor can report any ID, but none has received the run of a workflow.
+        if let Some(run) = command.executed_run()
+            && self
+                .run_including_withdrawn(run)
+                .is_some_and(Run::has_steps)
+        {
+            return Err(Rejection::NoRun(run));
+        }
+
+        let now_ms = self.head.now_ms;
+        match command {
+            // Definitions of jobs and groups.
+            Command::Put { name, spec, paused } => self.put_job(name, *spec, paused, output),
+            Command::PutIf {
+                name,
+                spec,
+                paused,
+                version,
+            } => self
+                .check_job_version(&name, version)
+                .and_then(|()| self.put_job(name, *spec, paused, output)),
+            Command::PutWithXxlRules {
+                name,
+                spec,
+                paused,
+                version,
+            } => self.put_with_xxl_rules(&name, *spec, paused, version, output),
+            Command::Create { name, spec } => self.create_stopped_job(name, *spec, output),
+            Command::Import(import) => self.apply_import(&import, output),
+            Command::Stop(name) => self.stop_job(&name, output),
+            Command::ResumeFrom { name, from_ms } => self.resume_from(&name, from_ms, output),
+            Command::Remove(name) => self.remove_job(&name, output),
+            Command::Pause(name) => self.pause_or_resume(&name, true, output),
+            Command::Resume(name) => self.pause_or_resume(&name, false, output),
+            Command::PutGroup { group, renames } => self.put_group(*group, renames, output),
+            Command::AddGroup(group) => self.add_group(*group),
+            Command::RemoveGroup(app) => self.remove_group(&app),
+
+            // Commands of operators for runs and workflows.
+            Command::Trigger {
+                name,
+                params,
+                request_id,
+            } => {
+                let new_run = NewRun {
+                    params,
+                    request_id,
+                    ..NewRun::due_at(now_ms)
+                };
+                self.trigger_run(&name, new_run, context.now, output)
+            }
+            Command::TriggerAt {
+                name,
+                params,
+                request_id,
+                addresses,
+            } => {
+                let new_run = NewRun {
+                    params,
+                    request_id,
+                    addresses,
+                    ..NewRun::due_at(now_ms)
+                };
+                self.trigger_run(&name, new_run, context.now, output)
+            }
+            Command::Kill(name) => self.kill_job_runs(&name, output),
+            Command::KillRun(run) => self.kill_run(run, output),
+            Command::KillAttempt(run) => self.kill_attempt(run, output),
+            Command::ChangeStep(change) => self.change_step(*change, output),
+            Command::ResumeRun(run) => self.resume_run(run, output),
+            Command::HideRuns {
+                job,
+                app,
+                before_ms,
+            } => {
+                self.head.hidden.hide(job, app, before_ms);
+                Ok(0)
+            }
+
+            // Reports of the leader and of executors.
+            Command::Planned {
+                job: id,
+                version,
+                after_ms,
+                missed_ms,
+                times,
+                is_over,
+                now_ms: planned_at_ms,
+            } => {
+                if self.accept_plan(id, (version, after_ms), planned_at_ms, output) {
+                    self.apply_plan(id, (missed_ms, times, is_over), output);
+                }
+                Ok(0)
+            }
+            Command::Begin(run) => self.begin_workflow(run, output),
+            Command::Sent { run, executor } => self.record_sent(run, executor),
+            Command::Refused {
+                run,
+                executor,
+                outcome,
+            } => self.record_rejection(run, executor, outcome, context.version, output),
+            Command::Skipped {
+                run,
+                executor,
+                outcome,
+            } => self.record_skip(run, executor, outcome, output),
+            Command::Result { run, outcome } => self.record_result(run, outcome, output),
+            Command::Lost { run, outcome } => self.end_run(run, RunState::Unknown, outcome, output),
+            Command::Alarmed(alarm) => {
+                self.head.alarms.remove(&alarm);
+                Ok(0)
+            }
+            Command::Register { app, address } => {
+                self.update_registration(Executor { app, address }, true);
+                Ok(0)
+            }
+            Command::Deregister { app, address } => {
+                self.update_registration(Executor { app, address }, false);
+                Ok(0)
+            }
+
+            // The passing of time.
+            Command::Tick => {
+                self.expire_silent_executors(output);
+                self.expire_lost_runs(output);
+                Ok(0)
+            }
+            Command::Time { .. } => Ok(0),
+            Command::Restored { wall_ms } => {
+                self.skip_run_ids_since_backup(wall_ms);
+                Ok(0)
+            }
+        }
+    }
+
+    /// Skips the run IDs that the cluster may have used between the backup and the restore at
+    /// `wall_ms`, because executors may still report results for them.
+    fn skip_run_ids_since_backup(&mut self, wall_ms: u64) {
+        let lost_run_ids = wall_ms
+            .saturating_sub(self.head.now_ms)
+            .saturating_mul(RUNS_PER_MS_MAX);
+        self.head.last_run = self.head.last_run.saturating_add(lost_run_ids).max(wall_ms);
+    }
+}
+
 impl Service for Scheduler {
     type Command = Command;
     type Response = CommandResult;
@@ -347,6 +500,7 @@ impl Service for Scheduler {
         command: Command,
         output: &mut Output<Self>,
     ) -> CommandResult {
+        // Only the current leader's report of the wall time counts.
         let wall_ms = match command {
             Command::Time { epoch, wall_ms } if epoch == context.epoch => Some(wall_ms),
             _ => None,
@@ -355,182 +509,10 @@ impl Service for Scheduler {
         self.correct_jobs(&command, output);
         let now_ms = self.head.now_ms;
 
-        let response = match command {
-            // An executor can report any ID, but none has received the run of a workflow.
-            _ if let Some(run) = command.executed_run()
-                && self
-                    .run_including_withdrawn(run)
-                    .is_some_and(Run::has_steps) =>
-            {
-                Err(Rejection::NoRun(run))
-            }
-            Command::Put { name, spec, paused } => self.put_job(name, *spec, paused, output),
-            Command::PutIf {
-                name,
-                spec,
-                paused,
-                version,
-            } => self
-                .check_job_version(&name, version)
-                .and_then(|()| self.put_job(name, *spec, paused, output)),
-            Command::PutWithXxlRules {
-                name,
-                spec,
-                paused,
-                version,
-            } => self.put_with_xxl_rules(&name, *spec, paused, version, output),
-            Command::Create { name, spec } => self.create_stopped_job(name, *spec, output),
-            Command::Import(import) => self.apply_import(&import, output),
-            Command::Stop(name) => self.stop_job(&name, output),
-            Command::ResumeFrom { name, from_ms } => self.resume_from(&name, from_ms, output),
-            Command::PutGroup { group, renames } => self.put_group(*group, renames, output),
-            Command::AddGroup(group) => self.add_group(*group),
-            Command::RemoveGroup(app) => self.remove_group(&app),
-            Command::HideRuns {
-                job,
-                app,
-                before_ms,
-            } => {
-                self.head.hidden.hide(job, app, before_ms);
-                Ok(0)
-            }
-            Command::Begin(run) => self.begin_workflow(run, output),
-            Command::ChangeStep(change) => self.change_step(*change, output),
-            Command::ResumeRun(run) => self.resume_run(run, output),
-            Command::Remove(name) => self.remove_job(&name, output),
-            Command::Pause(name) => self.pause_or_resume(&name, true, output),
-            Command::Resume(name) => self.pause_or_resume(&name, false, output),
-            Command::Trigger {
-                name,
-                params,
-                request_id,
-            } => self.trigger_run(
-                &name,
-                NewRun {
-                    params,
-                    request_id,
-                    ..NewRun::due_at(now_ms)
-                },
-                context.now,
-                output,
-            ),
-            Command::TriggerAt {
-                name,
-                params,
-                request_id,
-                addresses,
-            } => self.trigger_run(
-                &name,
-                NewRun {
-                    params,
-                    request_id,
-                    addresses,
-                    ..NewRun::due_at(now_ms)
-                },
-                context.now,
-                output,
-            ),
-            Command::Kill(name) => self.kill_job_runs(&name, output),
-            Command::KillRun(run) => self.kill_run(run, output),
-            Command::KillAttempt(run) => self.kill_attempt(run, output),
-            Command::Planned {
-                job: id,
-                version,
-                after_ms,
-                missed_ms,
-                times,
-                is_over,
-                now_ms: planned_at_ms,
-            } => {
-                let is_wanted = self.jobs.get(id).is_some_and(|job| {
-                    job.rare_state().planning.is_some()
-                        && (job.version, job.planned_until_ms()) == (version, after_ms)
-                });
-                if is_wanted && planned_at_ms > now_ms {
-                    if let Some(job) = self.jobs.get_mut(id) {
-                        job.update_rare_state(|rare| rare.planning = None);
-                    }
-                    self.request_plan_if_needed(id, output);
-                } else if is_wanted {
-                    self.apply_plan(id, (missed_ms, times, is_over), output);
-                }
-                Ok(0)
-            }
-            Command::Sent { run, executor } => {
-                self.reinstate_run(run);
-                match self.run_mut(run) {
-                    Some(run) if run.state == RunState::Decided => {
-                        run.state = RunState::Running;
-                        run.executor = Some(executor);
-                        Ok(0)
-                    }
-                    // The result arrived before this command.
-                    Some(ended) if !ended.state.is_open() => {
-                        ended.executor = Some(executor);
-                        Err(Rejection::NoRun(run))
-                    }
-                    _ => Err(Rejection::NoRun(run)),
-                }
-            }
-            Command::Refused {
-                run,
-                executor,
-                outcome,
-            } => match self.run_mut(run) {
-                Some(decided) if decided.state == RunState::Decided => {
-                    decided.executor = executor;
-                    decided.was_rejected = context.version >= VERSION_4;
-                    self.end_run(run, RunState::Failed, outcome, output)
-                }
-                _ => Err(Rejection::NoRun(run)),
-            },
-            Command::Skipped {
-                run,
-                executor,
-                outcome,
-            } => match self.run_mut(run) {
-                Some(decided) if decided.state == RunState::Decided => {
-                    decided.executor = Some(executor);
-                    self.end_run(run, RunState::Skipped, outcome, output)
-                }
-                _ => Err(Rejection::NoRun(run)),
-            },
-            Command::Result { run, outcome } => {
-                self.reinstate_run(run);
-                let state = match outcome.code {
-                    200 => RunState::Succeeded,
-                    _ => RunState::Failed,
-                };
-                self.end_run(run, state, outcome, output)
-            }
-            Command::Lost { run, outcome } => self.end_run(run, RunState::Unknown, outcome, output),
-            Command::Alarmed(alarm) => {
-                self.head.alarms.remove(&alarm);
-                Ok(0)
-            }
-            Command::Register { app, address } => {
-                self.update_registration(Executor { app, address }, true);
-                Ok(0)
-            }
-            Command::Deregister { app, address } => {
-                self.update_registration(Executor { app, address }, false);
-                Ok(0)
-            }
-            Command::Tick => {
-                self.expire_silent_executors(output);
-                self.expire_lost_runs(output);
-                Ok(0)
-            }
-            Command::Time { .. } => Ok(0),
-            Command::Restored { wall_ms } => {
-                let lost_run_ids = wall_ms
-                    .saturating_sub(now_ms)
-                    .saturating_mul(RUNS_PER_MS_MAX);
-                self.head.last_run = self.head.last_run.saturating_add(lost_run_ids).max(wall_ms);
-                Ok(0)
-            }
-        };
+        let response = self.execute_command(context, command, output);
 
+        // Every entry advances the clock, so it may make jobs due. They wait while a correction of
+        // the clock is in progress.
         while !self.is_full()
             && self.head.corrections.is_empty()
             && let Some((due_ms, id)) = self.jobs.next_due()

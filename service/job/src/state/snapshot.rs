@@ -144,13 +144,14 @@ impl FrozenState {
         }
     }
 
+    /// Writes the snapshot as JSON lines: the global state, then one line for each item.
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
         serde_json::to_writer(&mut out, &self.head)?;
 
-        let mut write_line = |write_line: LineRef<'_>| {
+        let mut write_line = |line: LineRef<'_>| {
             out.write_all(b"\n")?;
-            serde_json::to_writer(&mut out, &write_line).map_err(io::Error::from)
+            serde_json::to_writer(&mut out, &line).map_err(io::Error::from)
         };
 
         for (executor, presence) in self.executors.iter() {
@@ -165,6 +166,7 @@ impl FrozenState {
                 continue;
             }
 
+            // Jobs share templates. Each is written before its first job, and referred to by index.
             let next_index = templates.len();
             let template_index = *templates
                 .entry(Arc::as_ptr(&job.template))
@@ -190,6 +192,7 @@ impl FrozenState {
     }
 }
 
+/// Reads a snapshot of any log version, and rebuilds the indexes that it does not store.
 pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Scheduler> {
     let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
     let mut line = Vec::new();
@@ -209,10 +212,12 @@ pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Scheduler> {
             Line::Executor(executor, presence) => {
                 Arc::make_mut(&mut state.executors).insert(executor, presence);
             }
+            // The old format, in which each job has its whole definition.
             Line::Job(job) => state
                 .jobs
                 .insert_unindexed(job.into_job(&mut state.templates)),
             Line::Template(spec) => templates.push(state.templates.intern(*spec)),
+            // A job in the compact format, which refers to a template of an earlier line.
             Line::Timer(template_index, mut job) => {
                 let template = templates.get(template_index);
                 let missing = || {

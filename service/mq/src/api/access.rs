@@ -332,6 +332,7 @@ mod tests {
             AccessError::Nobody
         );
 
+        // A gRPC signature covers only the date header, so another date invalidates it.
         let hex = hex::encode_upper(sign(&key, b"20261220T160000Z"));
         let authorization =
             format!("MQv2-HMAC-SHA1 Credential=ann, SignedHeaders=x-mq-date-time, Signature={hex}");

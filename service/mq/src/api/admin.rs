@@ -93,9 +93,14 @@ async fn list_from_all_logs<T: Send + 'static>(
         .map_err(ApiError::internal)
 }
 
+/// Lists one page of the topics of all logs, with their numbers of queues and stored messages.
 async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList> {
     /// A topic's configuration in its first log, and its queues and messages in all logs.
-    type Row<'a> = (&'a TopicConfig, u32, u64);
+    struct Row<'a> {
+        config: &'a TopicConfig,
+        queues: u32,
+        messages: u64,
+    }
 
     let query = call.list_query()?;
     let topic_query = call.query::<TopicQuery>()?;
@@ -115,42 +120,50 @@ async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList>
                 let stored = topic
                     .queues()
                     .map(|(_, queue)| queue.next_offset() - queue.first_offset());
-                (&topic.config, topic.config.write_queues, stored.sum())
+                Row {
+                    config: &topic.config,
+                    queues: topic.config.write_queues,
+                    messages: stored.sum(),
+                }
             })
             .collect();
 
         // A topic appears once in each log, so its rows are merged.
         if states.len() > 1 {
-            rows.sort_by_key(|row| &row.0.name);
-            rows.dedup_by(|next, sum| {
-                let is_same = next.0.name == sum.0.name;
-                if is_same {
-                    (sum.1, sum.2) = (sum.1 + next.1, sum.2 + next.2);
+            rows.sort_by_key(|row| &row.config.name);
+            rows.dedup_by(|row, merged| {
+                let is_same_topic = row.config.name == merged.config.name;
+                if is_same_topic {
+                    merged.queues += row.queues;
+                    merged.messages += row.messages;
                 }
-                is_same
+                is_same_topic
             });
         }
 
         let page = order.page(&query, rows, |left, right| {
             let by_field = match order.field {
-                "queues" => left.1.cmp(&right.1),
-                "messages" => left.2.cmp(&right.2),
-                "type" => left.0.message_type().cmp(right.0.message_type()),
+                "queues" => left.queues.cmp(&right.queues),
+                "messages" => left.messages.cmp(&right.messages),
+                "type" => left.config.message_type().cmp(right.config.message_type()),
                 _ => std::cmp::Ordering::Equal,
             };
-            by_field.then_with(|| left.0.name.cmp(&right.0.name))
+            by_field.then_with(|| left.config.name.cmp(&right.config.name))
         });
 
-        let topics = page
-            .items
-            .into_iter()
-            .map(|(config, queues, messages)| Topic {
+        let topics = page.items.into_iter().map(
+            |Row {
+                 config,
+                 queues,
+                 messages,
+             }| Topic {
                 name: config.name.to_string(),
                 queues,
                 kind: config.message_type().to_owned(),
                 perm: config.perm,
                 messages,
-            });
+            },
+        );
         Json(TopicList {
             topics: topics.collect(),
             more: page.more,
@@ -160,6 +173,7 @@ async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList>
     .await
 }
 
+/// Returns a topic's configuration in the first log that has it, and its queues in all logs.
 async fn get_topic(messages: MessageLog, call: ApiRequest) -> Reply<TopicDetails> {
     let name = call.path_parameter("topic");
     let mut config = None;
@@ -201,6 +215,7 @@ async fn get_topic(messages: MessageLog, call: ApiRequest) -> Reply<TopicDetails
     }))
 }
 
+/// Creates or updates a topic in every log. Settings that the request omits keep their values.
 async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
     let name = call.path_parameter("topic");
     check_topic(name).map_err(|error| ApiError::invalid_name("topic", error))?;
@@ -218,6 +233,7 @@ async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
     }
 
     config.perm = request.perm.unwrap_or(config.perm);
+    // A system topic that an operator configures becomes an ordinary one.
     config.attributes.remove(system_topics::SYSTEM_ATTRIBUTE);
     if let Some(kind) = request.kind {
         if !["NORMAL", "FIFO", "DELAY", "TRANSACTION", "MIXED"].contains(&&*kind) {
@@ -240,6 +256,7 @@ async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
     }
 
     match request.keep_hours {
+        // Zero returns the topic to the default retention time.
         Some(0) => drop(config.attributes.remove(RETENTION_ATTRIBUTE)),
         Some(hours) => {
             // An upgrade in progress would still delete the messages after `mq.keep_hours`.

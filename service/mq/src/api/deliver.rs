@@ -188,6 +188,7 @@ impl MessageLog {
         offset: u64,
         position: Position,
     ) -> io::Result<Option<DeliveredMessage>> {
+        // A retry or a dead letter is only a reference to its source message, which has the bytes.
         let copied = self.copy_record(position);
         let source_position = copied.as_ref().map_or(position, |copied| copied.of);
         let Some((stored_ms, message)) = self.read_stored_message(source_position).await? else {
@@ -217,6 +218,7 @@ impl MessageLog {
             properties.set(key::CLUSTER, &*self.settings().cluster);
         }
 
+        // A message whose transaction was never decided names the queue that it was meant for.
         if **topic == *UNDECIDED_TOPIC {
             properties.set(key::REAL_TOPIC, &*message.topic);
             properties.set(key::REAL_QUEUE, message.queue.to_string());
@@ -224,27 +226,8 @@ impl MessageLog {
 
         let mut reconsume_times = message.reconsume_times;
         if let Some(copied) = &copied {
-            let id = OffsetId {
-                host: self.store_host(),
-                offset: copied.of.offset(),
-            };
             reconsume_times = reconsume_times.saturating_add(copied.times);
-
-            // A message that a consumer sent to its group's retry topic itself already names its
-            // source topic.
-            let declared_topic = properties
-                .get(key::RETRY_TOPIC)
-                .filter(|_| message.topic.starts_with('%'));
-            let origin = declared_topic.unwrap_or(&message.topic).to_owned();
-            properties.set(key::RETRY_TOPIC, &*origin);
-            properties.set(key::ORIGIN_MESSAGE_ID, id.to_string());
-
-            if copied.is_dead {
-                // A dead letter that is forwarded to its topic must not wait for its level again.
-                properties.remove(key::DELAY_LEVEL);
-                properties.set(key::DEAD_TOPIC, origin);
-                properties.set(key::DEAD_MESSAGE_ID, id.to_string());
-            }
+            self.add_origin_properties(&mut properties, copied, &message.topic);
         }
 
         Ok(Some(DeliveredMessage {
@@ -259,6 +242,35 @@ impl MessageLog {
             properties,
             message,
         }))
+    }
+
+    /// Adds the properties by which a retry or a dead letter names its source message.
+    fn add_origin_properties(
+        &self,
+        properties: &mut Properties,
+        copied: &MessageCopy,
+        source_topic: &str,
+    ) {
+        let id = OffsetId {
+            host: self.store_host(),
+            offset: copied.of.offset(),
+        };
+
+        // A message that a consumer sent to its group's retry topic itself already names its
+        // source topic.
+        let declared_topic = properties
+            .get(key::RETRY_TOPIC)
+            .filter(|_| source_topic.starts_with('%'));
+        let origin = declared_topic.unwrap_or(source_topic).to_owned();
+        properties.set(key::RETRY_TOPIC, &*origin);
+        properties.set(key::ORIGIN_MESSAGE_ID, id.to_string());
+
+        if copied.is_dead {
+            // A dead letter that is forwarded to its topic must not wait for its level again.
+            properties.remove(key::DELAY_LEVEL);
+            properties.set(key::DEAD_TOPIC, origin);
+            properties.set(key::DEAD_MESSAGE_ID, id.to_string());
+        }
     }
 
     /// Returns whether the message at `offset` has been deleted from its queue.

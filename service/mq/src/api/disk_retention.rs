@@ -137,33 +137,12 @@ impl MessageLog {
                 continue;
             };
 
-            let totals = || self.state().lock().totals().clone();
-            let before = totals();
-            self.delete_expired(rule, None).await;
-            // Wait until this node has applied the deletions, so that its totals include them.
-            self.catch_up().await;
-
-            let lost = totals().lost.saturating_sub(before.lost);
-            if lost > 0 {
-                tracing::warn!(
-                    lost,
-                    "retention deleted messages that a consumer group had not consumed"
-                );
-            }
-
-            let unread = totals().unread.saturating_sub(before.unread);
-            if unread > 0 {
-                tracing::warn!(
-                    unread,
-                    "retention deleted messages that no consumer group subscribes to; set \
-                     mq.keep_unread to keep them"
-                );
-            }
+            self.delete_expired_and_warn(rule).await;
 
             let used_percent = free_and_total_bytes(&self.settings().data)
                 .and_then(|(free, total)| (100 * total.saturating_sub(free)).checked_div(total));
             match used_percent {
-                Some(share) if share > disk_percent && self.expires_early() => {
+                Some(used_percent) if used_percent > disk_percent && self.expires_early() => {
                     // Halve the retention time on each pass, so that the oldest messages are
                     // deleted first and no more are deleted than necessary.
                     let longest_ms = self
@@ -174,7 +153,7 @@ impl MessageLog {
                     shortened_keep_ms = (shortened_keep_ms.min(longest_ms) / 2).max(KEEP_MS_MIN);
                     let oldest_topic = self.oldest_topic().await;
                     tracing::warn!(
-                        share,
+                        share = used_percent,
                         oldest_topic = oldest_topic.as_deref(),
                         keep_s = shortened_keep_ms / 1_000,
                         "disk usage is above the threshold: deleting consumed messages early"
@@ -183,6 +162,32 @@ impl MessageLog {
                 }
                 _ => shortened_keep_ms = u64::MAX,
             }
+        }
+    }
+
+    /// Deletes expired messages, and logs a warning if some of them had not been consumed.
+    async fn delete_expired_and_warn(&self, rule: RetentionRule) {
+        let totals = || self.state().lock().totals().clone();
+        let before = totals();
+        self.delete_expired(rule, None).await;
+        // Wait until this node has applied the deletions, so that its totals include them.
+        self.catch_up().await;
+
+        let lost = totals().lost.saturating_sub(before.lost);
+        if lost > 0 {
+            tracing::warn!(
+                lost,
+                "retention deleted messages that a consumer group had not consumed"
+            );
+        }
+
+        let unread = totals().unread.saturating_sub(before.unread);
+        if unread > 0 {
+            tracing::warn!(
+                unread,
+                "retention deleted messages that no consumer group subscribes to; set \
+                     mq.keep_unread to keep them"
+            );
         }
     }
 

@@ -31,7 +31,7 @@ impl MessageLog {
         self.lags_of_groups(|_| true).await
     }
 
-    /// Like [`Self::lags`], for the groups that `is_wanted` accepts.
+    /// Returns the lag by group and topic, for the groups that `is_wanted` accepts.
     pub(super) async fn lags_of_groups(
         &self,
         is_wanted: impl Fn(&Name) -> bool,
@@ -52,6 +52,8 @@ impl MessageLog {
                 lag.messages += backlog.lag();
                 lag.in_flight += backlog.in_flight() as u64;
 
+                // The oldest unacknowledged message gives the latency, and the oldest undelivered
+                // one the queueing time.
                 let undelivered_offset = backlog
                     .progress
                     .and_then(ConsumerProgress::first_undelivered)
@@ -66,6 +68,7 @@ impl MessageLog {
         }
         drop(state);
 
+        // Store times may need disk reads, so their number and duration are limited.
         let add_times = async {
             for (key, is_undelivered, queue, offset) in oldest.into_iter().take(TIME_READS_MAX) {
                 // A message that cannot be read does not contribute.
@@ -74,13 +77,13 @@ impl MessageLog {
                     .await
                     .ok()
                     .flatten();
-                if let Some((lag, ms)) = lags.get_mut(&key).zip(time) {
+                if let Some((lag, stored_ms)) = lags.get_mut(&key).zip(time) {
                     let age_ms = if is_undelivered {
                         &mut lag.queueing_ms
                     } else {
                         &mut lag.latency_ms
                     };
-                    *age_ms = self.now_ms().saturating_sub(ms).max(*age_ms);
+                    *age_ms = self.now_ms().saturating_sub(stored_ms).max(*age_ms);
                 }
             }
         };

@@ -67,15 +67,18 @@ impl MessageLog {
         on_lost: impl Fn(),
     ) -> Result<Vec<(Delivery, DeliveredMessage)>, ChangeError> {
         let retries = retry_topic(&pop.group);
-        let mut is_first = true;
+        let mut is_first_round = true;
         let mut read_error = None;
 
         loop {
+            // Subscribe before the check, so that a message that arrives in between is not missed.
             let arrivals = self.waiters().notifier_for(&pop.topic, pop.queue);
             let arrived = arrivals.notified();
             let retry_arrivals = self.waiters().notifier_for(&retries, Some(0));
             let retry_arrived = retry_arrivals.notified();
 
+            // A pop costs a log entry, so it is submitted only if this node sees a deliverable
+            // message.
             if let Err(wait_ms) = self.check_deliverable(pop, &retries)? {
                 let due = Instant::now() + Duration::from_millis(wait_ms.min(WAIT_MS_MAX));
                 tokio::select! {
@@ -91,12 +94,13 @@ impl MessageLog {
 
                 // A group's first pop records its start offsets. A filter can be evaluated, and
                 // sealed records can be loaded, only after that.
-                let is_starting = mem::take(&mut is_first) && round.needs_start_offsets;
+                let is_starting = mem::take(&mut is_first_round) && round.needs_start_offsets;
                 let has_released = round.popped.read_error.is_some();
                 let index_error = round.index_error.clone();
                 read_error = round.popped.read_error.or(index_error).or(read_error);
                 if is_starting {
                     continue;
+                // The round achieved nothing, so an immediate repetition would not either.
                 } else if !round.has_advanced && !has_released {
                     if let Some(error) = round.index_error {
                         return Err(error);
@@ -124,6 +128,8 @@ impl MessageLog {
             id: diwan_core_random::random().max(1),
             ..pop.clone()
         };
+        // The state machine does no I/O. Sealed index records and the results of an SQL92 filter
+        // are therefore read here, and passed to it through the log.
         let has_backlog = self.has_sealed_backlog(&pop);
         let mut unreadable = UnreadableIndexes::default();
         let has_loaded = self.load_sealed_records(&pop, &mut unreadable).await?;
@@ -203,6 +209,7 @@ impl MessageLog {
             return Err(Rejection::NotReadable(pop.topic.clone()).into());
         }
 
+        // A group that does not exist yet needs a pop, which records its start offsets.
         let Some(group) = state.group(&pop.group) else {
             return Ok(Ok(()));
         };
@@ -226,6 +233,7 @@ impl MessageLog {
 
         let mut next_ms = u64::MAX;
         for (topic, number, queue) in retry_queue.into_iter().chain(queues) {
+            // A repeated request gets its earlier deliveries again.
             if group.is_repeated_by(pop, topic, number) {
                 return Ok(Ok(()));
             }

@@ -252,6 +252,7 @@ impl MessageLog {
         let leader = Arc::new(Mutex::new(None));
         let options = leader::track_leader(options, settings.node.clone(), leader.clone());
 
+        // The service has no effects. Its events wake long polls and start transaction checks.
         let (checks, due_checks) = tokio::sync::mpsc::unbounded_channel();
         let event_waiters = waiters.clone();
         let host = diwan_storage_service_host::start(

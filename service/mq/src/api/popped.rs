@@ -135,6 +135,8 @@ impl MessageLog {
         });
     }
 
+    /// Reads the messages that a pop has delivered. Those that do not pass the filter are
+    /// acknowledged, and unreadable ones are left out, with the first error in the result.
     async fn read_deliveries(
         &self,
         pop: &Pop,
@@ -161,7 +163,8 @@ impl MessageLog {
                 Ok(Some(_)) => filtered_out.push(receipt_for(pop, &delivery)),
                 Ok(None) => {}
                 Err(error) => {
-                    // A node that lags would wait again for each of the queue's newer messages.
+                    // An ordered queue must not skip a message. A node that lags would wait again
+                    // for each of the queue's newer messages.
                     if is_ordered || error.kind() == io::ErrorKind::WouldBlock {
                         blocked_queues.insert(queue);
                     }
@@ -174,7 +177,10 @@ impl MessageLog {
             self.submit(Command::Ack(filtered_out)).await?;
         }
         let messages = &popped.messages;
-        let bytes = messages.iter().map(|(_, it)| it.message.body.len()).sum();
+        let bytes = messages
+            .iter()
+            .map(|(_, delivered)| delivered.message.body.len())
+            .sum();
         self.count_delivered(&pop.group, &pop.topic, messages.len(), bytes, started);
         Ok(popped)
     }

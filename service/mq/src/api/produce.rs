@@ -209,6 +209,8 @@ impl MessageLog {
 
         let results = if is_early {
             match self.0.host.submit_early(commands, SUBMIT_TIMEOUT).await {
+                // The entry is not committed yet, so the messages have no offsets. A task awaits
+                // the outcome.
                 Ok(EarlyResult::Accepted(outcome)) => {
                     tokio::spawn(self.clone().await_async_commit(queues.len(), outcome));
                     let sent = queues.into_iter().map(|queue| SendResult {

@@ -86,6 +86,7 @@ impl MessageLog {
                     continue;
                 }
             };
+            // If the first record has expired in the meantime, nothing is loaded.
             if records.first().is_some_and(|(offset, _)| *offset == from) {
                 loads.push(Command::Load(RecordLoad {
                     group: pop.group.clone(),

@@ -115,6 +115,7 @@ impl MessageLog {
                 && !self.federation().read_only_brokers().contains(&broker.name);
             route.add(broker, queues);
 
+            // The route also tells other groups the gRPC address of each of this group's nodes.
             if is_shared {
                 let nodes = log
                     .other_members()
@@ -126,6 +127,7 @@ impl MessageLog {
                 );
             }
 
+            // Additional broker names let a producer retry a failed send on another node.
             if is_writable && !is_shared && !name.starts_with('%') {
                 // Each name has all queues, so that they stay evenly used. It also lists the read
                 // queues, because a producer that creates the topic uses their number.

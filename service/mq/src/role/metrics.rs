@@ -19,17 +19,25 @@ const TOPICS_MAX: usize = 500;
 /// Reports the queue's metrics, aggregated over all logs.
 pub(crate) async fn collect_readings(logs: &[MessageLog], readings: &Readings) {
     collect_totals(logs, readings);
+    collect_gauges(logs, readings);
+    collect_storage_readings(logs, readings);
+    collect_loss_readings(logs, readings);
     collect_segment_errors(logs, readings);
     collect_topic_readings(logs, readings);
     collect_lag_readings(logs, readings).await;
 }
 
-/// Reports the metrics that have no labels.
+/// Sums a value over all logs.
+fn sum_over(logs: &[MessageLog], value_of: &dyn Fn(&MessageLog) -> u64) -> u64 {
+    logs.iter().map(value_of).sum()
+}
+
+/// Reports the counters of messages, transactions and rejected requests.
 fn collect_totals(logs: &[MessageLog], readings: &Readings) {
-    let sum = |value_of: &dyn Fn(&MessageLog) -> u64| logs.iter().map(value_of).sum::<u64>();
+    let sum = |value_of: &dyn Fn(&MessageLog) -> u64| sum_over(logs, value_of);
     let total = |value_of: fn(&Totals) -> u64| sum(&|log| value_of(log.state().lock().totals()));
-    let traffic = |kind: usize| sum(&|log| log.traffic_totals()[kind]);
-    let clients = |kind: usize| sum(&|log| log.client_counts()[kind] as u64);
+    let [bytes_in, messages_out, bytes_out] =
+        [0, 1, 2].map(|index| sum(&|log| log.traffic_totals()[index]));
 
     let figures = [
         (
@@ -40,17 +48,17 @@ fn collect_totals(logs: &[MessageLog], readings: &Readings) {
         (
             "rocketmq_throughput_in_total",
             "Bytes of message bodies that producers sent to this node",
-            traffic(0),
+            bytes_in,
         ),
         (
             "rocketmq_messages_out_total",
             "Messages that this node delivered to consumers",
-            traffic(1),
+            messages_out,
         ),
         (
             "rocketmq_throughput_out_total",
             "Bytes of message bodies that this node delivered to consumers",
-            traffic(2),
+            bytes_out,
         ),
         (
             "rocketmq_send_to_dlq_messages_total",
@@ -92,6 +100,17 @@ fn collect_totals(logs: &[MessageLog], readings: &Readings) {
             "gRPC calls that were rejected because their signed date was not recent",
             sum(&MessageLog::expired_signature_count),
         ),
+    ];
+    readings.add_all("", figures);
+}
+
+/// Reports the current numbers of pending messages and of clients.
+fn collect_gauges(logs: &[MessageLog], readings: &Readings) {
+    let sum = |value_of: &dyn Fn(&MessageLog) -> u64| sum_over(logs, value_of);
+    let [consumers, producers, grpc_clients] =
+        [0, 1, 2].map(|index| sum(&|log| log.client_counts()[index] as u64));
+
+    let figures = [
         (
             "rocketmq_half_messages",
             "Half messages whose transaction is undecided",
@@ -105,23 +124,33 @@ fn collect_totals(logs: &[MessageLog], readings: &Readings) {
         (
             "rocketmq_consumer_connections",
             "Remoting consumers connected to this node, counted once per group",
-            clients(0),
+            consumers,
         ),
         (
             "rocketmq_producer_connections",
             "Remoting producers connected to this node, counted once per group",
-            clients(1),
+            producers,
         ),
         (
             "diwan_mq_grpc_clients",
             "gRPC clients with an open telemetry stream",
-            clients(2),
+            grpc_clients,
         ),
         (
             "diwan_mq_connections",
             "Open client connections",
             sum(&|log| log.connection_count() as u64),
         ),
+    ];
+    readings.add_all("", figures);
+}
+
+/// Reports the messages that were dropped, the disk usage, and the state of the tier.
+fn collect_storage_readings(logs: &[MessageLog], readings: &Readings) {
+    let sum = |value_of: &dyn Fn(&MessageLog) -> u64| sum_over(logs, value_of);
+    let total = |value_of: fn(&Totals) -> u64| sum(&|log| value_of(log.state().lock().totals()));
+
+    let figures = [
         (
             "diwan_mq_repeated_total",
             "Sends that nodes of release 0.2.0 or earlier have dropped as duplicates",
@@ -186,6 +215,15 @@ fn collect_totals(logs: &[MessageLog], readings: &Readings) {
             "Size of the objects that stay in mq.tier only for the grace period, in bytes, as seen by the leader",
             sum(&|log| log.disk_usage().objects.released_bytes),
         ),
+    ];
+    readings.add_all("", figures);
+}
+
+/// Reports the sends that were rejected or may be lost, and the state of deduplication.
+fn collect_loss_readings(logs: &[MessageLog], readings: &Readings) {
+    let sum = |value_of: &dyn Fn(&MessageLog) -> u64| sum_over(logs, value_of);
+
+    let figures = [
         (
             "diwan_mq_disk_full",
             "1 if this node's free disk space is below mq.reserve_mb, otherwise 0",

@@ -149,6 +149,7 @@ role_section! { mq: Config {
     transaction_check_every_ms: u64 = 30_000,
 } }
 
+/// Parses and validates the `mq` settings, and returns the role that starts the queue.
 fn read_role(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Config::read(text)?;
     for (key, addr) in table.ports() {
@@ -186,20 +187,7 @@ fn read_role(text: &str) -> Result<Box<dyn Role>, ConfigError> {
         check_in_range(key, ms, 100, 86_400_000)?;
     }
 
-    let users = read_password_file("mq.users_file", table.users_file.as_deref())?;
-    let users =
-        Users::new(users.0).map_err(|error| ConfigError(format!("mq.users_file: {error}")))?;
-    let users = match &table.client_time_zone {
-        Some(zone) => users
-            .with_client_time_zone(zone)
-            .map_err(|error| ConfigError(format!("mq.client_time_zone: {error}")))?,
-        None => users,
-    };
-    let users = if table.login {
-        users.with_runtime_keys()
-    } else {
-        users
-    };
+    let users = read_users(&table)?;
 
     let delay_levels = table.delay_levels.parse();
     let delay_levels =
@@ -215,6 +203,24 @@ fn read_role(text: &str) -> Result<Box<dyn Role>, ConfigError> {
         users,
         delay_levels,
     }))
+}
+
+/// Returns the access keys of `mq.users_file`. With `mq.login`, keys can also be added at run time.
+fn read_users(table: &Config) -> Result<Users, ConfigError> {
+    let users = read_password_file("mq.users_file", table.users_file.as_deref())?;
+    let users =
+        Users::new(users.0).map_err(|error| ConfigError(format!("mq.users_file: {error}")))?;
+    let users = match &table.client_time_zone {
+        Some(zone) => users
+            .with_client_time_zone(zone)
+            .map_err(|error| ConfigError(format!("mq.client_time_zone: {error}")))?,
+        None => users,
+    };
+    Ok(if table.login {
+        users.with_runtime_keys()
+    } else {
+        users
+    })
 }
 
 #[derive(Debug)]
@@ -295,6 +301,8 @@ fn advertised_address_of_log(first: String, log: u16) -> String {
 }
 
 impl QueueRole {
+    /// Starts the service for log `number`, which the Raft group `group` replicates. Each log is a
+    /// broker with its own name and ports. Only the first also runs the name server.
     async fn start_log(
         &self,
         node: &Node,
@@ -354,6 +362,7 @@ impl QueueRole {
             users: self.users.clone(),
         };
 
+        // Each log has its own prefix in the bucket.
         let tier = self
             .tier
             .as_ref()

@@ -180,6 +180,7 @@ impl ObjectInventory {
 
         for object in StoredObject::list_all(tier) {
             let object = object?;
+            // `due_ms` is set for an object that is adopted only in order to delete it.
             let due_ms = match scope {
                 AdoptionScope::Needed if !is_needed(state, &object) => continue,
                 AdoptionScope::All { due_ms } if segment_of_object(state, &object).is_none() => {
@@ -196,6 +197,7 @@ impl ObjectInventory {
             }
 
             let started = Instant::now();
+            // The listing may be outdated, so check the object's current state again.
             let mut object = object.reload(tier)?;
             if is_settled(&object) {
                 continue;

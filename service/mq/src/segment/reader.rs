@@ -111,17 +111,22 @@ impl IndexReader<'_> {
             return Ok(None);
         };
 
-        let is_wanted = |it: &QueuedMessage| topic.is_none_or(|name| name == &*it.topic);
+        let is_wanted = |message: &QueuedMessage| topic.is_none_or(|name| name == &*message.topic);
+
+        // Most sealed messages are indexed by the segment that has their bytes. Retries and dead
+        // letters are never sealed.
         let origin_segment = self
             .state
             .segment_containing(index)
             .filter(|_| position < Position::copy(0));
         if let Some(origin_segment) = origin_segment
-            && let Some(found) = self.find_in_segment(origin_segment, position)?
+            && let Some(message) = self.find_in_segment(origin_segment, position)?
         {
-            return Ok(Some(found).filter(is_wanted));
+            return Ok(Some(message).filter(is_wanted));
         }
 
+        // Search the unsealed records. A delayed or half message may have entered its queue after
+        // its bytes were sealed, so also collect the later segments that can index it.
         let mut later_segments = BTreeSet::new();
         for topic in selected_topics(self.state, topic) {
             for (number, queue) in topic.queues() {
@@ -137,7 +142,7 @@ impl IndexReader<'_> {
                 let runs = origin_segment.into_iter().flat_map(|origin_segment| {
                     let runs = queue
                         .runs()
-                        .filter(|it| (it.oldest..=it.newest).contains(&index));
+                        .filter(|run| (run.oldest..=run.newest).contains(&index));
                     runs.filter(|run| {
                         run.late
                             .iter()
@@ -150,10 +155,10 @@ impl IndexReader<'_> {
 
         for segment in later_segments
             .into_iter()
-            .filter_map(|it| self.state.segment_containing(it))
+            .filter_map(|number| self.state.segment_containing(number))
         {
-            if let Some(found) = self.find_in_segment(segment, position)? {
-                return Ok(Some(found).filter(is_wanted));
+            if let Some(message) = self.find_in_segment(segment, position)? {
+                return Ok(Some(message).filter(is_wanted));
             }
         }
 

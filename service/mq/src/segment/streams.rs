@@ -96,6 +96,7 @@ impl StreamDetector {
         let mut streams = self.lock();
         streams.retain(|stream| stream.missed_at.elapsed() < IDLE_TIMEOUT);
 
+        // The streams are ordered by their last miss, so a full list evicts the first.
         let Some(index) = streams
             .iter()
             .rposition(|stream| stream.is_continued_by(miss))
@@ -115,6 +116,7 @@ impl StreamDetector {
             return None;
         };
 
+        // The window grows with each sequential miss, up to an equal share of the common limit.
         let mut stream = streams.remove(index);
         let other_windows = streams
             .iter()

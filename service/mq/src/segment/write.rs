@@ -218,6 +218,7 @@ impl<'a, W: Write> SegmentWriter<'a, W> {
     pub(super) fn finish(mut self, first_entry: u64) -> io::Result<W> {
         self.write_window()?;
 
+        // A message whose bytes are in an earlier segment gets a placement without a block.
         let start = Position::entry(first_entry, 0);
         for (record, row) in self.selection.records.iter().zip(0..) {
             if record.place < start {
@@ -255,8 +256,9 @@ impl<'a, W: Write> SegmentWriter<'a, W> {
             ..self.directory
         })?;
 
-        let (_, bytes) = self.out.write_chunk(&directory)?;
-        self.out.write_raw(&bytes.to_le_bytes())?;
+        // The footer has the directory's size, the magic bytes and the checksum of the file.
+        let (_, directory_bytes) = self.out.write_chunk(&directory)?;
+        self.out.write_raw(&directory_bytes.to_le_bytes())?;
         self.out.write_raw(&MAGIC)?;
         self.out.write_raw(&self.out.checksum.to_le_bytes())?;
         Ok(self.out.destination)

@@ -1,5 +1,4 @@
-//! The broker state machine: all topics and consumer groups of one log, and the dispatch of
-//! commands.
+//! The broker state machine: all topics and consumer groups of one log.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -14,13 +13,11 @@ use serde::{Deserialize, Serialize};
 
 use super::arrivals::LateArrivals;
 use super::clock::TimerCorrection;
-use super::command::{Addresses, Command, CommandResult, Event, Rejection, is_default};
-use super::configure::too_many_groups;
+use super::command::{Addresses, Command, CommandResult, Event, is_default};
 use super::deduplication::{DeduplicationWindow, WithdrawnMessages};
-use super::group::{Group, GroupConfig};
+use super::group::Group;
 use super::position::{Name, Position};
 use super::queue::Queue;
-use super::retention::{ExpiryBatch, RetentionRule};
 use super::sealing::{Segment, UnwrittenRuns};
 use super::shared_map::{self, SharedMap};
 use super::store_times::StoreTimes;
@@ -59,8 +56,6 @@ use super::{entry, result, snapshot};
 pub const VERSION: u32 = 5;
 /// Maximum number of delayed and half messages together. Further ones are rejected.
 pub(super) const PENDING_MESSAGES_MAX: usize = 10_000_000;
-/// Tolerance around the delivery time within which a recalled message is searched, in milliseconds.
-const RECALL_WINDOW_MS: u64 = 60_000;
 
 /// The replicated state of one message log: its topics, consumer groups and pending messages.
 #[derive(Clone, Debug, Default)]
@@ -96,7 +91,7 @@ pub(super) struct BrokerMetadata {
     pub(super) totals: Totals,
     /// Names of the nodes that are low on disk space.
     #[serde(default)]
-    short_of_room: BTreeSet<String>,
+    pub(super) short_of_room: BTreeSet<String>,
     #[serde(default)]
     pub(super) clock: StoreTimes,
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
@@ -399,6 +394,7 @@ impl Service for Broker {
         command: Command,
         output: &mut Output<Self>,
     ) -> CommandResult {
+        // Only the current leader's report of the wall time counts.
         let reported_ms = match command {
             Command::Clock { epoch, wall_ms } if epoch == context.epoch => Some(wall_ms),
             _ => None,
@@ -409,205 +405,12 @@ impl Service for Broker {
         self.record_time_mark(context.index, now_ms);
         self.head.index = context.index;
 
-        match command.limited_to_version(context.version) {
-            Command::Put(put) => {
-                let put = Arc::unwrap_or_clone(put);
-                match self.store_message(context.index, now_ms, put, output) {
-                    Ok(stored) => CommandResult::Stored(stored),
-                    Err(rejection) => CommandResult::Refused(rejection),
-                }
-            }
-            Command::Topic(config) => self.set_topic(config, true),
-            Command::NewTopic(config) => self.set_topic(config, false),
-            Command::DeleteTopic(name) => self.drop_topic(&name),
-            Command::Group(config) => self.set_group(config, true),
-            Command::NewGroup(name) => self.set_group(GroupConfig::new(&name), false),
-            Command::DeleteGroup(name) => self.delete_group(name),
-            Command::DeleteGroupKeepingOffsets(name) => self.delete_group_keeping_offsets(name),
-            Command::Consumed { group, offsets } => self.commit_offsets(&group, offsets),
-            Command::Reset { group, offsets } => {
-                let offsets = self.retain_existing_queues(offsets);
-                let Some(progress) = self.group_mut(&group) else {
-                    return too_many_groups();
-                };
-
-                for (topic, queue, offset) in offsets {
-                    progress.progress_mut(&topic, queue).reset(offset);
-                }
-
-                output.event(Event::Reset(group));
-                CommandResult::Done
-            }
-            Command::ResetKnown {
-                group,
-                topic,
-                queue,
-            } => {
-                if self.has_queue(&topic, queue)
-                    && let Some(group) = self.group_mut(&group)
-                {
-                    group.progress_mut(&topic, queue).reset = None;
-                }
-                CommandResult::Done
-            }
-            Command::Lock {
-                group,
-                client,
-                mut queues,
-                ms,
-            } => {
-                queues.retain(|(topic, queue)| self.has_queue(topic, *queue));
-                let Some(group) = self.group_mut(&group) else {
-                    return too_many_groups();
-                };
-
-                queues.retain(|(topic, queue)| {
-                    group
-                        .progress_mut(topic, *queue)
-                        .lock(&client, now.timeout_ms, ms)
-                });
-                CommandResult::Locked(queues)
-            }
-            Command::Back(back) => self.send_back(back, now_ms, output),
-            Command::End {
-                place: position,
-                commit,
-            } => self.end_transaction(position, commit, now_ms, output),
-            Command::Checked(position) => self.count_check(position),
-            Command::Pop(pop) => self.pop_messages(&pop, None, now_ms, output),
-            Command::PopSelected(pop, selections) => {
-                self.pop_messages(&pop, Some(&selections), now_ms, output)
-            }
-            Command::Release(release) => self.release_pop(&release, now, output),
-            Command::Ack(receipts) => self.acknowledge_all(&receipts, output),
-            Command::Claim {
-                group,
-                topic,
-                queue,
-                ms,
-            } => self.claim_queue((&group, &topic, queue), ms, now_ms, output),
-            Command::Unclaim(group) => {
-                if let Some(group) = self.groups.get_mut(&group) {
-                    Arc::make_mut(group).release_claims();
-                }
-                CommandResult::Done
-            }
-            Command::Room { node, is_short } => {
-                if is_short {
-                    self.head.short_of_room.insert(node)
-                } else {
-                    self.head.short_of_room.remove(&node)
-                };
-                CommandResult::Done
-            }
-            Command::Hide { receipt, ms } => {
-                self.head.receipts += 1;
-                let next = self.head.receipts;
-                let until = now.after(ms);
-
-                let Some(group) = self.groups.get_mut(&receipt.group) else {
-                    return CommandResult::Refused(Rejection::NoGroup(receipt.group));
-                };
-                match Arc::make_mut(group).change_invisibility(&receipt, until, next) {
-                    Ok(()) => {
-                        output.event(Event::Arrived(receipt.topic, receipt.queue));
-                        CommandResult::Receipt(receipt.until_ms.map_or(next, |_| until.wall_ms))
-                    }
-                    Err(rejection) => CommandResult::Refused(rejection),
-                }
-            }
-            Command::Bury(receipt) => self.acknowledge_as_dead_letter(receipt, now_ms, output),
-            Command::Renew { group, client, ms } => {
-                if let Some(group) = self.groups.get_mut(&group) {
-                    Arc::make_mut(group).renew(client, now.timeout_ms, ms);
-                }
-                CommandResult::Done
-            }
-            Command::Recall { topic, due_ms, id } => {
-                let timed = &mut self.waiting.timed;
-                // The time in the recall handle came from the receiving node's clock and may differ
-                // from the log's, so search a window around it.
-                let from = due_ms.saturating_sub(RECALL_WINDOW_MS);
-                let to = due_ms.saturating_add(RECALL_WINDOW_MS);
-
-                let recalled_key = timed
-                    .iter_from((from, Position(0)))
-                    .take_while(|((due_ms, _), _)| *due_ms < to)
-                    .find(|(_, waiter)| waiter.topic == topic && waiter.id == id)
-                    .map(|(key, _)| *key);
-
-                match recalled_key {
-                    Some(key) => {
-                        timed.remove(&key);
-                        self.record_withdrawal(key.1, now_ms);
-                        CommandResult::Done
-                    }
-                    None => CommandResult::Refused(Rejection::NotWaiting),
-                }
-            }
-            Command::Node {
-                name,
-                at: addresses,
-            } => {
-                self.head.nodes.insert(name, addresses);
-                CommandResult::Done
-            }
-            Command::Drop {
-                topic,
-                queue,
-                before,
-            } => {
-                self.trim_queue(&topic, queue, before);
-                CommandResult::Done
-            }
-            Command::RemoveDead {
-                group,
-                places: positions,
-                resends,
-            } => self.remove_dead_letters(&group, &positions, resends, now_ms, output),
-            Command::Expire {
-                keep_ms,
-                even_unconsumed,
-                keeps_unread,
-            } => {
-                let rule = RetentionRule {
-                    keep_ms,
-                    even_unconsumed,
-                    keeps_unread,
-                };
-                self.expire_messages(now_ms, rule, None)
-            }
-            Command::ExpireBatch {
-                rule,
-                horizon_ms,
-                keep_ms_max,
-                from,
-            } => {
-                let batch = ExpiryBatch {
-                    horizon_ms,
-                    keep_ms_max,
-                    from,
-                };
-                self.expire_messages(now_ms, rule, Some(batch))
-            }
-            Command::Seal { through } => self.seal(through, now_ms),
-            Command::Tiered { segment, object } => self.mark_tiered(segment, object),
-            Command::Untiered(segment) => self.mark_untiered(segment),
-            Command::Forget(segments) => self.forget_segments(&segments),
-            Command::Load(load) => self.load_records(load),
-            Command::Postpone(postpone) => self.postpone(&postpone, self.timeout_ms(now_ms)),
-            Command::Restored => self.apply_restore_marker(output),
-            Command::Checks(checks) => {
-                self.head.checks = checks;
-                CommandResult::Done
-            }
-            // The time has advanced, so process the timers that are due.
-            Command::Tick | Command::Clock { .. } => {
-                self.correct_timers();
-                self.process_due_timers(now, output);
-                CommandResult::Done
-            }
-        }
+        self.execute_command(
+            command.limited_to_version(context.version),
+            now_ms,
+            now,
+            output,
+        )
     }
 
     fn due(&self) -> Option<LogTime> {

@@ -83,6 +83,7 @@ impl Broker {
             .cloned();
 
         let queue_count = topic.config.read_queues.max(1);
+        // The group is borrowed mutably below, so the lookup uses a cheap clone of the copies.
         let copies = self.copies.clone();
         let retry_count = |position: Position| match position.target() {
             PositionTarget::Copy(number) => copies.get(&number).map_or(0, |copy| copy.times),
@@ -101,6 +102,7 @@ impl Broker {
         };
         group.popped_ms = now.timeout_ms;
 
+        // Retries have passed the filter before, so they are popped without one.
         if let Some(queue) = retry_source.as_ref().and_then(|topic| topic.queue(0))
             && pop.topic != retries
         {
@@ -297,6 +299,7 @@ impl Broker {
             return CommandResult::Refused(Rejection::InUse);
         };
 
+        // Drop the shared clone first. Otherwise the writes below would trigger a copy-on-write.
         drop(source);
         for (record, attempts, until_ms) in claimed.unacknowledged {
             let back = SendBack {

@@ -35,6 +35,8 @@ impl Broker {
             return CommandResult::Each(Vec::new());
         };
 
+        // Split the start of the queue into removed and kept letters, until all selected ones are
+        // found.
         let first = queue.first_offset();
         let mut moved_count = 0;
         for (_, record) in queue.unsealed_from(0).take(SELECTABLE_MAX) {
@@ -51,6 +53,7 @@ impl Broker {
         // Only the letters before the last removed one have to move.
         kept.truncate(moved_count);
 
+        // A resent letter refers to its source message. It is due at once, whatever its attempts.
         for record in removed.iter().filter(|_| resends) {
             let copy = match record.place.target() {
                 PositionTarget::Copy(number) => self.copy_by_number(number),

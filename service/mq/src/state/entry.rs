@@ -135,6 +135,8 @@ fn read_part(entry: &[u8], at: usize) -> Option<(u8, &[u8])> {
     Some((head[0], part))
 }
 
+/// Appends a new message in the log's format: a fixed header, then the key checksums, the topic,
+/// the properties and the body. A message that is already stored writes nothing.
 fn write_put(put: &Put, out: &mut Vec<u8>) {
     let MessageContent::New(message) = &put.content else {
         return;

@@ -9,7 +9,7 @@ use super::broker::{Broker, MessageCopy, PENDING_MESSAGES_MAX, PendingMessage};
 use super::command::{
     CommandResult, DeliveryTime, Event, MessageContent, Put, Rejection, SendBack, StoredLocation,
 };
-use super::position::{Position, PositionTarget, dead_letter_topic, retry_topic};
+use super::position::{Name, Position, PositionTarget, dead_letter_topic, retry_topic};
 use super::queue::IndexRecord;
 use super::topic::WRITABLE;
 use super::transactions::{NewHalfMessage, UNDECIDED_TOPIC};
@@ -47,6 +47,8 @@ impl Broker {
         self.has_version_5() && !is_created_on_demand && self.topic(topic).is_none()
     }
 
+    /// Appends a message to its queue, or to queue 0 if the topic no longer has that queue. A
+    /// missing topic is created.
     pub(super) fn append_to_queue(
         &mut self,
         waiter: &PendingMessage,
@@ -78,6 +80,7 @@ impl Broker {
         }
         let offset = queue_index.push(record, waiter.oldest);
 
+        // The message was stored by an earlier entry. Its retention time starts only now.
         if waiter.oldest < self.head.index && self.has_version_3() {
             let may_thin = self.has_version_5();
             self.head
@@ -94,6 +97,8 @@ impl Broker {
         }
     }
 
+    /// Applies the `Put` command of entry `index`. The message enters its queue, or waits for its
+    /// delivery time or its transaction. A duplicate returns the location of the first send.
     pub(super) fn store_message(
         &mut self,
         index: u64,
@@ -101,6 +106,7 @@ impl Broker {
         mut put: Put,
         output: &mut Output<Self>,
     ) -> Result<StoredLocation, Rejection> {
+        // Decoding an entry replaces each message's bytes by their location.
         let MessageContent::Stored {
             at: entry_offset,
             bytes,
@@ -110,26 +116,7 @@ impl Broker {
             return Err(Rejection::NoTopic(put.topic));
         };
 
-        let Some(topic) = self.topics.get(&put.topic) else {
-            return Err(Rejection::NoTopic(put.topic));
-        };
-        if topic.config.perm & WRITABLE == 0 {
-            return Err(Rejection::NotWritable(put.topic));
-        }
-
-        if self.has_version_4() && topic.config.write_queues > 0 {
-            // The number of queues may have been lowered since the node chose this one.
-            if put.queue >= topic.config.queue_count() {
-                put.queue = 0;
-            }
-        } else if put.queue >= topic.config.write_queues {
-            let queues = topic.config.write_queues;
-            return Err(Rejection::NoQueue {
-                topic: put.topic,
-                queue: put.queue,
-                queues,
-            });
-        }
+        put.queue = self.writable_queue(&put.topic, put.queue)?;
 
         // A message that was rolled back or recalled may be sent again, so it is not a duplicate.
         if let Some(unique) = &put.unique
@@ -140,13 +127,14 @@ impl Broker {
             return Ok(stored);
         }
 
-        let pending = self.waiting.timed.len() + self.waiting.halves.len();
-        if pending >= PENDING_MESSAGES_MAX && (put.is_half || put.due != DeliveryTime::Now) {
+        let pending_count = self.waiting.timed.len() + self.waiting.halves.len();
+        if pending_count >= PENDING_MESSAGES_MAX && (put.is_half || put.due != DeliveryTime::Now) {
             return Err(Rejection::TooMany("delayed and half messages".into()));
         }
 
         self.head.totals.messages += 1;
         let position = Position::entry(index, entry_offset);
+        // The index of keys uses queue records, with the key's checksum in place of the tag.
         for key in &put.keys {
             let record = IndexRecord {
                 place: position,
@@ -166,7 +154,7 @@ impl Broker {
             bytes: self.recorded_size(bytes),
             has_fixed_time: self.has_version_4() && matches!(put.due, DeliveryTime::At(_)),
         };
-        let pending = |offset| StoredLocation {
+        let pending_location = |offset| StoredLocation {
             queue: put.queue,
             offset,
             place: position,
@@ -180,6 +168,8 @@ impl Broker {
             DeliveryTime::After(ms) => now_ms.saturating_add(ms),
         };
 
+        // A waiting message has no queue offset yet. A half message reports its serial number
+        // instead.
         let stored = if put.is_half {
             self.head.halves += 1;
             let offset = self.head.halves - 1;
@@ -190,11 +180,10 @@ impl Broker {
                 check_after_s: put.check_after_s,
             };
             self.add_half(position, half, now_ms);
-            pending(offset)
+            pending_location(offset)
         } else if due_ms > now_ms {
-            let waiting = &mut self.waiting;
-            waiting.timed.insert((due_ms, position), waiter);
-            pending(0)
+            self.waiting.timed.insert((due_ms, position), waiter);
+            pending_location(0)
         } else {
             self.append_to_queue(&waiter, position, now_ms, output)
         };
@@ -204,6 +193,35 @@ impl Broker {
             self.recent.add(&topic, unique, stored, since_ms);
         }
         Ok(stored)
+    }
+
+    /// Checks that a topic accepts messages, and returns the queue that a message for `queue` goes
+    /// to.
+    fn writable_queue(&self, name: &Name, queue: u32) -> Result<u32, Rejection> {
+        let Some(topic) = self.topics.get(name) else {
+            return Err(Rejection::NoTopic(name.clone()));
+        };
+        if topic.config.perm & WRITABLE == 0 {
+            return Err(Rejection::NotWritable(name.clone()));
+        }
+
+        let queues = topic.config.write_queues;
+        if self.has_version_4() && queues > 0 {
+            // The number of queues may have been lowered since the node chose this one.
+            Ok(if queue < topic.config.queue_count() {
+                queue
+            } else {
+                0
+            })
+        } else if queue < queues {
+            Ok(queue)
+        } else {
+            Err(Rejection::NoQueue {
+                topic: name.clone(),
+                queue,
+                queues,
+            })
+        }
     }
 
     /// Records that a message was rolled back or recalled, so that sending it again is not treated
@@ -248,6 +266,7 @@ impl Broker {
             return too_many_copies();
         }
 
+        // A copy always refers to the stored message, never to another copy.
         let (source, earlier_retries) = match back.place.target() {
             PositionTarget::Entry { .. } => (back.place, 0),
             PositionTarget::Copy(number) => match self.copies.get(&number) {
@@ -256,6 +275,7 @@ impl Broker {
             },
         };
 
+        // The message becomes a dead letter if it has no delay or has used up its retries.
         let times = earlier_retries.saturating_add(new_attempts);
         let after_ms = back.after_ms.filter(|_| times <= back.times_max);
         let is_dead = after_ms.is_none();
@@ -266,6 +286,7 @@ impl Broker {
         let copy = MessageCopy {
             of: source,
             group: back.group.clone(),
+            // A dead letter is not retried, so the last attempt adds no retry.
             times: if is_dead { times - 1 } else { times },
             is_dead,
         };

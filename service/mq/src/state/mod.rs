@@ -1,5 +1,6 @@
 //! The replicated state machine that stores topics, queues and consumer groups.
 
+mod apply;
 mod arrivals;
 mod backlog;
 mod broker;

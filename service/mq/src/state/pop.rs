@@ -2,6 +2,8 @@
 //!
 //! All deadlines are on the timeout clock. See [`super::Broker::timeout_ms`].
 
+use std::collections::BTreeMap;
+
 use super::clock::DualClockTime;
 use super::command::{Delivery, FilterSelection, Pop, Receipt, Rejection, Release};
 use super::group::{ConsumerProgress, Group, start_offset_for_new_group};
@@ -91,6 +93,209 @@ pub(super) struct QueueClaim {
     pub(super) unacknowledged: Vec<(IndexRecord, u32, u64)>,
 }
 
+impl ConsumerProgress {
+    /// Returns the pop state of the queue, aligned with the messages that the queue still has. The
+    /// first pop, and the first after a reset, creates it at the group's start offset.
+    fn prepare_pop(
+        &mut self,
+        pop: &Pop,
+        queue: &Queue,
+        now: DualClockTime,
+        has_version_3: bool,
+    ) -> &mut PopState {
+        if let Some(reset) = self.reset.take() {
+            self.offset = Some(reset);
+            self.handed = None;
+        }
+
+        let start = match self.offset {
+            Some(offset) => offset,
+            None if pop.from_first && has_version_3 => queue.first_offset(),
+            None => initial_offset(&pop.topic, queue, now.wall_ms),
+        };
+
+        let pop_state = self.handed.get_or_insert_with(|| PopState {
+            next: start,
+            ..PopState::default()
+        });
+        pop_state.next = pop_state
+            .next
+            .clamp(queue.first_offset(), queue.next_offset());
+        pop_state.is_ordered = pop.is_ordered;
+        pop_state.forget_before(queue.first_offset());
+        pop_state
+    }
+}
+
+/// The work of one pop in one queue.
+struct QueuePop<'a> {
+    pop: &'a Pop,
+    source: PopSource<'a>,
+    /// The loaded records of sealed messages. They are taken out of the pop state while its
+    /// messages in flight are modified.
+    sealed: BTreeMap<u64, IndexRecord>,
+    earlier_retries_of: &'a dyn Fn(Position) -> u32,
+    now: DualClockTime,
+    is_ordered: bool,
+    has_version_3: bool,
+    retries_max: u32,
+    /// Number of messages that the pop may take from this queue.
+    capacity: usize,
+    /// Number of messages taken so far. Repeated deliveries do not count.
+    assigned_count: usize,
+    popped: &'a mut PopAccumulator,
+}
+
+impl QueuePop<'_> {
+    fn record_at(&self, offset: u64) -> Option<IndexRecord> {
+        self.source
+            .queue
+            .unsealed_record(offset)
+            .or(self.sealed.get(&offset).copied())
+    }
+
+    /// Returns whether a message has no retry left after `attempts` deliveries from this queue.
+    fn is_exhausted(&self, offset: u64, attempts: u32) -> bool {
+        let earlier_retries = self
+            .record_at(offset)
+            .map_or(0, |record| (self.earlier_retries_of)(record.place));
+        attempts.saturating_add(earlier_retries) > self.retries_max
+    }
+
+    /// Hides a message from the rest of the group under a new receipt, and adds it to the result.
+    fn assign(&mut self, in_flight: &mut InFlightMessage, offset: u64) {
+        let Some(record) = self.record_at(offset) else {
+            return;
+        };
+        let pop = self.pop;
+        let until = self.now.after(pop.hide_ms);
+
+        self.popped.receipts += 1;
+        in_flight.receipt = self.popped.receipts;
+        in_flight.hide(until);
+        in_flight.client = pop.client;
+        in_flight.pop = pop.id;
+        in_flight.is_unsent = pop.id != 0;
+        in_flight.renewed_until_ms = if pop.renews {
+            self.now.timeout_ms + RENEWAL_MS_MAX
+        } else {
+            0
+        };
+
+        self.popped.deliveries.push(Delivery {
+            queue: self.source.number,
+            offset,
+            place: record.place,
+            attempt: in_flight.attempts,
+            receipt: in_flight.receipt,
+            until_ms: until.wall_ms,
+            is_retry: false,
+        });
+    }
+
+    /// Returns the messages in flight again, to an ordered consumer that repeats its attempt
+    /// because the response was lost.
+    fn repeat_deliveries(&mut self, pop_state: &mut PopState) {
+        for (offset, in_flight) in &mut pop_state.flying {
+            self.assign(in_flight, *offset);
+        }
+        pop_state.rebuild_due_order();
+    }
+
+    /// Returns the offsets of the messages in flight whose invisible time has ended, in the order
+    /// of their redelivery. Returns `None` if the queue is ordered and one of them is still hidden,
+    /// which blocks the queue.
+    fn due_offsets(&self, pop_state: &mut PopState) -> Option<Vec<u64>> {
+        let now_ms = self.now.timeout_ms;
+        let awaits_report = |offset: &u64| {
+            let in_flight = pop_state.flying.get(offset);
+            in_flight.is_some_and(|message| message.awaits_report(now_ms))
+        };
+        let mut due: Vec<u64> = pop_state
+            .due
+            .range(..(now_ms.saturating_add(1), 0))
+            .map(|(_, offset)| *offset)
+            .filter(|offset| !awaits_report(offset))
+            .collect();
+        if self.is_ordered && due.len() < pop_state.flying.len() {
+            return None;
+        }
+
+        // If the first message gets a retry, the later ones that were already acknowledged must
+        // be processed again after it.
+        if self.is_ordered && self.has_version_3 {
+            let is_retried = |(offset, first): (&u64, &InFlightMessage)| {
+                !self.is_exhausted(*offset, first.sent_attempts())
+            };
+            if pop_state.flying.first_key_value().is_some_and(is_retried) {
+                due.extend(pop_state.requeue_acked_early());
+            }
+            due.sort_unstable();
+        }
+        Some(due)
+    }
+
+    /// Delivers due messages again, or collects them as dead letters if they have no retry left.
+    fn redeliver(&mut self, pop_state: &mut PopState, due_offsets: Vec<u64>) {
+        // Before log version 3, an ordered queue counts an attempt for every message, and has no
+        // dead letters.
+        let attempts_only_first = self.is_ordered && self.has_version_3;
+        let has_dead_letters = self.has_version_3 || !self.is_ordered;
+
+        for (index, offset) in due_offsets.into_iter().enumerate() {
+            if self.assigned_count == self.capacity {
+                break;
+            }
+            let Some(in_flight) = pop_state.flying.get_mut(&offset) else {
+                continue;
+            };
+            pop_state.due.remove(&(in_flight.hidden_until_ms, offset));
+
+            // In an ordered group, only the first message was attempted. The others were just
+            // waiting for it.
+            let was_tried = !in_flight.is_unsent && (index == 0 || !attempts_only_first);
+            if was_tried && has_dead_letters && self.is_exhausted(offset, in_flight.attempts) {
+                pop_state.flying.remove(&offset);
+                self.popped.dead.extend(self.record_at(offset));
+                continue;
+            }
+
+            in_flight.attempts += u32::from(was_tried);
+            self.assign(in_flight, offset);
+            pop_state.due.insert((in_flight.hidden_until_ms, offset));
+            self.assigned_count += 1;
+        }
+    }
+
+    /// Delivers messages for the first time, and skips those that do not match the filter.
+    fn deliver_new_messages(&mut self, pop_state: &mut PopState) {
+        if self.is_ordered && pop_state.first_unacknowledged() != pop_state.next {
+            return;
+        }
+
+        let tags = &self.pop.tags;
+        while self.assigned_count < self.capacity && pop_state.flying.len() < IN_FLIGHT_MAX {
+            // Stop at the end of the queue, of the loaded records or of the filter's selection.
+            let offset = pop_state.next;
+            let Some(is_selected) = self.source.matches(offset) else {
+                break;
+            };
+            let Some(record) = self.record_at(offset) else {
+                break;
+            };
+
+            if is_selected && (tags.is_empty() || tags.contains(&record.tag)) {
+                let mut in_flight = InFlightMessage::first_attempt();
+                self.assign(&mut in_flight, offset);
+                pop_state.due.insert((in_flight.hidden_until_ms, offset));
+                pop_state.flying.insert(offset, in_flight);
+                self.assigned_count += 1;
+            }
+            pop_state.next += 1;
+        }
+    }
+}
+
 impl Group {
     /// Assigns messages of one queue to a consumer: due redeliveries first, then new messages.
     /// `earlier_retries_of` returns the number of retries that a message had before it entered this
@@ -104,165 +309,48 @@ impl Group {
         has_version_3: bool,
         popped: &mut PopAccumulator,
     ) {
-        let number = source.number;
-        let queue = source.queue;
-        let now_ms = now.timeout_ms;
-        let until = now.after(pop.hide_ms);
         let is_ordered = self.config.is_ordered || pop.is_ordered;
         let retries_max = self.config.retries_max;
 
-        let progress = self.progress_mut(&pop.topic, number);
-        if progress.claimed_until_ms > now_ms {
+        let progress = self.progress_mut(&pop.topic, source.number);
+        if progress.claimed_until_ms > now.timeout_ms {
+            // A pull consumer has reserved the queue.
             return;
         }
-        if let Some(reset) = progress.reset.take() {
-            progress.offset = Some(reset);
-            progress.handed = None;
-        }
 
-        let start = match progress.offset {
-            Some(offset) => offset,
-            None if pop.from_first && has_version_3 => queue.first_offset(),
-            None => initial_offset(&pop.topic, queue, now.wall_ms),
-        };
-
-        let pop_state = progress.handed.get_or_insert_with(|| PopState {
-            next: start,
-            ..PopState::default()
-        });
-        pop_state.next = pop_state
-            .next
-            .clamp(queue.first_offset(), queue.next_offset());
-        pop_state.is_ordered = pop.is_ordered;
-        pop_state.forget_before(queue.first_offset());
+        let pop_state = progress.prepare_pop(pop, source.queue, now, has_version_3);
         source.drop_stale_selection(pop_state);
 
-        // The records are taken out while the messages in flight are modified.
-        let sealed = std::mem::take(&mut pop_state.sealed);
-        let record_at = |offset| {
-            queue
-                .unsealed_record(offset)
-                .or(sealed.get(&offset).copied())
-        };
-        let capacity = (pop.count as usize).saturating_sub(popped.deliveries.len());
-
-        let mut assign = |in_flight: &mut InFlightMessage, offset: u64| {
-            let Some(record) = record_at(offset) else {
-                return;
-            };
-            popped.receipts += 1;
-            in_flight.receipt = popped.receipts;
-            in_flight.hide(until);
-            in_flight.client = pop.client;
-            in_flight.pop = pop.id;
-            in_flight.is_unsent = pop.id != 0;
-            in_flight.renewed_until_ms = if pop.renews {
-                now_ms + RENEWAL_MS_MAX
-            } else {
-                0
-            };
-
-            popped.deliveries.push(Delivery {
-                queue: number,
-                offset,
-                place: record.place,
-                attempt: in_flight.attempts,
-                receipt: in_flight.receipt,
-                until_ms: until.wall_ms,
-                is_retry: false,
-            });
+        let mut queue_pop = QueuePop {
+            pop,
+            source,
+            sealed: std::mem::take(&mut pop_state.sealed),
+            earlier_retries_of,
+            now,
+            is_ordered,
+            has_version_3,
+            retries_max,
+            capacity: (pop.count as usize).saturating_sub(popped.deliveries.len()),
+            assigned_count: 0,
+            popped,
         };
 
+        let mut may_have_advanced = false;
         if is_ordered && pop_state.is_repeated_by(pop) {
-            // The consumer repeats its attempt because the response was lost, so return the same
-            // messages.
-            for (offset, in_flight) in &mut pop_state.flying {
-                assign(in_flight, *offset);
-            }
-            pop_state.rebuild_due_order();
-            pop_state.sealed = sealed;
-            return;
+            queue_pop.repeat_deliveries(pop_state);
+        } else if let Some(due_offsets) = queue_pop.due_offsets(pop_state) {
+            queue_pop.redeliver(pop_state, due_offsets);
+            queue_pop.deliver_new_messages(pop_state);
+            may_have_advanced = true;
         }
 
-        let due = pop_state.due.range(..(now_ms.saturating_add(1), 0));
-        let awaits_report = |offset: &u64| {
-            let in_flight = pop_state.flying.get(offset);
-            in_flight.is_some_and(|message| message.awaits_report(now_ms))
-        };
-        let due = due.map(|(_, offset)| *offset);
-        let mut due: Vec<u64> = due.filter(|offset| !awaits_report(offset)).collect();
-        if is_ordered && due.len() < pop_state.flying.len() {
-            pop_state.sealed = sealed;
-            return;
-        }
-
-        if is_ordered && has_version_3 {
-            let is_retried = |(offset, first): (&u64, &InFlightMessage)| {
-                let earlier_retries =
-                    record_at(*offset).map_or(0, |record| earlier_retries_of(record.place));
-                first.sent_attempts().saturating_add(earlier_retries) <= retries_max
-            };
-            if pop_state.flying.first_key_value().is_some_and(is_retried) {
-                due.extend(pop_state.requeue_acked_early());
-            }
-            due.sort_unstable();
-        }
-
-        let mut assigned_count = 0;
-        for (index, offset) in due.into_iter().enumerate() {
-            if assigned_count == capacity {
-                break;
-            }
-            let Some(in_flight) = pop_state.flying.get_mut(&offset) else {
-                continue;
-            };
-
-            pop_state.due.remove(&(in_flight.hidden_until_ms, offset));
-            let earlier_retries =
-                record_at(offset).map_or(0, |record| earlier_retries_of(record.place));
-            // In an ordered group, only the first message was attempted. The others were just
-            // waiting for it.
-            let was_tried = !in_flight.is_unsent && (index == 0 || !(is_ordered && has_version_3));
-            if was_tried
-                && in_flight.attempts.saturating_add(earlier_retries) > retries_max
-                && (has_version_3 || !is_ordered)
-            {
-                pop_state.flying.remove(&offset);
-                popped.dead.extend(record_at(offset));
-                continue;
-            }
-
-            in_flight.attempts += u32::from(was_tried);
-            assign(in_flight, offset);
-            pop_state.due.insert((in_flight.hidden_until_ms, offset));
-            assigned_count += 1;
-        }
-
-        let accepts_new = !is_ordered || pop_state.first_unacknowledged() == pop_state.next;
-        while accepts_new && assigned_count < capacity && pop_state.flying.len() < IN_FLIGHT_MAX {
-            let Some(matches) = source.matches(pop_state.next) else {
-                break;
-            };
-            let Some(record) = record_at(pop_state.next) else {
-                break;
-            };
-            if matches && (pop.tags.is_empty() || pop.tags.contains(&record.tag)) {
-                let mut in_flight = InFlightMessage::first_attempt();
-                assign(&mut in_flight, pop_state.next);
-                pop_state
-                    .due
-                    .insert((in_flight.hidden_until_ms, pop_state.next));
-                pop_state.flying.insert(pop_state.next, in_flight);
-                assigned_count += 1;
-            }
-            pop_state.next += 1;
-        }
-
-        pop_state.sealed = sealed;
-        if assigned_count > 0 {
+        pop_state.sealed = queue_pop.sealed;
+        if queue_pop.assigned_count > 0 {
             pop_state.attempt = pop.attempt;
         }
-        progress.advance_committed_offset();
+        if may_have_advanced {
+            progress.advance_committed_offset();
+        }
     }
 
     /// Checks whether a pop would have an effect now. If not, the error is the time at which it
@@ -283,20 +371,23 @@ impl Group {
             return Err(progress.claimed_until_ms);
         }
 
-        let due = match &progress.handed {
+        // The time at which a pop has an effect, where 0 is "now" and `None` is "never".
+        let due_ms = match &progress.handed {
             Some(pop_state) => {
-                let due = pop_state.due.first().map(|(ms, _)| *ms);
                 let is_ordered = self.config.is_ordered || pop_state.is_ordered;
-                let is_blocked = is_ordered && !pop_state.flying.is_empty();
-                let last = pop_state.due.last().map(|(ms, _)| *ms);
-                if is_blocked {
-                    last
+                if is_ordered && !pop_state.flying.is_empty() {
+                    // An ordered queue is blocked until all its messages in flight are visible.
+                    pop_state.due.last().map(|(ms, _)| *ms)
                 } else if pop_state.next < queue.next_offset()
                     && pop_state.flying.len() < IN_FLIGHT_MAX
                 {
                     Some(0)
                 } else {
-                    due.into_iter().chain(pop_state.postponed_due_ms()).min()
+                    let redelivery_ms = pop_state.due.first().map(|(ms, _)| *ms);
+                    redelivery_ms
+                        .into_iter()
+                        .chain(pop_state.postponed_due_ms())
+                        .min()
                 }
             }
             None => progress
@@ -305,9 +396,11 @@ impl Group {
                 .then_some(0),
         };
 
-        match due.unwrap_or(u64::MAX) {
-            due if due <= now_ms || progress.reset.is_some() => Ok(()),
-            due => Err(due),
+        let due_ms = due_ms.unwrap_or(u64::MAX);
+        if due_ms <= now_ms || progress.reset.is_some() {
+            Ok(())
+        } else {
+            Err(due_ms)
         }
     }
 
@@ -418,16 +511,23 @@ impl Group {
     ) -> Option<QueueClaim> {
         let is_ordered = self.is_ordered_in(topic, number);
         let progress = self.progress_mut(topic, number);
-        let mut claimed = QueueClaim {
+        let mut claim = QueueClaim {
             from: 0,
             unacknowledged: Vec::new(),
         };
 
         if let Some(pop_state) = &progress.handed {
-            if is_ordered && pop_state.due.last().is_some_and(|(ms, _)| *ms > now_ms) {
+            if is_ordered
+                && pop_state
+                    .due
+                    .last()
+                    .is_some_and(|(due_ms, _)| *due_ms > now_ms)
+            {
                 return None;
             }
-            claimed.from = if is_ordered {
+            // An ordered pull consumer starts with the messages in flight. An unordered one starts
+            // after them, and the caller turns them into retries.
+            claim.from = if is_ordered {
                 pop_state.first_unacknowledged()
             } else {
                 pop_state.postponed.first().unwrap_or(pop_state.next)
@@ -441,16 +541,16 @@ impl Group {
                         message.hidden_until_ms,
                     ))
                 });
-                claimed.unacknowledged = unacknowledged.collect();
+                claim.unacknowledged = unacknowledged.collect();
             }
 
-            progress.offset = Some(claimed.from);
-            progress.claimed_from = claimed.from;
+            progress.offset = Some(claim.from);
+            progress.claimed_from = claim.from;
             progress.handed = None;
         }
 
         progress.claimed_until_ms = now_ms.saturating_add(ms);
-        Some(claimed)
+        Some(claim)
     }
 
     /// Releases all of the group's queue claims.

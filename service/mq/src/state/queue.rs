@@ -341,6 +341,7 @@ impl Queue {
             chunks: SharedMap::default(),
         };
 
+        // Each chunk has its oldest entry index, its number of records, and the records.
         while !bytes.is_empty() {
             let oldest = take_u64(&mut bytes)?;
             let (count, rest) = bytes.split_first_chunk::<4>()?;
@@ -350,6 +351,7 @@ impl Queue {
 
             let records = records.chunks_exact(RECORD_BYTES).map(|mut record| {
                 let position = take_u64(&mut record).unwrap_or_default();
+                // The low half is the tag's checksum, and the high half that of the unique ID.
                 let checksums = take_u64(&mut record).unwrap_or_default();
                 (
                     Position(position),
@@ -393,10 +395,13 @@ mod tests {
             bytes: number.saturating_sub(600) as u32,
         };
 
+        // The records fill several chunks of 512.
         for number in 0..2_000 {
             assert_eq!(queue.push(record(number), number + 1), number);
         }
 
+        // Trim to offsets at and around chunk boundaries. The queue and its restored copy must then
+        // have exactly the remaining records.
         for first in [0, 1, 511, 512, 700, 1_024, 1_999, 2_000] {
             queue.trim(first, |_| {});
             let mut bytes = Vec::new();
@@ -423,6 +428,7 @@ mod tests {
                 );
             }
 
+            // The restored queue accepts new records, and a truncated snapshot is rejected.
             assert_eq!(restored.push(record(9), 3), 2_000);
             assert_eq!(restored.unsealed_record(2_000), Some(record(9)));
             assert_eq!(

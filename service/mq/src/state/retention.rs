@@ -100,6 +100,7 @@ impl Broker {
                 default_cutoff
             };
 
+            // A batch that resumes inside a topic skips the queues that an earlier one has visited.
             let skipped = if *name == first_topic { first_queue } else { 0 };
             for (number, queue) in topic.queues().skip(skipped as usize) {
                 // Check the first message before consulting the groups: most queues have no old
@@ -117,6 +118,7 @@ impl Broker {
                     if first == end {
                         return CommandResult::Resume(name.clone(), number);
                     }
+                    // The cost is the deleted messages and the groups that were consulted.
                     visits += first - queue.first_offset() + self.groups.len() as u64;
                 }
 
@@ -199,7 +201,7 @@ impl Broker {
         cutoff: ExpiryCutoff,
         end: u64,
     ) -> u64 {
-        let before = cutoff.index;
+        let cutoff_index = cutoff.index;
         let has_version_3 = self.has_version_3();
 
         // A delayed message or a dead letter may have been stored long before it entered this
@@ -215,27 +217,27 @@ impl Broker {
 
         match self.lowest_committed_offset(name, number) {
             // By default, the slowest group limits what is deleted.
-            Some(consumed) if !rule.even_unconsumed => {
-                self.first_unexpired_offset(queue, before, consumed.min(end))
+            Some(committed_offset) if !rule.even_unconsumed => {
+                self.first_unexpired_offset(queue, cutoff_index, committed_offset.min(end))
             }
-            Some(consumed) => {
-                let first = self.first_unexpired_offset(queue, before, end);
+            Some(committed_offset) => {
+                let first = self.first_unexpired_offset(queue, cutoff_index, end);
                 // A group's offset can be before the start of the queue. From log version 3 on,
                 // the messages that an earlier pass deleted are not counted as lost again.
-                let counted = if has_version_3 {
+                let counted_until = if has_version_3 {
                     queue.first_offset()
                 } else {
                     0
                 };
-                self.head.totals.lost += first.saturating_sub(consumed.max(counted));
+                self.head.totals.lost += first.saturating_sub(committed_offset.max(counted_until));
                 first
             }
             // No group consumes the queue. Older log versions must keep their own rule, so that all
             // replicas delete the same messages during an upgrade.
-            None if !has_version_3 => self.first_unexpired_offset(queue, before, end),
+            None if !has_version_3 => self.first_unexpired_offset(queue, cutoff_index, end),
             None if rule.keeps_unread => queue.first_offset(),
             None => {
-                let first = self.first_unexpired_offset(queue, before, end_before_late);
+                let first = self.first_unexpired_offset(queue, cutoff_index, end_before_late);
                 self.head.totals.unread += first - queue.first_offset();
                 first
             }

@@ -228,6 +228,8 @@ impl Broker {
         }
     }
 
+    /// Turns the entries up to index `through` into a segment, whose index records leave memory
+    /// once its file is written. A repeated or premature seal changes nothing.
     pub(super) fn seal(&mut self, through: u64, now_ms: u64) -> CommandResult {
         let first = self.head.sealed + 1;
         if !(first..self.head.index).contains(&through) {
@@ -235,6 +237,7 @@ impl Broker {
         }
 
         let runs = self.sealable_runs(through);
+        // Groups that pop keep their own copies of the records that they still need.
         for (name, group) in self.groups.clone().iter() {
             if group
                 .all_progress()
@@ -246,6 +249,7 @@ impl Broker {
             }
         }
 
+        // Each queue replaces the records by a summary of their run.
         for records in &runs {
             let run = self.summarize_run(records, first..through + 1);
             if let Some(topic) = self.topics.get_mut(&records.topic) {

@@ -32,18 +32,20 @@ const SEGMENTS: u8 = 12;
 /// Part kind for the records of a segment whose file is not written yet.
 const UNWRITTEN: u8 = 13;
 
+/// Writes the state as a sequence of parts, each with its kind and its length.
 pub(crate) fn write(state: &Broker, out: &mut dyn Write) -> io::Result<()> {
     write_json_part(HEAD, &state.head, out)?;
 
     let mut bytes = Vec::new();
-    let mut write_queue = |kind, write_queue: &Queue, out: &mut dyn Write| {
+    // A queue is up to three parts: its records, their sizes, and its sealed runs.
+    let mut write_queue = |kind, queue: &Queue, out: &mut dyn Write| {
         bytes.clear();
-        write_queue.write_snapshot(&mut bytes);
+        queue.write_snapshot(&mut bytes);
         write_part(kind, &bytes, out)?;
         bytes.clear();
-        write_queue.write_sizes(&mut bytes);
+        queue.write_sizes(&mut bytes);
         write_part_unless_empty(SIZES, &bytes, out)?;
-        write_queue
+        queue
             .sealed_part()
             .map_or(Ok(()), |runs| write_json_part(RUNS, &runs, out))
     };
@@ -135,27 +137,19 @@ fn write_part_header(kind: u8, bytes: usize, out: &mut dyn Write) -> io::Result<
     out.write_all(&(bytes as u64).to_le_bytes())
 }
 
+/// Reads the parts of a snapshot up to its end marker.
 pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
     let mut state = Broker::default();
     let mut topic: Option<Topic> = None;
     loop {
-        let mut head = [0; 9];
-        input.read_exact(&mut head)?;
-        let (kind, length) = head.split_at(1);
-        let length = u64::from_le_bytes(length.try_into().map_err(io::Error::other)?);
-
-        let mut bytes = Vec::new();
-        if input.take(length).read_to_end(&mut bytes)? as u64 != length {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-
+        let (kind, bytes) = read_part(input)?;
         let queue = || {
             Queue::read_snapshot(&bytes)
                 .ok_or_else(|| invalid_data("corrupt snapshot: invalid queue index"))
         };
 
         // A topic is complete when a part follows that does not belong to its queues.
-        if !matches!(kind[0], QUEUE | SIZES | RUNS)
+        if !matches!(kind, QUEUE | SIZES | RUNS)
             && let Some(topic) = topic.take()
         {
             state
@@ -163,7 +157,7 @@ pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
                 .insert(topic.config.name.clone(), Arc::new(topic));
         }
 
-        match kind[0] {
+        match kind {
             HEAD => state.head = parse_json(&bytes)?,
             TOPIC => {
                 topic = Some(Topic {
@@ -175,6 +169,7 @@ pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
                 Some(topic) => topic.queues.push(queue()?),
                 None => return Err(invalid_data("corrupt snapshot: a queue index has no topic")),
             },
+            // Sizes and runs belong to the queue that precedes them.
             SIZES => {
                 let queue = topic.as_mut().and_then(|topic| topic.queues.last_mut());
                 let parsed = queue.and_then(|queue| queue.read_sizes(&bytes));
@@ -212,6 +207,20 @@ pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
             }
         }
     }
+}
+
+/// Reads the kind and the content of the next part.
+fn read_part(input: &mut dyn Read) -> io::Result<(u8, Vec<u8>)> {
+    let mut header = [0; 9];
+    input.read_exact(&mut header)?;
+    let [kind, length @ ..] = header;
+    let length = u64::from_le_bytes(length);
+
+    let mut bytes = Vec::new();
+    if input.take(length).read_to_end(&mut bytes)? as u64 != length {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok((kind, bytes))
 }
 
 fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {

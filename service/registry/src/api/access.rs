@@ -140,6 +140,7 @@ impl AccessControl {
         let timestamp = attribute("!Timestamp")?;
         let signature = attribute("!Signature")?;
 
+        // An error quotes only the start of a value that the client has sent.
         if algorithm != ALGORITHM {
             return Err(AuthenticationError::Algorithm(
                 algorithm.chars().take(40).collect(),
@@ -156,6 +157,7 @@ impl AccessControl {
         let signed = format!("{service}\n{regist_id}\n{timestamp}");
         let signature = decode_signature(signature).ok_or(AuthenticationError::Signature)?;
 
+        // A key in the log takes precedence over one of the same name in the file.
         let keys = if self.shared.contains(key) {
             &self.shared
         } else {
@@ -235,6 +237,8 @@ mod tests {
         assert_eq!(check(&[], NOW + SKEW_MS_MAX), Ok(()));
         assert_eq!(check(&[], NOW - SKEW_MS_MAX), Ok(()));
 
+        // One more millisecond of skew is too much. The case of the hexadecimal digits does not
+        // matter.
         let expired = Err(AuthenticationError::Timestamp("1800000000000".into()));
         assert_eq!(check(&[], NOW + SKEW_MS_MAX + 1), expired);
         let upper = SIGNATURE.to_uppercase();
@@ -247,6 +251,8 @@ mod tests {
             );
         }
 
+        // Another key, an unknown key, a malformed signature or another timestamp fails the
+        // signature.
         for (name, value) in [
             ("!AccessKey", "ak-two"),
             ("!AccessKey", "ak-three"),
@@ -271,6 +277,7 @@ mod tests {
             Err(AuthenticationError::Timestamp("soon".into()))
         );
 
+        // The signature also covers the service.
         let other_service = ServiceName::new("com.x.T:1.0@DEFAULT", None, Some("SOFA"));
         let result = access_with_file_keys().verify_registration(
             &signed_registration(&[]),
@@ -287,6 +294,7 @@ mod tests {
             value: Some(text.into()),
         };
 
+        // Without keys, an unsigned registration is accepted.
         let mut access = AccessControl::new(None);
         let verify = |access: &AccessControl| {
             access.verify_registration(&signed_registration(&[]), &service_name(), NOW)
@@ -299,6 +307,7 @@ mod tests {
         let first_key = r#"{"ak-one":"0123456789abcdef"}"#;
         let both_keys = r#"{"ak-one":"0123456789abcdef","ak-two":"0123456789abcdef"}"#;
         let second_key = r#"{"ak-two":"0123456789abcdef"}"#;
+        // Clients must register again when the first key is added or a key is removed.
         for (text, must_reregister, expected) in [
             (first_key, true, Ok(())),
             (both_keys, false, Ok(())),
@@ -313,6 +322,7 @@ mod tests {
             assert_eq!(verify(&access), expected, "{text}");
         }
 
+        // The file's keys stay valid, also after an invalid setting.
         let mut access = AccessControl::new(Some(file_keys()));
         assert_eq!(
             access.update_shared_keys(&setting(second_key)).ok(),

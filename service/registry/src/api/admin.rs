@@ -258,8 +258,8 @@ async fn diff_nodes(http: RegistryHttp, call: ApiRequest) -> Reply<DifferenceLis
         .list_query()?
         .with_limit_bounds(DEFAULT_LIMIT, DEFAULT_LIMIT);
 
-    let request = async |node: &str, request: AdminRequest| {
-        let response = http.run_on_node(node, &request).await;
+    let query_node = async |node: &str, query_node: AdminRequest| {
+        let response = http.run_on_node(node, &query_node).await;
         response.map_err(|error| {
             ApiError::new(
                 ErrorCode::UpstreamFailed,
@@ -268,8 +268,8 @@ async fn diff_nodes(http: RegistryHttp, call: ApiRequest) -> Reply<DifferenceLis
         })
     };
 
-    let checksums = async |node: &str, slot: u8| {
-        let response = request(node, AdminRequest::Slot(slot)).await?;
+    let instance_checksums = async |node: &str, slot: u8| {
+        let response = query_node(node, AdminRequest::Slot(slot)).await?;
         let sums: Vec<InstanceSum> = serde_json::from_value(response).unwrap_or_default();
         let sums = sums
             .into_iter()
@@ -280,9 +280,10 @@ async fn diff_nodes(http: RegistryHttp, call: ApiRequest) -> Reply<DifferenceLis
 
     // The checksums of the slots are compared first, so that only the slots that differ are
     // fetched.
-    let first = request(&one, AdminRequest::SlotSums).await?;
-    let second = request(&other, AdminRequest::SlotSums).await?;
-    let differs = |slot: &u8| first[usize::from(*slot)] != second[usize::from(*slot)];
+    let first_slot_sums = query_node(&one, AdminRequest::SlotSums).await?;
+    let second_slot_sums = query_node(&other, AdminRequest::SlotSums).await?;
+    let differs =
+        |slot: &u8| first_slot_sums[usize::from(*slot)] != second_slot_sums[usize::from(*slot)];
     let slots: Vec<u8> = (0..=u8::MAX).filter(differs).collect();
 
     let mut differences = Vec::new();
@@ -293,8 +294,8 @@ async fn diff_nodes(http: RegistryHttp, call: ApiRequest) -> Reply<DifferenceLis
             break;
         }
 
-        let on_first = checksums(&one, *slot).await?;
-        let on_second = checksums(&other, *slot).await?;
+        let on_first = instance_checksums(&one, *slot).await?;
+        let on_second = instance_checksums(&other, *slot).await?;
         for name in on_first
             .keys()
             .chain(on_second.keys())

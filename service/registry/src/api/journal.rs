@@ -245,9 +245,12 @@ impl Journal {
         file.read_to_end(&mut bytes)?;
         let recovered = replay_journal(&bytes);
         if recovered.corrupt_bytes > 0 {
-            let lost = recovered.corrupt_bytes;
-            let at = recovered.bytes;
-            tracing::warn!(path = %path.display(), lost, at, "truncating the instance journal: its end is incomplete or corrupt");
+            tracing::warn!(
+                path = %path.display(),
+                lost = recovered.corrupt_bytes,
+                at = recovered.bytes,
+                "truncating the instance journal: its end is incomplete or corrupt"
+            );
             file.set_len(recovered.bytes)?;
         }
 
@@ -256,6 +259,7 @@ impl Journal {
         // The epoch must increase even if the clock has gone back.
         let epoch = unix_ms.max(recovered.epoch + 1);
 
+        // A thread of its own does the writing, so that the registry never waits for the disk.
         let (commands, receiver) = mpsc::channel();
         let directory = directory.to_owned();
         let thread = std::thread::Builder::new()
@@ -341,6 +345,8 @@ impl Journal {
         settled: bool,
         mut instances: impl FnMut(usize) -> Option<Vec<JournalChange>>,
     ) -> bool {
+        // A rewrite is due if the journal has grown well beyond the last one, or has records of an
+        // earlier run.
         if self.next_service.is_none() {
             let is_large = self.bytes >= REWRITE_BYTES_MIN.max(2 * self.rewritten_bytes);
             if !settled || !is_large && !self.stale {
@@ -358,15 +364,16 @@ impl Journal {
         while let Some(index) = self.next_service
             && written_count < INSTANCES_PER_STEP
         {
-            let Some(part) = instances(index) else {
+            let Some(service_instances) = instances(index) else {
                 self.next_service = None;
                 break;
             };
-            part.iter()
-                .for_each(|written| append_change(written, &mut out));
+            service_instances
+                .iter()
+                .for_each(|change| append_change(change, &mut out));
 
             // A service without instances counts as one, so that a step is always bounded.
-            written_count += part.len() + 1;
+            written_count += service_instances.len() + 1;
             self.next_service = Some(index + 1);
         }
 
@@ -438,6 +445,7 @@ impl JournalWriter {
         self.file.sync_data()
     }
 
+    /// Executes one command on the writer's thread, after syncing the journal if that is overdue.
     fn execute_command(&mut self, command: WriterCommand) -> io::Result<()> {
         if self
             .unsynced_since
@@ -449,6 +457,8 @@ impl JournalWriter {
         match command {
             WriterCommand::Append(bytes) => {
                 self.unsynced_since.get_or_insert_with(Instant::now);
+                // During a rewrite, a change goes to both files, because either may be the one that
+                // survives.
                 if let Some(replacement) = &mut self.replacement {
                     replacement.write_all(&bytes)?;
                 }
@@ -524,6 +534,7 @@ mod tests {
         let (mut journal, recovered) = open(5);
         assert_eq!((journal.epoch(), recovered.publications.len()), (5, 0));
 
+        // Of three instances, one is removed again.
         journal.append_changes(
             &[
                 sample_change("s", "a", Some("1")),
@@ -548,6 +559,8 @@ mod tests {
         assert_eq!(journal.epoch(), 6);
         assert_eq!(recovered.publications.len(), 2);
 
+        // A rewrite waits until the state has settled. It then replaces the earlier instances, and
+        // later changes are appended to it.
         let parts = [vec![sample_change("u", "x", Some("9"))]];
         assert!(!journal.continue_rewrite(false, |_| unreachable!()));
         assert!(!journal.continue_rewrite(true, |index| parts.get(index).cloned()));

@@ -33,7 +33,7 @@ use diwan_core_net::{CloseReason, Connection, Protocol, Server, ServerOptions};
 use diwan_wire_bolt::{Frame, FrameWriter, Head, Kind};
 use diwan_wire_registry::{
     Answer, Codec, DataBox, MultiReceivedData, MultiSegmentData, Push, ReceivedConfigData,
-    ReceivedData,
+    ReceivedData, Version,
 };
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
@@ -48,10 +48,10 @@ pub use operate::{OPERATE_CLASS, RegistryStatus};
 
 use crate::settings::Settings;
 use crate::state::{
-    Config, ConnectionId, Now, OutgoingPush, PushContent, PushId, RegistId, Registry, ServiceName,
-    Setting, StartState,
+    Config, ConnectionId, InstanceList, Now, OutgoingPush, PushContent, PushId, RegistId, Registry,
+    ServiceName, Setting, StartState,
 };
-use compress::{AcceptedFormats, compress_instances};
+use compress::{AcceptedFormats, Encoding, compress_instances};
 use journal::Journal;
 
 /// Name of the only data centre.
@@ -211,6 +211,7 @@ pub fn start_registry(options: Options) -> io::Result<Handle> {
         move || RegistryContext::new(config, start, journal, nodes, addresses, access, settings)
     };
 
+    // The context is not `Send`, so the server's worker creates it and runs its task.
     let startup_parts = Mutex::new(Some((create_context, task_receiver)));
     let factory: HandlerFactory = Arc::new(move || {
         let startup_parts = startup_parts.lock().take();
@@ -227,8 +228,25 @@ pub fn start_registry(options: Options) -> io::Result<Handle> {
     let server = Server::start(options.listen, vec![bolt], server_options)?;
     let addr = server.local_addr();
 
+    forward_changes(&options.settings, nodes, &tasks);
+
+    Ok(Handle {
+        addr,
+        addresses,
+        tasks,
+        server: Arc::new(Mutex::new(Some(server))),
+        settings: options.settings,
+    })
+}
+
+/// Passes every change of a setting or of the members to the registry's thread.
+fn forward_changes(
+    settings: &Settings,
+    nodes: Option<NodeTransport>,
+    tasks: &mpsc::UnboundedSender<Task>,
+) {
     let settings_tasks = tasks.clone();
-    options.settings.watch(move |name, setting| {
+    settings.watch(move |name, setting| {
         let name = name.clone();
         let setting = setting.clone();
         let _ = settings_tasks.send(Box::new(move |context: &Rc<RegistryContext>| {
@@ -248,14 +266,6 @@ pub fn start_registry(options: Options) -> io::Result<Handle> {
             }
         });
     }
-
-    Ok(Handle {
-        addr,
-        addresses,
-        tasks,
-        server: Arc::new(Mutex::new(Some(server))),
-        settings: options.settings,
-    })
 }
 
 /// A connected Bolt client that pushes are sent to.
@@ -404,7 +414,7 @@ impl RegistryContext {
         let outgoing = registry.take_outgoing_pushes(now);
         let deadline = registry.next_deadline();
         let changes = registry.take_journal_changes();
-        let closing = registry.take_connections_to_close();
+        let connections_to_close = registry.take_connections_to_close();
 
         if let Some(addresses) = registry.take_changed_addresses() {
             let mut published_addresses = self.addresses.lock();
@@ -421,7 +431,9 @@ impl RegistryContext {
         }
         drop(registry);
 
-        for connection in closing {
+        // Closing a connection makes its client register again. The registrations that this node
+        // holds on behalf of clients or for itself are repeated here.
+        for connection in connections_to_close {
             if let Some(client) = self.clients.borrow().get(&connection) {
                 client.connection.close(CloseReason::Requested);
             }
@@ -444,6 +456,8 @@ impl RegistryContext {
         }
     }
 
+    /// Sends a push in its subscriber's protocol: gRPC, UDP or Bolt. A subscription of this node
+    /// itself is acknowledged at once.
     fn send_push(self: &Rc<Self>, outgoing: OutgoingPush) {
         if self.is_local(outgoing.connection) {
             self.update_registry(|registry, now| {
@@ -518,6 +532,7 @@ static PUSHED_CENTERS: std::sync::LazyLock<Push> =
 static PUSHED_SETTING: std::sync::LazyLock<Push> =
     std::sync::LazyLock::new(|| Push::ReceivedConfigData(ReceivedConfigData::default()));
 
+/// Encodes a push as the message of SOFARegistry's protocol that the client accepts.
 fn encode_push(push: &OutgoingPush, codec: Codec, accepts: AcceptedFormats, out: &mut Vec<u8>) {
     let text = |text: &str| Some(text.to_owned());
     let ids: Vec<String> = push.registrations.iter().map(RegistId::to_string).collect();
@@ -534,21 +549,7 @@ fn encode_push(push: &OutgoingPush, codec: Codec, accepts: AcceptedFormats, out:
             cell,
             instances,
         } if accepts.multi => {
-            // All nodes form a single data centre.
-            let zones = instances.zones();
-            let count = |boxes: &Vec<DataBox>| i32::try_from(boxes.len()).unwrap_or(i32::MAX);
-            let counts = zones
-                .iter()
-                .map(|(zone, boxes)| (zone.clone(), count(boxes)));
-            let zipped = compress_instances(instances, accepts.encoding);
-            let segment = MultiSegmentData {
-                segment: text(DATA_CENTER),
-                version: version.0,
-                data_count: Some(counts.collect()),
-                encoding: zipped.as_ref().map(|zipped| zipped.encoding.name().into()),
-                unzip_data: zipped.is_none().then(|| zones.clone()),
-                zip_data: zipped.map(|zipped| diwan_wire_hessian::Bytes(zipped.body.to_vec())),
-            };
+            let segment = data_center_segment(*version, instances, accepts.encoding);
             let data = MultiReceivedData {
                 data_id: text(data_id),
                 group: text(group),
@@ -579,6 +580,8 @@ fn encode_push(push: &OutgoingPush, codec: Codec, accepts: AcceptedFormats, out:
                 data_count: Some(Default::default()),
                 data: None,
             };
+            // The instances are encoded once and shared by all subscribers, so they are appended to
+            // this header.
             match compress_instances(instances, accepts.encoding) {
                 None => head.encode_with(instances.encoded(codec), codec, out),
                 Some(zipped) => {
@@ -604,6 +607,30 @@ fn encode_push(push: &OutgoingPush, codec: Codec, accepts: AcceptedFormats, out:
     }
 }
 
+/// Returns the instances as the data of one data centre, which all nodes form together. They are
+/// compressed if the client accepts that and it is worthwhile.
+fn data_center_segment(
+    version: Version,
+    instances: &InstanceList,
+    encoding: Option<Encoding>,
+) -> MultiSegmentData {
+    let zones = instances.zones();
+    let count = |boxes: &Vec<DataBox>| i32::try_from(boxes.len()).unwrap_or(i32::MAX);
+    let counts = zones
+        .iter()
+        .map(|(zone, boxes)| (zone.clone(), count(boxes)));
+    let zipped = compress_instances(instances, encoding);
+
+    MultiSegmentData {
+        segment: Some(DATA_CENTER.to_owned()),
+        version: version.0,
+        data_count: Some(counts.collect()),
+        encoding: zipped.as_ref().map(|zipped| zipped.encoding.name().into()),
+        unzip_data: zipped.is_none().then(|| zones.clone()),
+        zip_data: zipped.map(|zipped| diwan_wire_hessian::Bytes(zipped.body.to_vec())),
+    }
+}
+
 /// Returns whether a client's response acknowledges a push successfully.
 fn is_successful_acknowledgement(class: &[u8], serializer: u8, content: &[u8]) -> bool {
     match Answer::decode(class, serializer, content) {
@@ -617,14 +644,13 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a test")]
     use std::io::Read as _;
 
-    use diwan_wire_registry::{Scope, Version, Zones};
+    use diwan_wire_registry::{Scope, Zones};
 
     use super::*;
-    use crate::state::InstanceList;
-    use compress::Encoding;
 
     #[test]
     fn multi_center_push_contains_the_single_data_center() {
+        // Only the long list is compressed.
         for (count, zipped) in [(3, false), (1_000, true)] {
             let boxes = (0..count).map(|number| DataBox {
                 data: Some(format!("10.0.0.1:{number}")),
@@ -652,7 +678,8 @@ mod tests {
             encode_push(&push, Codec::Protobuf, accepts, &mut out);
 
             let class = PUSHED_CENTERS.class(Codec::Protobuf);
-            let (decoded, _) = Push::decode(class.as_bytes(), 11, &out).unwrap();
+            let (decoded, _) =
+                Push::decode(class.as_bytes(), Codec::Protobuf.byte(), &out).unwrap();
             let Push::MultiReceivedData(decoded) = decoded else {
                 panic!("{decoded:?}");
             };
@@ -661,6 +688,7 @@ mod tests {
             assert_eq!((segment.version, segment.zip_data.is_some()), (7, zipped));
             assert_eq!(segment.data_count.unwrap()["cell"], count);
 
+            // A compressed segment contains an ordinary push.
             let decoded_zones = match segment.zip_data {
                 None => segment.unzip_data,
                 Some(zip) => {
@@ -669,7 +697,10 @@ mod tests {
                     let mut reader = flate2::read::GzDecoder::new(zip.0.as_slice());
                     reader.read_to_end(&mut body).unwrap();
                     let class = PUSHED_INSTANCES.class(Codec::Protobuf);
-                    match Push::decode(class.as_bytes(), 11, &body).unwrap().0 {
+                    match Push::decode(class.as_bytes(), Codec::Protobuf.byte(), &body)
+                        .unwrap()
+                        .0
+                    {
                         Push::ReceivedData(body) => body.data,
                         other => panic!("{other:?}"),
                     }

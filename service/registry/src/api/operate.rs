@@ -90,6 +90,7 @@ impl RegistryContext {
         }
     }
 
+    /// Executes an admin request against this node's registry, and returns the result as JSON.
     fn execute_admin_request(&self, request: AdminRequest) -> Value {
         match request {
             AdminRequest::Status => {
@@ -121,8 +122,8 @@ impl RegistryContext {
             AdminRequest::Slot(slot) => json!(self.registry.borrow().slot_instances(slot)),
             AdminRequest::Guarded => {
                 let now = self.now();
-                let held = self.registry.borrow().guarded_services(now).into_iter();
-                json!(held.take(GUARDED_MAX).collect::<Vec<_>>())
+                let guarded = self.registry.borrow().guarded_services(now).into_iter();
+                json!(guarded.take(GUARDED_MAX).collect::<Vec<_>>())
             }
             AdminRequest::Release(name) => {
                 json!(self.update_registry(|registry, now| {

@@ -4,6 +4,7 @@ use diwan_core_metrics::Readings;
 
 use crate::api::RegistryStatus;
 
+/// Adds the registry's metrics to `readings`.
 pub(crate) fn record_metrics(status: &RegistryStatus, readings: &Readings) {
     let counts = &status.counts;
     let figures = [
@@ -91,6 +92,11 @@ pub(crate) fn record_metrics(status: &RegistryStatus, readings: &Readings) {
     ];
     readings.add_all("diwan_registry_", figures);
 
+    record_peer_metrics(status, readings);
+}
+
+/// Adds the state of replication to each other node.
+fn record_peer_metrics(status: &RegistryStatus, readings: &Readings) {
     for node in &status.nodes {
         for (name, help, value) in [
             (

@@ -159,6 +159,7 @@ impl Role for RegistryRole {
 }
 
 impl RegistryRole {
+    /// Starts the registry, connects it to the other nodes, and opens its HTTP ports.
     async fn start(
         self,
         node: &Node,
@@ -214,24 +215,10 @@ impl RegistryRole {
              --no-registry to disable it)"
         )))?;
 
-        let replication_handle = registry.clone();
-        node.cluster.serve(
-            CLASS,
-            Box::new(move |content, reply| {
-                replication_handle.handle_node_message(content, reply);
-            }),
-        );
-
-        let admin_handle = registry.clone();
-        node.cluster.serve(
-            OPERATE_CLASS,
-            Box::new(move |content, reply| {
-                admin_handle.handle_admin_request(&content, reply);
-            }),
-        );
+        serve_node_requests(node, &registry);
 
         let http = RegistryHttp {
-            registry: registry.clone(),
+            registry,
             settings: host,
             nodes: Some(NodeTransport {
                 name: node.name.clone(),
@@ -241,43 +228,74 @@ impl RegistryRole {
         };
         http.start_nacos();
 
-        let operators = OperatorAuth {
-            registry: registry.clone(),
-            login: Login::for_cluster_users(&node.users, true),
-            always_required: node.has_login,
-        };
-
-        let mut ports = vec![
-            (
-                "registry.session_http",
-                table.session_http,
-                http.clone().session_routes(&operators),
-            ),
-            (
-                "registry.meta_http",
-                table.meta_http,
-                http.clone().meta_routes(&operators),
-            ),
-        ];
-
-        if let Some(addr) = table.mosn {
-            let advertised = advertise.parse::<SocketAddr>();
-            let ip = advertised.map_or(listen.ip(), |advertised| advertised.ip());
-            ports.push((
-                "registry.mosn",
-                addr,
-                api::mosn_router(registry.clone(), ip, &node.name),
-            ));
-        }
-
-        for (key, addr, router) in ports {
-            let served = node.serve_http(key, addr, router).await;
-            node.ports.served("registry", (key, addr), served)?;
-        }
+        open_http_ports(node, &table, &http, &advertise).await?;
 
         tracing::info!(%listen, http = %table.session_http, "registry listening");
         Ok(http)
     }
+}
+
+/// Passes the replication messages and admin requests of other nodes to the registry.
+fn serve_node_requests(node: &Node, registry: &api::Handle) {
+    let replication_handle = registry.clone();
+    node.cluster.serve(
+        CLASS,
+        Box::new(move |content, reply| {
+            replication_handle.handle_node_message(content, reply);
+        }),
+    );
+
+    let admin_handle = registry.clone();
+    node.cluster.serve(
+        OPERATE_CLASS,
+        Box::new(move |content, reply| {
+            admin_handle.handle_admin_request(&content, reply);
+        }),
+    );
+}
+
+/// Opens the ports of SOFARegistry's session and meta servers, and MOSN's if it is configured.
+async fn open_http_ports(
+    node: &Node,
+    table: &Registry,
+    http: &RegistryHttp,
+    advertise: &str,
+) -> Result<(), RoleError> {
+    let registry = &http.registry;
+    let operators = OperatorAuth {
+        registry: registry.clone(),
+        login: Login::for_cluster_users(&node.users, true),
+        always_required: node.has_login,
+    };
+
+    let mut ports = vec![
+        (
+            "registry.session_http",
+            table.session_http,
+            http.clone().session_routes(&operators),
+        ),
+        (
+            "registry.meta_http",
+            table.meta_http,
+            http.clone().meta_routes(&operators),
+        ),
+    ];
+
+    if let Some(addr) = table.mosn {
+        let advertised = advertise.parse::<SocketAddr>();
+        let ip = advertised.map_or(table.listen.ip(), |advertised| advertised.ip());
+        ports.push((
+            "registry.mosn",
+            addr,
+            api::mosn_router(registry.clone(), ip, &node.name),
+        ));
+    }
+
+    for (key, addr, router) in ports {
+        let served = node.serve_http(key, addr, router).await;
+        node.ports.served("registry", (key, addr), served)?;
+    }
+    Ok(())
 }
 
 /// Keeps a fenced node from replicating its outdated instances to the members.

@@ -283,6 +283,7 @@ impl Registry {
         }
     }
 
+    /// Applies the new value of one of the settings with which operators restrict clients.
     fn apply_control(
         &mut self,
         control: Control,
@@ -299,89 +300,105 @@ impl Registry {
                 self.send_all_pending_pushes(now);
             }
             Control::BlackList => {
-                let new = match setting.value.as_deref() {
+                let blacklist = match setting.value.as_deref() {
                     None | Some("") => BlackList::default(),
                     Some(text) => BlackList::parse(text)?,
                 };
-                let old = std::mem::replace(&mut self.controls.forbidden, new);
-
-                let is_in = |list: &BlackList, ip| {
-                    Controls::is_listed(&list.publish, ip)
-                        || Controls::is_listed(&list.subscribe, ip)
-                };
-                let new = &self.controls.forbidden;
-                // As in SOFARegistry, a client that is added to either list loses all of its
-                // registrations.
-                let listed = self.connections_matching(|ip| is_in(new, ip) && !is_in(&old, ip));
-                let reopened = self.connections_matching(|ip| is_in(&old, ip) && !is_in(new, ip));
-                let silenced = self.connections_matching(|ip| {
-                    Controls::is_listed(&new.publish, ip) && !Controls::is_listed(&old.publish, ip)
-                });
-
-                for connection in listed {
-                    self.remove_subscribers(connection);
-                    self.remove_publishers(connection, now);
-                }
-                for connection in silenced {
-                    self.remove_publishers(connection, now);
-                }
-
-                self.controls.closing.extend(reopened);
+                self.replace_blacklist(blacklist, now);
             }
-            Control::ClientsOff => {
-                let new = parse_control::<ClientsOff>(setting)?;
-                let old = std::mem::replace(&mut self.controls.off, new);
-
-                let old = &old.client_off_address;
-                let new = &self.controls.off;
-                let off = &new.client_off_address;
-                let newly_listed =
-                    self.connections_matching(|ip| off.contains(&ip) && !old.contains(&ip));
-                let reopened = self.connections_matching(|ip| {
-                    old.contains(&ip) && !off.contains(&ip) && !new.reduces.contains(&ip)
-                });
-                let changed = old.symmetric_difference(off).copied().collect();
-
-                for connection in newly_listed {
-                    self.remove_publishers(connection, now);
-                }
-
-                // An instance on an offline host is also hidden if it was registered from another
-                // host or without a connection.
-                self.refresh_hosts(&changed, now);
-                self.controls.closing.extend(reopened);
-            }
+            Control::ClientsOff => self.replace_disabled_clients(parse_control(setting)?, now),
             Control::Services => {
                 let names: Vec<String> = parse_control(setting)?;
-                let new = names.iter().map(|name| ServiceName::parse(name)).collect();
-                let old = std::mem::replace(&mut self.controls.services, new);
-
-                let newly_listed = self.controls.services.difference(&old);
-                let newly_listed: Vec<ServiceName> = newly_listed.cloned().collect();
-                let newly_listed: BTreeSet<ServiceId> = newly_listed
-                    .iter()
-                    .map(|name| self.find_or_add_service(name))
-                    .collect();
-
-                for connection in self.connections.keys().copied().collect::<Vec<_>>() {
-                    self.remove_publishers_matching(
-                        connection,
-                        |service| newly_listed.contains(&service),
-                        now,
-                    );
-                }
-
-                if !old.is_subset(&self.controls.services) {
-                    let silenced = self
-                        .connections
-                        .iter()
-                        .filter(|(_, client)| client.silenced);
-                    self.controls.closing.extend(silenced.map(|(id, _)| *id));
-                }
+                self.replace_blacklisted_services(&names, now);
             }
         }
 
         Ok(())
+    }
+
+    /// Replaces the addresses that may not publish or subscribe. Newly listed clients lose their
+    /// registrations, and those that are no longer listed are disconnected, so that they register
+    /// again.
+    fn replace_blacklist(&mut self, blacklist: BlackList, now: Now) {
+        let old = std::mem::replace(&mut self.controls.forbidden, blacklist);
+
+        let is_in = |list: &BlackList, ip| {
+            Controls::is_listed(&list.publish, ip) || Controls::is_listed(&list.subscribe, ip)
+        };
+        let new = &self.controls.forbidden;
+        // As in SOFARegistry, a client that is added to either list loses all of its
+        // registrations.
+        let listed = self.connections_matching(|ip| is_in(new, ip) && !is_in(&old, ip));
+        let reopened = self.connections_matching(|ip| is_in(&old, ip) && !is_in(new, ip));
+        let silenced = self.connections_matching(|ip| {
+            Controls::is_listed(&new.publish, ip) && !Controls::is_listed(&old.publish, ip)
+        });
+
+        for connection in listed {
+            self.remove_subscribers(connection);
+            self.remove_publishers(connection, now);
+        }
+        for connection in silenced {
+            self.remove_publishers(connection, now);
+        }
+
+        self.controls.closing.extend(reopened);
+    }
+
+    /// Replaces the addresses whose instances are disabled. A client that is enabled again is
+    /// disconnected, so that it publishes again, unless it is listed in `reduces`.
+    fn replace_disabled_clients(&mut self, clients_off: ClientsOff, now: Now) {
+        let old = std::mem::replace(&mut self.controls.off, clients_off);
+
+        let old = &old.client_off_address;
+        let new = &self.controls.off;
+        let off = &new.client_off_address;
+        let newly_listed = self.connections_matching(|ip| off.contains(&ip) && !old.contains(&ip));
+        let reopened = self.connections_matching(|ip| {
+            old.contains(&ip) && !off.contains(&ip) && !new.reduces.contains(&ip)
+        });
+        let changed = old.symmetric_difference(off).copied().collect();
+
+        for connection in newly_listed {
+            self.remove_publishers(connection, now);
+        }
+
+        // An instance on an offline host is also hidden if it was registered from another
+        // host or without a connection.
+        self.refresh_hosts(&changed, now);
+        self.controls.closing.extend(reopened);
+    }
+
+    /// Replaces the services that may not be published, and removes the instances of the newly
+    /// listed ones.
+    fn replace_blacklisted_services(&mut self, names: &[String], now: Now) {
+        let new = names.iter().map(|name| ServiceName::parse(name)).collect();
+        let old = std::mem::replace(&mut self.controls.services, new);
+
+        let newly_listed = self.controls.services.difference(&old);
+        let newly_listed: Vec<ServiceName> = newly_listed.cloned().collect();
+        let newly_listed: BTreeSet<ServiceId> = newly_listed
+            .iter()
+            .map(|name| self.find_or_add_service(name))
+            .collect();
+
+        for connection in self.connections.keys().copied().collect::<Vec<_>>() {
+            self.remove_publishers_matching(
+                connection,
+                |service| newly_listed.contains(&service),
+                now,
+            );
+        }
+
+        // If a service is allowed again, the clients whose publications were dropped must
+        // reconnect to repeat them.
+        if !old.is_subset(&self.controls.services) {
+            let silenced = self
+                .connections
+                .iter()
+                .filter(|(_, client)| client.silenced);
+            self.controls.closing.extend(silenced.map(|(id, _)| *id));
+        }
     }
 
     fn remove_publishers(&mut self, connection: ConnectionId, now: Now) {

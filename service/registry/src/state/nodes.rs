@@ -180,6 +180,8 @@ impl Registry {
         messages
     }
 
+    /// Builds the next replication message for a node, within the size limit: first this node's
+    /// changes, then the slots that it has requested, and finally digests if they are due.
     fn build_message(&self, node: &mut PeerState, status: &NodeStatus, now: Now) -> NodesMessage {
         let mut names = NameTable::default();
         let mut byte_budget = self.config.message_bytes;
@@ -211,9 +213,11 @@ impl Registry {
             }
         }
 
-        let complete = up_to == self.own_changes.latest_number() && node.requested_slots.is_empty();
+        // Digests would only report known differences while the node still has data to receive.
+        let is_complete =
+            up_to == self.own_changes.latest_number() && node.requested_slots.is_empty();
         let mut digests = Vec::new();
-        if complete && node.next_digests <= now.monotonic {
+        if is_complete && node.next_digests <= now.monotonic {
             node.next_digests = now.monotonic + self.config.digest_interval;
             digests = self.digests(now);
         }
@@ -467,23 +471,31 @@ impl Registry {
 
         let own_name = self.origins.get(OWN).node.clone();
         let status = message.standing.unwrap_or_default();
-        let Some(from) = status.life.as_ref().filter(|from| *from.node != *own_name) else {
+        let Some(sender) = status
+            .life
+            .as_ref()
+            .filter(|sender| *sender.node != *own_name)
+        else {
             self.malformed += 1;
             return response;
         };
-        if self.origins.is_superseded(from) {
+        if self.origins.is_superseded(sender) {
             // Ignore a delayed message from an earlier incarnation of the node.
             return response;
         }
 
-        let written = self.update_peer_status(&from.node, &status, now);
+        // The message proves that its sender is alive. If its instances had expired, replication
+        // from it starts over.
+        let written_at = self.update_peer_status(&sender.node, &status, now);
         let forget_before = now.monotonic.saturating_sub(self.config.forget_after);
-        let origin = self.origins.find_or_add(from, now.monotonic, forget_before);
+        let origin = self
+            .origins
+            .find_or_add(sender, now.monotonic, forget_before);
         let origin_state = self.origins.get_mut(origin);
         origin_state.last_contact = now.monotonic;
         origin_state.last_direct_contact = origin_state
             .last_direct_contact
-            .max(written.or(Some(now.monotonic)));
+            .max(written_at.or(Some(now.monotonic)));
         if std::mem::take(&mut origin_state.expired) {
             origin_state.reset_progress();
         }
@@ -498,11 +510,11 @@ impl Registry {
             }
             let origin_state = self.origins.get_mut(origin);
             origin_state.stream_number = origin_state.stream_number.max(message.up_to);
-            if let Some(node) = self.nodes.get_mut(&*from.node)
-                && let Some(written) = written
+            if let Some(node) = self.nodes.get_mut(&*sender.node)
+                && let Some(written_at) = written_at
                 && !message.more
             {
-                node.caught_up_at = node.caught_up_at.max(written);
+                node.caught_up_at = node.caught_up_at.max(written_at);
             }
         }
 
@@ -511,9 +523,11 @@ impl Registry {
         }
 
         response.known = self.origins.get(origin).stream_number;
+        // Digests reveal the slots to request. If none differs, this node is in sync with the
+        // sender.
         if !message.digests.is_empty() {
             response.wanted = self.compare_digests(origin, &message.digests, now);
-            if let Some(node) = self.nodes.get_mut(&*from.node) {
+            if let Some(node) = self.nodes.get_mut(&*sender.node) {
                 node.synced = response.wanted.is_empty();
             }
             self.try_complete_startup(now);
@@ -562,6 +576,7 @@ impl Registry {
         }
     }
 
+    /// Stores the copy of an instance that another node has published.
     fn put_replicated_copy(
         &mut self,
         origin: OriginId,
@@ -589,18 +604,18 @@ impl Registry {
 
         // The instance has moved to the other node. Drop the local copy after a grace period, once
         // all nodes have the new one.
-        let until = now.monotonic + self.config.grace;
+        let grace_end = now.monotonic + self.config.grace;
         if !instance.provisional
             && let Some(own_copy) = self.services[service].copy_mut(id, OWN)
             && own_copy.edition <= edition
             && match own_copy.owner {
-                Owner::Grace(end) => end > until,
+                Owner::Grace(end) => end > grace_end,
                 Owner::Held => true,
                 Owner::Connection(_) | Owner::Node => false,
             }
         {
-            own_copy.owner = Owner::Grace(until);
-            self.set_timer(until, Timer::Grace(service));
+            own_copy.owner = Owner::Grace(grace_end);
+            self.set_timer(grace_end, Timer::Grace(service));
         }
     }
 
@@ -613,6 +628,7 @@ impl Registry {
             return;
         };
 
+        // This node is the authority for its own instances.
         let origin_state = self.origins.get(origin);
         if origin == OWN
             || origin_state.expired
@@ -621,7 +637,7 @@ impl Registry {
             return;
         }
 
-        let mut kept: BTreeSet<(ServiceId, RegistId)> = BTreeSet::new();
+        let mut received: BTreeSet<(ServiceId, RegistId)> = BTreeSet::new();
         for change in &slot.instances {
             let (Some(instance), Some(&service)) =
                 (&change.instance, services.get(change.name as usize))
@@ -631,7 +647,7 @@ impl Registry {
             };
             let id = RegistId::new(&change.id);
             self.put_replicated_copy(origin, service, &id, change.number, instance, now);
-            kept.insert((service, id));
+            received.insert((service, id));
         }
 
         // Remove the origin's instances that the received slot no longer contains.
@@ -639,7 +655,7 @@ impl Registry {
             let publishers = self.services[service].publishers.iter();
             let missing = publishers.filter(|(id, copies)| {
                 instance::copy_of_origin(copies, origin).is_some()
-                    && !kept.contains(&(service, (*id).clone()))
+                    && !received.contains(&(service, (*id).clone()))
             });
             let missing: Vec<RegistId> = missing.map(|(id, _)| id.clone()).collect();
             for id in missing {
@@ -660,13 +676,15 @@ impl Registry {
         digests: &[Digest],
         now: Now,
     ) -> Vec<SlotRequest> {
-        let mut wanted = Vec::new();
+        let mut requests = Vec::new();
         for digest in digests {
             let Some(incarnation) = &digest.origin else {
                 self.malformed += 1;
                 continue;
             };
 
+            // `age` is the time since the sender last had contact with the origin. An unknown
+            // origin whose lease has expired is not added.
             let age = Duration::from_millis(digest.age_ms);
             let forget_before = now.monotonic.saturating_sub(self.config.forget_after);
             let origin = match self.origins.find(incarnation) {
@@ -690,17 +708,18 @@ impl Registry {
 
             // Repair from a third node only if the origin itself is unreachable. Otherwise the
             // third node may just be slightly ahead.
-            let recently = now
+            let reachable_since = now
                 .monotonic
                 .saturating_sub(self.config.heartbeat_interval * 4);
             if origin != from
                 && origin_state
                     .last_direct_contact
-                    .is_some_and(|met_at| met_at >= recently)
+                    .is_some_and(|met_at| met_at >= reachable_since)
             {
                 continue;
             }
 
+            // A digest has a change number and a checksum for each of the 256 slots.
             let remote = digest.numbers.iter().zip(&digest.sums);
             let slots = (0_u8..=u8::MAX).zip(remote);
             let slots = slots.filter(|(slot, (number, sum))| {
@@ -709,14 +728,14 @@ impl Registry {
             });
             let slots: Vec<u32> = slots.map(|(slot, _)| u32::from(slot)).collect();
             if !slots.is_empty() {
-                wanted.push(SlotRequest {
+                requests.push(SlotRequest {
                     origin: Some(incarnation.clone()),
                     slots,
                 });
             }
         }
 
-        wanted
+        requests
     }
 
     /// Runs periodic node maintenance: completes the startup and expires the origins whose lease

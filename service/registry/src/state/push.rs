@@ -8,9 +8,41 @@ use diwan_wire_registry::{Scope, Version};
 
 use super::boundary::{Now, OutgoingPush, PushContent};
 use super::connection::{ConnectionId, InflightPush, PushId};
+use super::control::Controls;
 use super::ids::RegistId;
 use super::registry::{Registry, Timer};
-use super::service::ServiceId;
+use super::service::{Service, ServiceId};
+
+/// Returns the pushes of one service for a connection, each with the registrations that it is for:
+/// an instance list for each group of subscribers, and the setting if the connection watches it.
+fn push_contents(
+    service_state: &mut Service,
+    connection: ConnectionId,
+    groups: BTreeMap<(Scope, Arc<str>), Vec<RegistId>>,
+    controls: &Controls,
+) -> Vec<(PushContent, Vec<RegistId>)> {
+    let mut contents: Vec<(PushContent, Vec<RegistId>)> = groups
+        .into_iter()
+        .map(|((scope, cell), subscribers)| {
+            let content = PushContent::Instances {
+                version: service_state.version,
+                instances: service_state.instance_list(scope, &cell, controls.offline()),
+                scope,
+                cell,
+            };
+            (content, subscribers)
+        })
+        .collect();
+
+    let watchers: Vec<RegistId> = service_state.watchers_of(connection).cloned().collect();
+    if !watchers.is_empty() {
+        contents.push((
+            PushContent::Setting(service_state.setting.clone()),
+            watchers,
+        ));
+    }
+    contents
+}
 
 impl Registry {
     /// Handles a client's response to a push. `is_accepted` is false if the client rejected it.
@@ -139,7 +171,8 @@ impl Registry {
         }
     }
 
-    /// Sends a connection's pending pushes, within its flow control limits.
+    /// Sends a connection's pending pushes, within its flow control limits. Each waiting service
+    /// is considered once.
     pub(super) fn send_pending_pushes(&mut self, connection: ConnectionId, now: Now) {
         if !self.is_serving() || !self.may_push_to(connection) {
             return;
@@ -163,6 +196,8 @@ impl Registry {
             let Some(service) = client.waiting.pop_front() else {
                 return;
             };
+            // A service has one push in flight at a time. Its next push waits for the
+            // acknowledgement.
             if client.is_inflight(service) {
                 client.waiting.push_back(service);
                 continue;
@@ -178,37 +213,16 @@ impl Registry {
                 group.or_default().push(id.clone());
             }
 
+            // Building the lists below caches them, so account for their memory.
             if !groups.is_empty() && !service_state.has_lists() {
                 let bytes = service_state.list_bytes();
                 self.cached_lists.push_back((service, bytes));
                 self.cached_list_bytes += bytes;
             }
 
-            let mut contents: Vec<(PushContent, Vec<RegistId>)> = groups
-                .into_iter()
-                .map(|((scope, cell), subscribers)| {
-                    let content = PushContent::Instances {
-                        version: service_state.version,
-                        instances: service_state.instance_list(
-                            scope,
-                            &cell,
-                            self.controls.offline(),
-                        ),
-                        scope,
-                        cell,
-                    };
-                    (content, subscribers)
-                })
-                .collect();
+            let contents = push_contents(service_state, connection, groups, &self.controls);
 
-            let watchers: Vec<RegistId> = service_state.watchers_of(connection).cloned().collect();
-            if !watchers.is_empty() {
-                contents.push((
-                    PushContent::Setting(service_state.setting.clone()),
-                    watchers,
-                ));
-            }
-
+            // Each push stays in flight until it is acknowledged or its timer fires.
             for (content, registrations) in contents {
                 self.next_push = self.next_push.wrapping_add(1);
                 let push = PushId(self.next_push);

@@ -275,16 +275,16 @@ impl Registry {
             service_state.withdrawn.remove(&id);
         }
 
-        if let Some(local) = service_state.copy_mut(&id, OWN)
-            && (local.edition > copy.edition
-                || local.edition == copy.edition
-                    && !local.provisional
-                    && local.has_same_content(&copy))
-        {
-            // The registration is late or a duplicate. Keep the stored data and update only the
-            // owner.
-            local.owner = copy.owner;
-            return Ok(());
+        if let Some(stored) = service_state.copy_mut(&id, OWN) {
+            let is_late = stored.edition > copy.edition;
+            let is_duplicate = stored.edition == copy.edition
+                && !stored.provisional
+                && stored.has_same_content(&copy);
+            if is_late || is_duplicate {
+                // Keep the stored data and update only the owner.
+                stored.owner = copy.owner;
+                return Ok(());
+            }
         }
 
         self.put_copy(service, &id, copy, now);

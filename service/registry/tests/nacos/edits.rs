@@ -12,10 +12,12 @@ async fn an_edit_outlives_registrations_heartbeats_and_restarts() {
         .register(json!({ "metadata": { "a": "1", "b": "1" } }))
         .await;
 
+    // An operator changes the weight and one metadata key.
     node.send_ok(&format!("PUT {INSTANCE}&weight=2&metadata=b=2"))
         .await;
     client.wait_for_push("weight", json!([2.0])).await;
 
+    // A new registration changes only what the operator has not edited.
     client
         .register(json!({ "weight": 7, "metadata": { "a": "3", "b": "3" } }))
         .await;
@@ -29,6 +31,7 @@ async fn an_edit_outlives_registrations_heartbeats_and_restarts() {
         .await;
     client.wait_for_push("ip", json!([])).await;
 
+    // The instance stays disabled after a restart, a registration and a heartbeat.
     let node = cluster.start("a");
     node.send_ok(&format!("POST {INSTANCE}")).await;
     node.send_ok(&format!("PUT {BEAT}")).await;

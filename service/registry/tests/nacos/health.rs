@@ -56,6 +56,7 @@ async fn a_persistent_instance_is_healthy_while_its_port_is_open() {
 
 #[tokio::test]
 async fn an_http_check_uses_the_clusters_port_path_and_headers() {
+    // The mock service responds with `STATUS` only if the check sends the configured header.
     static STATUS: AtomicU16 = AtomicU16::new(500);
     let respond = async |headers: HeaderMap| match headers.get("x-probe") {
         Some(value) if value == "a:b" => {
@@ -69,6 +70,7 @@ async fn an_http_check_uses_the_clusters_port_path_and_headers() {
     let routes = axum::Router::new().route("/health", axum::routing::get(respond));
     tokio::spawn(async { axum::serve(listener, routes).await });
 
+    // The instance's own port is closed, so only a check of the cluster's port can succeed.
     let node = TestNode::standalone();
     let (_socket, port) = closed_port();
     node.send_ok(&format!("POST {}", persistent_instance_path(port)))
@@ -83,6 +85,7 @@ async fn an_http_check_uses_the_clusters_port_path_and_headers() {
 
     let checker = json!({ "type": "HTTP", "path": "/health", "headers": "x-probe: a:b|other:1" });
     assert_eq!(set_checker(&node, checker, Some(check_port)).await, 200);
+    // The instance's health follows the service's status in both directions.
     for (status, is_healthy) in [(200, true), (503, false)] {
         wait_for_json(json!([!is_healthy]), async || {
             node.listed_values("healthy").await
@@ -128,6 +131,7 @@ async fn an_instance_of_an_earlier_release_is_checked_only_once_a_check_is_confi
     let node = TestNode::standalone();
     let (_socket, port) = closed_port();
 
+    // Store the instance as an earlier release did. Its port is closed, so any check would fail.
     let id = format!("nacos#127.0.0.1#{port}#");
     node.store_setting(
         [ORDERS, &id, "nacos.persistent"],
@@ -152,6 +156,7 @@ async fn an_instance_of_an_earlier_release_is_checked_only_once_a_check_is_confi
     .await;
     assert_eq!(node.listed_values("healthy").await, json!([true]));
 
+    // Once a check is configured, it fails.
     assert_eq!(
         set_checker(&node, json!({ "type": "TCP" }), None).await,
         200

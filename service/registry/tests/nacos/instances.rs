@@ -139,6 +139,7 @@ async fn invalid_instances_get_the_errors_of_nacos_and_change_nothing() {
     let v2 = INSTANCE.replace("v1", "v2");
     node.send_ok(&format!("POST {v2}")).await;
 
+    // Each request has one flaw, and gets the error code that Nacos has for it.
     for (request, code) in [
         (format!("POST {v2}&weight=-1"), 21001),
         (format!("POST {v2}&weight=1e6"), 21001),

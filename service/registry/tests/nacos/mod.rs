@@ -122,6 +122,7 @@ impl TestCluster {
         }
         log.replicas.push(replica);
 
+        // A proposal is applied to all replicas immediately.
         let log = self.log.clone();
         let propose = proposer_fn(move |data: Bytes, _| {
             let log = &mut *log.lock();

@@ -87,6 +87,7 @@ async fn starting_node_returns_503_instead_of_an_incomplete_list() {
 async fn nodes_list_themselves_only_while_the_service_has_no_other_instances() {
     let nodes = TestCluster::new(&["a", "b"]).start_all().await;
 
+    // The two nodes register themselves, on ports 1 and 2.
     for (port, node) in (1..).zip(&nodes) {
         node.0.registry.register_exclusively(OwnInstance {
             availability: tokio::sync::watch::channel(Default::default()).1,
@@ -107,6 +108,7 @@ async fn nodes_list_themselves_only_while_the_service_has_no_other_instances() {
     };
     wait_for_ports(json!([1, 2])).await;
 
+    // They withdraw while a client has registered another instance, and return after it.
     let foreign = nodes[0].connect();
     foreign.register(json!({})).await;
     wait_for_ports(json!([80])).await;
@@ -122,6 +124,7 @@ async fn nodes_list_themselves_only_while_the_service_has_no_other_instances() {
     nodes[0].send_ok(&format!("POST {manual}")).await;
     wait_for_ports(json!([1, 2])).await;
 
+    // A node that stops withdraws its instance.
     nodes[1].0.registry.stop().await;
     wait_for_json(json!([1]), async || nodes[0].listed_values("port").await).await;
 }

@@ -9,10 +9,12 @@ async fn a_service_can_be_created_and_changed() {
     let [v1, v2, v3] = ["v1", "v2", "v3/admin"]
         .map(|api| format!("/nacos/{api}/ns/service?serviceName=orders&groupName=g"));
 
+    // A service that does not exist can be neither read nor updated.
     let (status, error) = node.send(&format!("GET {v2}")).await;
     assert_eq!((status, &error["code"]), (400, &21008.into()), "{error}");
     assert_eq!(node.send(&format!("PUT {v1}")).await.0, 400);
 
+    // It can be created only once.
     assert_eq!(
         node.send_ok(&format!(
             "POST {v1}&protectThreshold=0.8&metadata=a%3D1,b%3D2"
@@ -34,6 +36,7 @@ async fn a_service_can_be_created_and_changed() {
         json!(["orders", "public", 0.8])
     );
 
+    // An update replaces the metadata, and invalid updates are rejected.
     assert_eq!(
         node.send_ok(&format!("PUT {v3}&metadata=%7B%22a%22:%222%22%7D"))
             .await["data"],

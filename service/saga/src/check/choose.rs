@@ -60,6 +60,7 @@ impl Explorer<'_, '_> {
         scenario.discard_assumptions(copy, reads_variable);
     }
 
+    /// Adds a scenario for each branch that a `Choice` state can take.
     pub fn explore_choice(&mut self, scenario: Scenario, node: Node, choice: &Choice) {
         let copy = self.program.copy_of(node);
         let name = self.program.qualified_name(node);
@@ -76,6 +77,8 @@ impl Explorer<'_, '_> {
         let mut scenario = scenario;
         for (expression, target) in &choice.choices {
             let condition = self.condition_index(expression);
+            // The condition has a known value, fails to evaluate, or is unknown. An unknown one
+            // keeps the result that this path has assumed for it before.
             let holds = match scenario.facts(copy).eval(expression) {
                 Some(Some(value)) => Some(value == Value::Bool(true)),
                 Some(None) => return self.fail_instance(scenario, copy, true, name),

@@ -63,6 +63,7 @@ impl Explorer<'_, '_> {
         step: &str,
     ) -> Option<()> {
         for node in self.program.nodes(copy) {
+            // Only a state that has taken effect, or may have, needs compensation.
             if !matches!(
                 scenario.marks[node].record,
                 Some(Status::Succeeded | Status::Unknown)
@@ -73,6 +74,8 @@ impl Explorer<'_, '_> {
             let Some(task) = self.program.task(node) else {
                 continue;
             };
+            // Without a compensation, a credit is a violation if it has taken effect, and any other
+            // update always is.
             let Some(compensation) = task.compensate else {
                 if self.program.money_direction(node) == Some(Money::Credit) {
                     self.compensate_node(scenario, node, step)?;
@@ -91,6 +94,8 @@ impl Explorer<'_, '_> {
             let compensation = self.program.node(copy, compensation);
             match self.program.child_copies[node] {
                 None => self.compensate_node(scenario, node, step)?,
+                // A child saga compensates its own steps, unless the parent has a compensation of
+                // its own for it, which is assumed to undo all of them.
                 Some(child) => {
                     let compensation_task = self.program.task(compensation);
                     let compensates_child = compensation_task
@@ -167,8 +172,12 @@ impl Explorer<'_, '_> {
         }
     }
 
+    /// Adds the scenario in which forward recovery resumes a copy: at the state where it stopped,
+    /// or after that state if it is complete.
     pub fn recover_forward(&mut self, mut scenario: Scenario, copy: usize, step: String) {
-        let stuck = |explorer: &mut Self, scenario: Scenario| match copy {
+        // If nothing can be resumed, the root saga (copy 0) comes to rest unless it can be
+        // compensated. A child reports a failure to its parent.
+        let cannot_resume = |explorer: &mut Self, scenario: Scenario| match copy {
             0 => {
                 if !scenario.recovery_directions(explorer.program).1 {
                     explorer.resting.push(explorer.current_scenario);
@@ -183,7 +192,7 @@ impl Explorer<'_, '_> {
         };
 
         let Some(last) = scenario.runs[copy].last else {
-            return stuck(self, scenario);
+            return cannot_resume(self, scenario);
         };
 
         let machine = self.program.copies[copy].machine;
@@ -191,6 +200,7 @@ impl Explorer<'_, '_> {
         scenario.runs[copy].has_failed = false;
         scenario.runs[copy].is_forward = true;
 
+        // A state inside a fork resumes the outermost fork, which skips its successful states.
         if let Some(mut fork) = machine.fork_of(self.program.state_id(last)) {
             while let Some(outer) = machine.fork_of(fork) {
                 fork = outer;
@@ -204,7 +214,7 @@ impl Explorer<'_, '_> {
             Some(Status::Succeeded | Status::Skipped)
         );
         scenario.at = match (is_done, self.program.next(last)) {
-            (true, None) => return stuck(self, scenario),
+            (true, None) => return cannot_resume(self, scenario),
             (true, Some(next)) => Position::Enter(next, false),
             (false, _) => Position::Enter(last, true),
         };

@@ -39,64 +39,69 @@ pub(super) fn possible_exceptions(
     task: &Task,
     superclasses: &Superclasses,
 ) -> Vec<PossibleException> {
-    let named = named_classes(task);
+    let named_in_rules = named_classes(task);
     let Work::Service(service) = &task.work else {
-        let classes = named.into_iter().filter(|item| is_application_class(item));
+        // A script throws only application exceptions, and has no effect if it does.
+        let classes = named_in_rules
+            .into_iter()
+            .filter(|class| is_application_class(class));
         let thrown = [UNNAMED_CLASS].into_iter().chain(classes);
         let thrown = thrown.map(|class| Exception::business(class, ""));
         return thrown
-            .map(|item| possible_exception(item, Effect::Rejected, REJECTS_CALL))
+            .map(|exception| possible_exception(exception, Effect::Rejected, REJECTS_CALL))
             .collect();
     };
 
+    // Only a Java participant can throw an exception of its own.
     let bindings = Binding::possible_for(service);
     let is_java = bindings.iter().any(|binding| *binding != Binding::Http);
     let mut classes = Vec::new();
     if is_java {
         classes.push(UNNAMED_CLASS);
-        classes.extend(&named);
-        classes.extend(superclasses.subclasses(&named));
+        classes.extend(&named_in_rules);
+        classes.extend(superclasses.subclasses(&named_in_rules));
         classes.extend(UNEXPECTED_CLASSES);
     }
 
     let thrown: Vec<_> = classes
         .iter()
-        .map(|item| superclasses.exception(item, ""))
+        .map(|class| superclasses.exception(class, ""))
         .collect();
 
     // The most ordinary outcomes come first, because a finding shows the first one that applies.
     let rejections = thrown.iter().cloned();
-    let mut possible: Vec<_> = rejections
-        .map(|item| possible_exception(item, Effect::Rejected, REJECTS_CALL))
+    let mut exceptions: Vec<_> = rejections
+        .map(|exception| possible_exception(exception, Effect::Rejected, REJECTS_CALL))
         .collect();
-    possible.push(possible_exception(
+    exceptions.push(possible_exception(
         Exception::no_answer(),
         Effect::Unknown,
         NO_RESPONSE,
     ));
     for &binding in bindings {
-        possible.extend(
+        exceptions.extend(
             Failure::all_for_binding(binding)
                 .flat_map(|failure| exceptions_of_failure(task, failure, binding)),
         );
     }
 
     let too_large = Exception::result_too_large();
-    possible.push(possible_exception(
+    exceptions.push(possible_exception(
         too_large,
         Effect::Unknown,
         "returns too large a result",
     ));
 
+    // Unless the definition declares it a rejection, an exception may also follow the effect.
     for exception in thrown
         .into_iter()
-        .filter(|item| !is_declared_rejection(task, item))
+        .filter(|exception| !is_declared_rejection(task, exception))
     {
         let description = format!("throws {}", exception.class);
-        possible.push(possible_exception(exception, Effect::Unknown, description));
+        exceptions.push(possible_exception(exception, Effect::Unknown, description));
     }
 
-    possible
+    exceptions
 }
 
 fn exceptions_of_failure(

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::Rule;
 use super::outcome::{self, ActualEffect, Outcome};
 use super::program::{Node, Program};
-use super::scenario::{Position, Scenario};
+use super::scenario::{Position, Scenario, StateMark};
 use crate::engine::{Exception, Status};
 use crate::failure::Superclasses;
 use crate::lang::{Money, StateKind, Task, Work};
@@ -80,6 +80,7 @@ pub(super) fn explore_all_paths(
         violations: BTreeMap::new(),
     };
 
+    // The list of scenarios is the queue of the search: a visit appends the new successors.
     explorer.add_scenario(Scenario::new(program), String::new());
     while explorer.current_scenario < explorer.scenarios.len() {
         let count = explorer.scenarios.len();
@@ -99,6 +100,41 @@ pub(super) fn explore_all_paths(
     explorer.report_conflicting_paths();
     explorer.report_livelock();
     explorer.violations.into_values().collect()
+}
+
+fn is_network_failure(outcome: &Outcome) -> bool {
+    outcome
+        .exception
+        .as_ref()
+        .is_some_and(Exception::is_of_network)
+}
+
+/// Returns whether a participant cannot respond with outcome `number` after the attempts that
+/// `previous` summarises.
+fn contradicts_earlier_attempt(previous: StateMark, number: usize, outcome: &Outcome) -> bool {
+    // Participants are idempotent, so they do not reject a call that they have already executed.
+    let rejects_executed_call = outcome.is_rejection && previous.done == ActualEffect::Yes;
+
+    // A participant that has rejected the call rejects it again, unless the call does not reach it.
+    let is_undelivered = is_network_failure(outcome) && outcome.done == ActualEffect::No;
+    let revokes_rejection = !is_undelivered
+        && previous
+            .rejection_outcome
+            .is_some_and(|rejection| usize::from(rejection) != number);
+
+    rejects_executed_call || revokes_rejection
+}
+
+/// Returns the status that the engine records for an outcome. If an earlier attempt of an update
+/// may have taken effect, a retry that fails to connect leaves the status unknown.
+fn recorded_status(task: &Task, previous: StateMark, outcome: &Outcome, is_retry: bool) -> Status {
+    let may_have_taken_effect =
+        is_retry && task.is_for_update && previous.record == Some(Status::Unknown);
+    if may_have_taken_effect && outcome.status == Status::Failed && is_network_failure(outcome) {
+        Status::Unknown
+    } else {
+        outcome.status
+    }
 }
 
 impl Explorer<'_, '_> {
@@ -227,19 +263,26 @@ impl Explorer<'_, '_> {
         }
     }
 
+    /// Continues the innermost fork after one of its branches has ended: starts a queued branch, or
+    /// leaves the fork. After an exception or a `Catch`, both are explored.
     pub fn explore_branches(&mut self, mut scenario: Scenario) {
         let Some(open_fork) = scenario.forks.last().cloned() else {
             return;
         };
 
         // The order of branches matters only if they contain both debits and credits.
-        let orders = if self.program.has_debit_and_credit(open_fork.node) {
+        let choice_count = if self.program.has_debit_and_credit(open_fork.node) {
             open_fork.queued_branches.len()
         } else {
             1
         };
 
-        for (index, branch) in open_fork.queued_branches.iter().enumerate().take(orders) {
+        for (index, branch) in open_fork
+            .queued_branches
+            .iter()
+            .enumerate()
+            .take(choice_count)
+        {
             let StateKind::Fork(fork) = &self.program.state(open_fork.node).kind else {
                 return;
             };
@@ -260,15 +303,16 @@ impl Explorer<'_, '_> {
             return;
         }
 
+        // Leave the fork through a `Catch` route, with the exception, or at its join.
         scenario.forks.pop();
-        let name = format!("{} ends", self.program.qualified_name(open_fork.node));
+        let step = format!("{} ends", self.program.qualified_name(open_fork.node));
         match (open_fork.route, open_fork.has_thrown) {
             (Some(route), _) => {
                 scenario.at = Position::Enter(route, false);
-                self.add_scenario(scenario, name);
+                self.add_scenario(scenario, step);
             }
             (None, true) => {
-                self.fail_instance(scenario, self.program.copy_of(open_fork.node), true, name)
+                self.fail_instance(scenario, self.program.copy_of(open_fork.node), true, step)
             }
             (None, false) => {
                 let StateKind::Fork(fork) = &self.program.state(open_fork.node).kind else {
@@ -280,11 +324,12 @@ impl Explorer<'_, '_> {
                     self.set_variable(&mut scenario, copy, variable, None);
                 }
                 let join = self.program.node(copy, fork.join);
-                self.continue_to_next(scenario, join, name);
+                self.continue_to_next(scenario, join, step);
             }
         }
     }
 
+    /// Adds a scenario for each way in which the task at `node` can end.
     pub fn explore_task(&mut self, scenario: Scenario, node: Node, task: &Task, is_retry: bool) {
         let name = self.program.qualified_name(node);
         let copy = self.program.copy_of(node);
@@ -312,9 +357,10 @@ impl Explorer<'_, '_> {
                     .clone();
 
                 for (number, outcome) in outcomes.iter().enumerate() {
-                    let is_same =
+                    // A repeated rejection is certain. Any other failure is a chance event.
+                    let is_repeated_rejection =
                         scenario.marks[node].rejection_outcome.map(usize::from) == Some(number);
-                    self.by_chance = outcome.status != Status::Succeeded && !is_same;
+                    self.by_chance = outcome.status != Status::Succeeded && !is_repeated_rejection;
                     self.apply_outcome(scenario.clone(), node, task, (number, outcome), is_retry);
                     self.by_chance = false;
                 }
@@ -322,6 +368,9 @@ impl Explorer<'_, '_> {
         }
     }
 
+    /// Continues `scenario` with one outcome of the task at `node`: records the task's status and
+    /// its actual effect, and follows the transition. `number` is the outcome's index among all
+    /// outcomes of the task. An outcome that contradicts an earlier attempt is not explored.
     pub fn apply_outcome(
         &mut self,
         mut scenario: Scenario,
@@ -330,77 +379,39 @@ impl Explorer<'_, '_> {
         (number, outcome): (usize, &Outcome),
         is_retry: bool,
     ) {
+        let previous = scenario.marks[node];
+        if contradicts_earlier_attempt(previous, number, outcome) {
+            return;
+        }
+
+        // A retry replaces the state's history record. When the saga merely passes through the
+        // state again, the earlier record stays and still affects the saga's final status.
         let copy = self.program.copy_of(node);
-        let step = if outcome.status == Status::Succeeded
-            && outcome.exception.is_none()
-            && outcome.description == "succeeds"
-        {
-            self.program.qualified_name(node)
-        } else {
-            format!(
-                "{} {}",
-                self.program.qualified_name(node),
-                outcome.description
-            )
-        };
+        let run = &mut scenario.runs[copy];
+        let is_retry = is_retry || run.is_forward;
+        if !is_retry {
+            run.kept_failed |= previous.record == Some(Status::Failed);
+            run.kept_unknown |= previous.record == Some(Status::Unknown);
+        }
+        run.last = Some(node);
 
         let money = self.program.money_direction(node);
         // A participant may reject a call permanently only before the first credit. After that,
         // every call is assumed to succeed eventually.
         let may_reject = money != Some(Money::Credit) && !scenario.is_past_pivot(self.program, 0);
+        let status = recorded_status(task, previous, outcome, is_retry);
 
-        let run = &mut scenario.runs[copy];
         let mark = &mut scenario.marks[node];
-        let is_retry = is_retry || run.is_forward;
-        if !is_retry {
-            run.kept_failed |= mark.record == Some(Status::Failed);
-            run.kept_unknown |= mark.record == Some(Status::Unknown);
-        }
-
-        let is_network_failure = outcome
-            .exception
-            .as_ref()
-            .is_some_and(Exception::is_of_network);
-        let mut status = outcome.status;
-        if is_retry
-            && is_network_failure
-            && status == Status::Failed
-            && task.is_for_update
-            && mark.record == Some(Status::Unknown)
-        {
-            // An earlier attempt may have taken effect, so a connection failure now leaves the
-            // status unknown.
-            status = Status::Unknown;
-        }
-
-        if outcome.is_rejection && mark.done == ActualEffect::Yes {
-            // Participants are idempotent, so they do not reject a call that they have already
-            // executed.
-            return;
-        }
-
-        // A participant that has rejected the call rejects it again, unless the call does not reach
-        // it.
-        let is_undelivered = is_network_failure && outcome.done == ActualEffect::No;
-        if mark
-            .rejection_outcome
-            .is_some_and(|rejected| usize::from(rejected) != number)
-            && !is_undelivered
-        {
-            return;
-        }
-
-        if outcome.is_rejection && may_reject {
-            mark.rejection_outcome = u16::try_from(number).ok();
-        }
-
         mark.record = Some(status);
         if money.is_some() {
             // An executed call takes effect only once, and a later failed attempt does not undo it.
             mark.done = mark.done.max(outcome.done);
         }
-        scenario.runs[copy].last = Some(node);
+        if outcome.is_rejection && may_reject {
+            mark.rejection_outcome = u16::try_from(number).ok();
+        }
 
+        let step = self.describe_step(node, outcome);
         if outcome.is_engine_error {
             return self.fail_instance(scenario, copy, true, step);
         }
@@ -412,6 +423,19 @@ impl Explorer<'_, '_> {
         let is_ignored = task.repeat.is_some() && status == Status::Succeeded;
         let exception = outcome.exception.as_ref().filter(|_| !is_ignored);
         self.follow_transition(scenario, node, task, exception, step);
+    }
+
+    /// Describes an outcome for the path of a finding. A plain success is only the state's name.
+    fn describe_step(&self, node: Node, outcome: &Outcome) -> String {
+        let name = self.program.qualified_name(node);
+        let is_plain_success = outcome.status == Status::Succeeded
+            && outcome.exception.is_none()
+            && outcome.description == "succeeds";
+        if is_plain_success {
+            name
+        } else {
+            format!("{name} {}", outcome.description)
+        }
     }
 
     /// Follows the transition out of a finished task, including its `Catch` rules.
@@ -559,6 +583,7 @@ impl Explorer<'_, '_> {
             return self.follow_transition(scenario, node, task, Some(&exception), step);
         }
 
+        // A compensated child has had no effect. The parent's `Status` rules may change the status.
         let status = match (
             &scenario.runs[child].status,
             scenario.runs[child].is_compensated,

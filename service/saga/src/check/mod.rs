@@ -24,7 +24,7 @@ use serde::Serialize;
 
 use crate::failure::Superclasses;
 use crate::lang::{
-    Fault, Location, Machine, Path, WarningKind, load_named, parse_as_plain_definition,
+    Fault, LoadError, Location, Machine, Path, WarningKind, load_named, parse_as_plain_definition,
 };
 pub(crate) use program::moves_money;
 
@@ -247,22 +247,7 @@ pub fn check_with(
                     .is_some_and(|(_, is_drawn)| is_drawn),
                 machine,
             }),
-            Err(error) => findings.push(Finding {
-                severity: Severity::Error,
-                rule: match &*error.what {
-                    Fault::NoSuchState(_) => Rule::Name,
-                    Fault::Endless(_) => Rule::Endless,
-                    Fault::Recursive => Rule::Recursion,
-                    _ => Rule::Load,
-                },
-                machine: String::new(),
-                place: error.place.clone(),
-                message: error.what.to_string(),
-                path: match &*error.what {
-                    Fault::Endless(states) => states.clone(),
-                    _ => Vec::new(),
-                },
-            }),
+            Err(error) => findings.push(load_error_finding(&error)),
         }
     }
 
@@ -277,6 +262,7 @@ pub fn check_with(
         let mut definition_findings = warning_findings(definition);
         structure::check_structure(definition, &mut definition_findings);
         request::check_service_tasks(definition, superclasses, &mut definition_findings);
+        // A child definition is explored as part of its parents.
         if !definition.is_started && can_explore {
             definition_findings.extend(path_findings(definition, &loaded, superclasses));
         }
@@ -292,11 +278,30 @@ pub fn check_with(
         }
     }
 
-    findings.sort_by(|definition, candidate| {
-        (definition.severity, &definition.place.file)
-            .cmp(&(candidate.severity, &candidate.place.file))
+    findings.sort_by(|left, right| {
+        (left.severity, &left.place.file).cmp(&(right.severity, &right.place.file))
     });
     findings
+}
+
+/// Returns the finding for a definition that does not load.
+fn load_error_finding(error: &LoadError) -> Finding {
+    Finding {
+        severity: Severity::Error,
+        rule: match &*error.what {
+            Fault::NoSuchState(_) => Rule::Name,
+            Fault::Endless(_) => Rule::Endless,
+            Fault::Recursive => Rule::Recursion,
+            _ => Rule::Load,
+        },
+        machine: String::new(),
+        place: error.place.clone(),
+        message: error.what.to_string(),
+        path: match &*error.what {
+            Fault::Endless(states) => states.clone(),
+            _ => Vec::new(),
+        },
+    }
 }
 
 /// Converts the loader's warnings to findings.

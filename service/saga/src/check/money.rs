@@ -16,6 +16,7 @@ impl Explorer<'_, '_> {
         let name = self.program.qualified_name(node);
         let mark = scenario.marks[node];
         match self.program.money_direction(node) {
+            // A credit that has not taken effect yet needs a complete debit before it.
             Some(Money::Credit) if matches!(mark.record, None | Some(Status::Failed)) => {
                 let debits = scenario.effective_transfers(self.program, Money::Debit);
                 let partial = debits
@@ -32,6 +33,7 @@ impl Explorer<'_, '_> {
                     self.report_violation(Rule::CreditFirst, node, message);
                 }
 
+                // Remember these debits, to compare them with those of other paths to this credit.
                 let index = self.current_scenario;
                 self.debits_before_credit
                     .entry(node)
@@ -39,6 +41,7 @@ impl Explorer<'_, '_> {
                     .entry(debits)
                     .or_insert(index);
             }
+            // A debit that has not taken effect yet must not follow a credit that may have.
             Some(Money::Debit) if mark.done == ActualEffect::No => {
                 let is_paid = |credit: &Node| {
                     self.program.money_direction(*credit) == Some(Money::Credit)

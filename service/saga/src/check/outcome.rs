@@ -235,6 +235,7 @@ pub(super) fn outcomes_of_task(
         return outcomes;
     }
 
+    // The conditions of the `Choice` states suggest which results are worth distinguishing.
     let choices: Vec<&Choice> = machine
         .states
         .iter()
@@ -248,6 +249,8 @@ pub(super) fn outcomes_of_task(
     outcomes.extend(exception_outcomes(task, superclasses));
 
     if let Some(repeat) = &task.repeat {
+        // Any other completion condition than the default may end the loop early. Expressions have
+        // no equality, so their debug forms are compared.
         let all_completed = Expr::parse("[nrOfInstances] == [nrOfCompletedInstances]");
         let ends_early = all_completed.is_ok_and(|all_completed| {
             format!("{all_completed:?}") != format!("{:?}", repeat.completion)
@@ -296,11 +299,13 @@ fn result_outcome(
     }
 }
 
+/// Adds the outcomes in which a call returns: one for each sample in `results` and each effect that
+/// it may have had, and further ones for the statuses that no sample produces.
 fn add_result_outcomes(task: &Task, results: &[Value], outcomes: &mut Vec<Outcome>) {
-    let mut matched = Vec::new();
+    let mut sampled_statuses = Vec::new();
     for returned in results {
         let (status, is_engine_error) = status_of_result(task, returned, None);
-        matched.push(status);
+        sampled_statuses.push(status);
 
         let (effects, description): (&[ActualEffect], _) = match status {
             _ if is_engine_error => (
@@ -325,16 +330,19 @@ fn add_result_outcomes(task: &Task, results: &[Value], outcomes: &mut Vec<Outcom
         }
     }
 
-    let mut unseen: Vec<Status> = task
+    // A rule that no sample has matched can still match some result, whose value is unknown.
+    let mut unsampled_statuses: Vec<Status> = task
         .status
         .iter()
-        .filter(|rule| matches!(rule.when, StatusWhen::Expr(_)) && !matched.contains(&rule.status))
+        .filter(|rule| {
+            matches!(rule.when, StatusWhen::Expr(_)) && !sampled_statuses.contains(&rule.status)
+        })
         .map(|rule| rule.status)
         .collect();
 
     if task.status.is_empty() {
-        unseen.push(Status::Succeeded);
-    } else if results.is_empty() && unseen.is_empty() {
+        unsampled_statuses.push(Status::Succeeded);
+    } else if results.is_empty() && unsampled_statuses.is_empty() {
         // All rules are for exceptions, so no rule matches a result.
         let (status, is_engine_error) = status_of_result(task, &Value::Bool(true), None);
         for done in [ActualEffect::Yes, ActualEffect::No] {
@@ -346,31 +354,23 @@ fn add_result_outcomes(task: &Task, results: &[Value], outcomes: &mut Vec<Outcom
         }
     }
 
-    for status in unseen {
-        match status {
-            Status::Failed => outcomes.push(result_outcome(
+    for status in unsampled_statuses {
+        let (status, effects, description): (_, &[ActualEffect], _) = match status {
+            Status::Failed => (status, &[ActualEffect::No], RETURNS_FAILURE),
+            Status::Unknown | Status::Running => (
+                Status::Unknown,
+                &[ActualEffect::Yes, ActualEffect::No],
+                "returns a result with status unknown",
+            ),
+            _ => (status, &[ActualEffect::Yes], "succeeds"),
+        };
+        for done in effects {
+            outcomes.push(result_outcome(
                 status,
-                ActualEffect::No,
+                *done,
                 KnownValue::nothing(),
-                RETURNS_FAILURE,
-            )),
-            Status::Unknown | Status::Running => {
-                for done in [ActualEffect::Yes, ActualEffect::No] {
-                    let description = "returns a result with status unknown";
-                    outcomes.push(result_outcome(
-                        Status::Unknown,
-                        done,
-                        KnownValue::nothing(),
-                        description,
-                    ));
-                }
-            }
-            _ => outcomes.push(result_outcome(
-                status,
-                ActualEffect::Yes,
-                KnownValue::nothing(),
-                "succeeds",
-            )),
+                description,
+            ));
         }
     }
 }

@@ -10,6 +10,8 @@ use crate::engine::Status;
 use crate::failure::{Effect, Superclasses, is_application_class};
 use crate::lang::{Money, State, Task, Work};
 
+/// Reports service tasks that misjudge a failure or cannot be called, and numbers in an `Input`
+/// that lose precision.
 pub(super) fn check_service_tasks(
     loaded: &LoadedDefinition,
     superclasses: &Superclasses,
@@ -84,35 +86,35 @@ fn describe_misclassified_failure(
     let name = &state.name;
 
     let mut failures = possible_exceptions(task, superclasses).into_iter();
-    failures.find_map(|raised| {
-        let status = status_of_exception(task, &raised.exception).0;
+    failures.find_map(|failure| {
+        let status = status_of_exception(task, &failure.exception).0;
         let is_done = matches!(status, Status::Succeeded | Status::Skipped);
-        if is_compensation && is_done && raised.effect == Effect::NoneInThisAttempt {
+        if is_compensation && is_done && failure.effect == Effect::NoneInThisAttempt {
             return Some(format!(
                 "`{name}` has undone nothing if it {}, but that is treated as successful: map {} to UN (unknown)",
-                raised.description, raised.exception.class
+                failure.description, failure.exception.class
             ));
         }
 
         let treatment = match status {
-            _ if raised.effect != Effect::Unknown => return None,
+            _ if failure.effect != Effect::Unknown => return None,
             Status::Failed if changes_data => "failed",
             Status::Succeeded | Status::Skipped if changes_data || is_compensation => "successful",
             _ => return None,
         };
         // The author may declare that an application's exception means success, as for a duplicate.
-        if treatment == "successful" && is_application_class(&raised.exception.class) {
+        if treatment == "successful" && is_application_class(&failure.exception.class) {
             return None;
         }
 
-        Some(if raised.description == NO_RESPONSE {
+        Some(if failure.description == NO_RESPONSE {
             format!("a call of `{name}` without a response is treated as {treatment}: map it to UN (unknown)")
         } else {
-            let class = &raised.exception.class;
+            let class = &failure.exception.class;
             format!(
                 "`{name}` may or may not have been executed if it {}, but that is treated as {treatment}: \
                  map {class} to UN (unknown)",
-                raised.description
+                failure.description
             )
         })
     })

@@ -11,12 +11,13 @@ const ATTEMPTS_MAX: u32 = 100;
 
 /// Resolves which definitions start which, and reports missing definitions and recursion.
 pub(super) fn link_child_definitions(loaded: &mut [LoadedDefinition], findings: &mut Vec<Finding>) {
+    // If two definitions have the same name, the first one is used.
     let by_name: BTreeMap<String, usize> = (0..loaded.len())
         .rev()
         .map(|index| (loaded[index].machine.name.to_string(), index))
         .collect();
 
-    let mut starts = vec![Vec::new(); loaded.len()];
+    let mut children_of = vec![Vec::new(); loaded.len()];
     for (index, definition) in loaded.iter().enumerate() {
         for state in &definition.machine.states {
             let Some(Work::SubMachine(name)) = state.task().map(|task| &task.work) else {
@@ -24,7 +25,7 @@ pub(super) fn link_child_definitions(loaded: &mut [LoadedDefinition], findings: 
             };
             match by_name.get(&**name) {
                 Some(child) => {
-                    starts[index].push(*child);
+                    children_of[index].push(*child);
                     let is_empty = state.task().is_some_and(|task| task.input.is_empty());
                     if is_empty && loaded[*child].moves_money {
                         let message =
@@ -42,7 +43,7 @@ pub(super) fn link_child_definitions(loaded: &mut [LoadedDefinition], findings: 
     }
 
     for index in 0..loaded.len() {
-        if let Some(recursion) = find_recursion(&starts, index) {
+        if let Some(recursion) = find_recursion(&children_of, index) {
             let names: Vec<String> = recursion
                 .iter()
                 .map(|current| loaded[*current].machine.name.to_string())
@@ -60,11 +61,11 @@ pub(super) fn link_child_definitions(loaded: &mut [LoadedDefinition], findings: 
     // Propagate `moves_money` in both directions: a parent moves the money of its children, and a
     // child is checked as strictly as its parent.
     for _ in 0..loaded.len() {
-        for (index, child) in starts.iter().enumerate() {
-            for child in child {
-                let moves = loaded[index].moves_money || loaded[*child].moves_money;
-                loaded[index].moves_money = moves;
-                loaded[*child].moves_money = moves;
+        for (index, children) in children_of.iter().enumerate() {
+            for child in children {
+                let moves_money = loaded[index].moves_money || loaded[*child].moves_money;
+                loaded[index].moves_money = moves_money;
+                loaded[*child].moves_money = moves_money;
                 loaded[*child].is_started = true;
             }
         }
@@ -183,6 +184,8 @@ fn check_transition_target(
     }
 }
 
+/// Checks a task's retry limits and `Status` rules. If the definition moves money, a call that
+/// changes data must also name its service and be synchronous.
 fn check_task_call(
     definition: &LoadedDefinition,
     state: &State,
@@ -274,20 +277,31 @@ fn check_money_state(definition: &LoadedDefinition, state: &State, findings: &mu
         findings.push(definition.finding(Rule::Call, Some(&state.name), message));
     }
 
-    let Some(undo) = task.compensate.map(|undo| definition.machine.state(undo)) else {
-        return;
-    };
-    if state.money == Some(Money::Debit)
-        && !task.input.is_empty()
-        && undo.task().is_some_and(|undo| undo.input.is_empty())
-    {
-        let message = format!(
-            "`{}` has no Input, so the participant does not know what to refund",
-            undo.name
-        );
-        findings.push(definition.finding(Rule::Call, Some(&undo.name), message));
-    }
+    if let Some(undo) = task.compensate.map(|undo| definition.machine.state(undo)) {
+        if state.money == Some(Money::Debit)
+            && !task.input.is_empty()
+            && undo.task().is_some_and(|undo| undo.input.is_empty())
+        {
+            let message = format!(
+                "`{}` has no Input, so the participant does not know what to refund",
+                undo.name
+            );
+            findings.push(definition.finding(Rule::Call, Some(&undo.name), message));
+        }
 
+        if let Some(message) = describe_wrong_compensation(definition, state, task, undo) {
+            findings.push(definition.finding(Rule::Call, Some(&state.name), message));
+        }
+    }
+}
+
+/// Describes why `undo` does not reverse the debit or credit of `state`, if it does not.
+fn describe_wrong_compensation(
+    definition: &LoadedDefinition,
+    state: &State,
+    task: &Task,
+    undo: &State,
+) -> Option<String> {
     let is_service = undo
         .task()
         .is_some_and(|undo| matches!(undo.work, Work::Service(_)));
@@ -313,6 +327,7 @@ fn check_money_state(definition: &LoadedDefinition, state: &State, findings: &mu
             undo.name, state.name
         )
     } else {
+        // Two debits cannot share one refund.
         let others = definition
             .machine
             .states
@@ -331,11 +346,10 @@ fn check_money_state(definition: &LoadedDefinition, state: &State, findings: &mu
                     undo.name, other.name
                 )
             }
-            _ => return,
+            _ => return None,
         }
     };
-
-    findings.push(definition.finding(Rule::Call, Some(&state.name), message));
+    Some(message)
 }
 
 /// Reports a state that a `Parallel` lists twice. Both calls have the same input, so an idempotent

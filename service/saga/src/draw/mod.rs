@@ -57,6 +57,8 @@ struct Drawing {
 }
 
 impl Drawing {
+    /// Puts each state in a row, in execution order. An unlabelled transition to the next row goes
+    /// straight down. All other transitions to a row share a lane at the side.
     fn lay_out(machine: &Machine) -> Self {
         let order = execution_order(machine);
         let row_of_state: BTreeMap<StateId, usize> = order
@@ -69,8 +71,9 @@ impl Drawing {
             .map(|(plain, _)| plain)
             .unwrap_or_default();
 
-        let mut lanes: BTreeMap<usize, usize> = BTreeMap::new();
-        let mut spans: Vec<(usize, usize)> = Vec::new();
+        let mut lane_of_row: BTreeMap<usize, usize> = BTreeMap::new();
+        // The first and the last row that each lane touches.
+        let mut lane_spans: Vec<(usize, usize)> = Vec::new();
         let mut rows: Vec<Row> = Vec::new();
         for (row, id) in order.iter().enumerate() {
             let mut goes_down = false;
@@ -85,11 +88,11 @@ impl Drawing {
                     continue;
                 }
 
-                let lane = *lanes.entry(target).or_insert_with(|| {
-                    spans.push((target, target));
-                    spans.len() - 1
+                let lane = *lane_of_row.entry(target).or_insert_with(|| {
+                    lane_spans.push((target, target));
+                    lane_spans.len() - 1
                 });
-                let span = &mut spans[lane];
+                let span = &mut lane_spans[lane];
                 *span = (span.0.min(row), span.1.max(row));
                 transitions.push((label, lane));
             }
@@ -97,14 +100,14 @@ impl Drawing {
             rows.push(build_row(machine, *id, goes_down, transitions));
         }
 
-        for (target, lane) in &lanes {
+        for (target, lane) in &lane_of_row {
             rows[*target].lane = Some(*lane);
         }
 
         Self {
             title: drawing_title(machine),
             rows,
-            lane_columns: assign_lane_columns(&spans),
+            lane_columns: assign_lane_columns(&lane_spans),
         }
     }
 }

@@ -18,10 +18,12 @@ const LANE_WIDTH: usize = 16;
 #[must_use]
 pub fn svg(machine: &Machine) -> String {
     let drawing = Drawing::lay_out(machine);
-    let mut tops = Vec::new();
+    // A row is its box, one line for each labelled transition, and a gap. `y` ends as the image's
+    // height.
+    let mut row_tops = Vec::new();
     let mut y = TOP;
     for row in &drawing.rows {
-        tops.push(y);
+        row_tops.push(y);
         y += BOX_HEIGHT + row.transitions.len() * TRANSITION_HEIGHT + GAP;
     }
 
@@ -39,14 +41,14 @@ pub fn svg(machine: &Machine) -> String {
         escape_xml(&drawing.title)
     );
 
-    let target = |lane: usize| drawing.rows.iter().position(|row| row.lane == Some(lane));
-    for (row, top) in drawing.rows.iter().zip(&tops) {
+    let row_of_lane = |lane: usize| drawing.rows.iter().position(|row| row.lane == Some(lane));
+    for (row, top) in drawing.rows.iter().zip(&row_tops) {
         write_state_box(&mut out, row, *top);
         let bottom = top + BOX_HEIGHT;
         let end = bottom + row.transitions.len() * TRANSITION_HEIGHT + GAP;
-        let middle = LEFT + 20;
+        let stem_x = LEFT + 20;
         if row.goes_down {
-            write_arrow(&mut out, &format!("M{middle} {bottom}V{}", end - 2));
+            write_arrow(&mut out, &format!("M{stem_x} {bottom}V{}", end - 2));
         }
 
         for (index, (label, lane)) in row.transitions.iter().enumerate() {
@@ -55,17 +57,19 @@ pub fn svg(machine: &Machine) -> String {
             let _ = writeln!(
                 out,
                 "<text x=\"{}\" y=\"{}\" fill=\"#555\" font-size=\"12\">{}</text>",
-                middle + 26,
+                stem_x + 26,
                 y - 4,
                 escape_xml(&truncate(label, 58))
             );
 
+            // The arrow leaves the stem, runs along its lane, and enters the target box from the
+            // right.
             let x = right + 24 + drawing.lane_columns[*lane] * LANE_WIDTH;
-            if let Some(target) = target(*lane) {
-                let to = tops[target] + BOX_HEIGHT / 2;
+            if let Some(target) = row_of_lane(*lane) {
+                let target_y = row_tops[target] + BOX_HEIGHT / 2;
                 write_arrow(
                     &mut out,
-                    &format!("M{middle} {bottom}V{y}H{x}V{to}H{}", right + 2),
+                    &format!("M{stem_x} {bottom}V{y}H{x}V{target_y}H{}", right + 2),
                 );
             }
         }
@@ -82,6 +86,8 @@ fn write_arrow(out: &mut String, path: &str) {
     );
 }
 
+/// Draws a state's box, with its name and its compensation in the first line and its note in the
+/// second.
 fn write_state_box(out: &mut String, row: &Row, top: usize) {
     let fill = match (row.shape, row.money) {
         (_, Some(Money::Debit)) => "#fde2c8",

@@ -22,6 +22,7 @@ pub fn text(machine: &Machine) -> String {
         push_row_lines(&mut lines, row);
     }
 
+    // Each lane spans from the first to the last line that touches it.
     for (number, line) in lines.iter().enumerate() {
         if let Some(lane) = line.lane {
             let span = spans[lane].get_or_insert((number, number));
@@ -39,27 +40,10 @@ pub fn text(machine: &Machine) -> String {
 
     let mut out = format!("{}\n\n", drawing.title);
     for (number, line) in lines.iter().enumerate() {
-        let mut side = vec![' '; columns * 2];
-        for (lane, span) in spans.iter().enumerate() {
-            if span.is_some_and(|(from, to)| from < number && number < to) {
-                side[drawing.lane_columns[lane] * 2] = '│';
-            }
-        }
+        let side = draw_lanes(&drawing.lane_columns, &spans, columns, (number, line));
 
+        // Pad the line to the common width. If it has a lane, the padding leads there.
         let filler = if line.lane.is_some() { '─' } else { ' ' };
-        if let Some(lane) = line.lane {
-            let column = drawing.lane_columns[lane] * 2;
-            for cell in &mut side[..column] {
-                *cell = if *cell == '│' { '┼' } else { '─' };
-            }
-            side[column] = match spans[lane] {
-                Some((from, to)) if from == number && to == number => '─',
-                Some((from, _)) if from == number => '┐',
-                Some((_, to)) if to == number => '┘',
-                _ => '┤',
-            };
-        }
-
         let mut text = line.text.clone();
         let missing = width - text.chars().count();
         let head = match (line.lane.is_some(), line.is_target) {
@@ -77,6 +61,39 @@ pub fn text(machine: &Machine) -> String {
     out
 }
 
+/// Returns the part of line `number` that shows the lanes, with two characters for each column.
+fn draw_lanes(
+    lane_columns: &[usize],
+    spans: &[Option<(usize, usize)>],
+    columns: usize,
+    (number, line): (usize, &Line),
+) -> Vec<char> {
+    // The lanes that pass this line.
+    let mut side = vec![' '; columns * 2];
+    for (lane, span) in spans.iter().enumerate() {
+        if span.is_some_and(|(from, to)| from < number && number < to) {
+            side[lane_columns[lane] * 2] = '│';
+        }
+    }
+
+    // The line's own lane is reached across those before it.
+    if let Some(lane) = line.lane {
+        let column = lane_columns[lane] * 2;
+        for cell in &mut side[..column] {
+            *cell = if *cell == '│' { '┼' } else { '─' };
+        }
+        side[column] = match spans[lane] {
+            Some((from, to)) if from == number && to == number => '─',
+            Some((from, _)) if from == number => '┐',
+            Some((_, to)) if to == number => '┘',
+            _ => '┤',
+        };
+    }
+    side
+}
+
+/// Appends the lines of one state: its name, each transition that uses a lane, and a line that is
+/// empty or has the arrow to the next state.
 fn push_row_lines(lines: &mut Vec<Line>, row: &Row) {
     let (open, close) = match row.shape {
         Shape::Task => ("[", "]"),

@@ -138,6 +138,8 @@ impl Step<'_> {
         }
     }
 
+    /// Handles a call that has failed: schedules a retry if the first matching `Retry` rule has
+    /// attempts left, and otherwise finishes the call with the exception.
     fn handle_exception(&mut self, mut pending: PendingCall, mut exception: Exception) {
         let limit = self.shared.config.value_bytes_max;
         if exception.message.len() > limit {
@@ -160,6 +162,7 @@ impl Step<'_> {
         if let Some((task, index, retry)) = retry
             && pending.retries[index] < retry.attempts_max
         {
+            // The final status must reflect that this attempt may have taken effect.
             pending.is_doubtful |= self.may_have_been_executed(task, &exception);
 
             let until_ms = self

@@ -39,26 +39,31 @@ impl Sagas {
                     child,
                     params,
                 } => self.compensate_child(parent, record, child, params),
-                QueuedWork::Abandon(key) => {
-                    self.with_step(key, |step| {
-                        if step.saga.is_running {
-                            step.abandon_calls();
-                            if step.saga.status == Status::Running {
-                                step.saga.status = Status::Unknown;
-                            }
-                            if step.saga.compensation == Some(Status::Running) {
-                                step.saga.compensation = Some(Status::Unknown);
-                            }
-                            step.saga.is_running = false;
-                            step.saga.ended_ms = Some(step.shared.date_ms());
-                        }
-                    });
-                }
+                QueuedWork::Abandon(key) => self.abandon_saga(key),
                 QueuedWork::Stopped(key) => self.handle_stopped_saga(key),
             }
         }
     }
 
+    /// Stops a running saga without waiting for its calls, so that their outcome is unknown.
+    fn abandon_saga(&mut self, key: SagaKey) {
+        self.with_step(key, |step| {
+            if step.saga.is_running {
+                step.abandon_calls();
+                if step.saga.status == Status::Running {
+                    step.saga.status = Status::Unknown;
+                }
+                if step.saga.compensation == Some(Status::Running) {
+                    step.saga.compensation = Some(Status::Unknown);
+                }
+                step.saga.is_running = false;
+                step.saga.ended_ms = Some(step.shared.date_ms());
+            }
+        });
+    }
+
+    /// Starts the child saga of history record `record` of `parent`. If it cannot be started, that
+    /// state of the parent fails with an exception.
     fn start_child(
         &mut self,
         parent: SagaKey,
@@ -223,16 +228,18 @@ impl Sagas {
             return;
         };
 
-        let compensates = parent_saga.records[record as usize].compensates.is_some();
+        let is_compensation = parent_saga.records[record as usize].compensates.is_some();
         let is_forward = parent_saga.run.operation == Operation::Forward;
         let result = if child.thrown {
             let unknown =
                 || Exception::from_engine(Code::SubMachine, "the child saga failed").into();
             Came::from_exception(child.exception.clone().unwrap_or_else(unknown))
         } else {
-            let status = if compensates {
+            let status = if is_compensation {
                 child.compensation
             } else {
+                // A child that was compensated counts as failed, and one whose compensation is
+                // incomplete as unknown.
                 Some(match (child.status, child.compensation) {
                     (Status::Succeeded, _) if is_forward => Status::Succeeded,
                     (status, None | Some(Status::Failed)) => status,
@@ -241,8 +248,9 @@ impl Sagas {
                 })
             };
 
+            // The result is the child's variables, with its status under Seata's key.
             let mut output = child.vars.to_map();
-            if let (Some(status), false) = (status, compensates) {
+            if let (Some(status), false) = (status, is_compensation) {
                 output.insert(
                     "_sub_statemachine_execution_status_".into(),
                     status.name().into(),
@@ -251,7 +259,7 @@ impl Sagas {
 
             let output = Value::Object(output);
             let is_too_large = approximate_json_size(&output) > self.shared.config.value_bytes_max;
-            if is_too_large && !compensates {
+            if is_too_large && !is_compensation {
                 // Keep the child's status, because its calls have taken effect.
                 let message = "the variables of the child saga exceed the size or nesting limit";
                 return self.report_child_failure(

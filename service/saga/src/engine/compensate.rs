@@ -41,6 +41,7 @@ impl Step<'_> {
             return self.end();
         }
 
+        // The exception that led to the compensation becomes the saga's.
         let exception = self.saga.run.exception.take();
         if exception.is_some() {
             self.saga.exception = exception;

@@ -168,6 +168,8 @@ impl Step<'_> {
             return Flow::Wait;
         };
 
+        // After an exception or a `Catch`, no further branch starts. The fork keeps the first
+        // exception.
         forked.active = forked.active.saturating_sub(1);
         if exception.is_some() || route.is_some() {
             forked.waiting.clear();

@@ -19,12 +19,80 @@ impl Step<'_> {
         input: Args,
         business_key: Option<String>,
     ) -> u32 {
-        let retries = match compensates {
+        let retried_number = match compensates {
             Some(_) => None,
             None => self.take_retried_record(state, element.as_ref().map(|(index, _)| *index)),
         };
 
-        let overwritten = if let Some(retried) = retries {
+        let overwritten = self.record_to_overwrite(state, retried_number, compensates);
+
+        // An overwritten record keeps its start time and its links. A retry also inherits the child
+        // saga, and the doubt whether an earlier attempt was executed.
+        let date_ms = self.shared.date_ms();
+        let records = &mut self.saga.records;
+        let retried_record = retried_number.map(|number| &records[number as usize]);
+        let overwritten_record = overwritten.map(|number| &records[number as usize]);
+        let record = Record {
+            state,
+            element,
+            status: Status::Running,
+            started_ms: overwritten_record
+                .map_or(date_ms, |overwritten_record| overwritten_record.started_ms),
+            ended_ms: None,
+            compensates: compensates
+                .or(overwritten_record
+                    .and_then(|overwritten_record| overwritten_record.compensates)),
+            retries: overwritten_record.map_or(retried_number, |overwritten_record| {
+                overwritten_record.retries
+            }),
+            compensation: overwritten_record
+                .and_then(|overwritten_record| overwritten_record.compensation),
+            is_ignored: false,
+            business_key,
+            input,
+            output: None,
+            exception: None,
+            child: overwritten_record
+                .or(retried_record)
+                .and_then(|previous| previous.child),
+            is_doubtful: retried_record.is_some_and(|retried_record| {
+                retried_record.is_doubtful
+                    || matches!(retried_record.status, Status::Unknown | Status::Running)
+            }),
+        };
+
+        let number = match overwritten {
+            Some(number) => {
+                records[number as usize] = record;
+                number
+            }
+            None => {
+                records.push(record);
+                u32::try_from(records.len() - 1).unwrap_or(u32::MAX)
+            }
+        };
+
+        // Link the compensated record to this one, and note it as the latest of its state.
+        if let Some(compensated) = compensates {
+            self.saga.records[compensated as usize].compensation = Some(number);
+            if let Some(undoing) = &mut self.saga.run.undoing {
+                undoing.done.retain(|(done_state, _)| *done_state != state);
+                undoing.done.push((state, number));
+            }
+        }
+
+        number
+    }
+
+    /// Returns the record that a new one replaces, if the definition asks for that: the retried
+    /// record, or the earlier compensation of the same record.
+    fn record_to_overwrite(
+        &self,
+        state: StateId,
+        retried: Option<u32>,
+        compensates: Option<u32>,
+    ) -> Option<u32> {
+        if let Some(retried) = retried {
             self.overwrites_record(
                 state,
                 |task| task.retry_updates,
@@ -44,53 +112,7 @@ impl Step<'_> {
             })
         } else {
             None
-        };
-
-        let date_ms = self.shared.date_ms();
-        let records = &mut self.saga.records;
-        let retried_record = retries.map(|number| &records[number as usize]);
-        let old = overwritten.map(|number| &records[number as usize]);
-        let record = Record {
-            state,
-            element,
-            status: Status::Running,
-            started_ms: old.map_or(date_ms, |old| old.started_ms),
-            ended_ms: None,
-            compensates: compensates.or(old.and_then(|old| old.compensates)),
-            retries: old.map_or(retries, |old| old.retries),
-            compensation: old.and_then(|old| old.compensation),
-            is_ignored: false,
-            business_key,
-            input,
-            output: None,
-            exception: None,
-            child: old.or(retried_record).and_then(|previous| previous.child),
-            is_doubtful: retried_record.is_some_and(|retried_record| {
-                retried_record.is_doubtful
-                    || matches!(retried_record.status, Status::Unknown | Status::Running)
-            }),
-        };
-
-        let number = match overwritten {
-            Some(number) => {
-                records[number as usize] = record;
-                number
-            }
-            None => {
-                records.push(record);
-                u32::try_from(records.len() - 1).unwrap_or(u32::MAX)
-            }
-        };
-
-        if let Some(compensated) = compensates {
-            self.saga.records[compensated as usize].compensation = Some(number);
-            if let Some(undoing) = &mut self.saga.run.undoing {
-                undoing.done.retain(|(done_state, _)| *done_state != state);
-                undoing.done.push((state, number));
-            }
         }
-
-        number
     }
 
     fn overwrites_record(

@@ -42,6 +42,7 @@ impl Step<'_> {
             }
         };
 
+        // Both lists are stacks, so the next element is the last.
         let mut waiting: Vec<u32> = (0..total).rev().collect();
         let mut to_retry = Vec::new();
         let mut completed = 0;
@@ -102,6 +103,8 @@ impl Step<'_> {
                 return Flow::Wait;
             }
 
+            // An element to retry always starts. A new one starts only while no element has failed
+            // and the completion condition does not hold.
             let mut index = repeat.again.pop();
             let has_failed = repeat.has_failed;
             if index.is_none() && !has_failed && !self.check_completion_condition(id) {
@@ -182,6 +185,8 @@ impl Step<'_> {
         repeat.is_satisfied
     }
 
+    /// Ends a loop whose elements have all finished: stores their outputs in the variable
+    /// `loopResult`, and then fails, follows a `Catch` rule or continues with the next state.
     fn end_loop(&mut self, repeat: ActiveLoop) -> Flow {
         let machine = self.machine;
         let state = machine.state(repeat.state);
@@ -209,6 +214,7 @@ impl Step<'_> {
                 .set(&"loopResult".into(), Value::Array(results));
         }
 
+        // An error of the engine or of a script cannot be caught.
         if let Some(error) = repeat.error {
             self.saga.thrown = error.code.is_some();
             return self.fail(error);

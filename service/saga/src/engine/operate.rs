@@ -22,6 +22,7 @@ impl Step<'_> {
         skip: bool,
         child_compensation: ChildCompensation<'_>,
     ) -> Result<Flow, Refused> {
+        // A saga that has succeeded has nothing to resume.
         if self.saga.status == Status::Succeeded && self.saga.compensation.is_none() {
             return Ok(Flow::Wait);
         }

@@ -38,6 +38,7 @@ impl Sagas {
             recovers_ms,
         });
 
+        // The saga stays in memory while a recovery or a call is outstanding.
         let Some(saga) = self.saga(key) else {
             return;
         };
@@ -95,6 +96,7 @@ impl Sagas {
             return Err(Refused::TooMuch("live sagas", sagas_max));
         }
 
+        // Validate everything before the first change. Only sagas that have ended can be restored.
         let mut sagas: Vec<Saga> = std::iter::once(*saga).chain(children).collect();
         for saga in &sagas {
             if self.by_id.contains_key(&saga.id) {
@@ -118,21 +120,21 @@ impl Sagas {
         }
 
         // The sagas get new slots, so the keys by which they refer to each other are translated.
-        let mut keys = BTreeMap::new();
+        let mut new_keys = BTreeMap::new();
         for saga in &mut sagas {
             let key = self.allocate_slot()?;
-            keys.insert(saga.key, key);
+            new_keys.insert(saga.key, key);
             saga.key = key;
         }
 
         let root = sagas[0].key;
-        let renamed = |key: SagaKey| keys.get(&key).copied();
+        let new_key_of = |key: SagaKey| new_keys.get(&key).copied();
         for mut saga in sagas {
             saga.parent = saga
                 .parent
-                .and_then(|(key, record)| Some((renamed(key)?, record)));
+                .and_then(|(key, record)| Some((new_key_of(key)?, record)));
             for record in &mut saga.records {
-                record.child = record.child.and_then(renamed);
+                record.child = record.child.and_then(new_key_of);
             }
             saga.recovery = None;
             saga.armed_ms = None;
@@ -145,6 +147,7 @@ impl Sagas {
             self.by_business_key.insert(key, root);
         }
 
+        // The saga stays long enough for an operator to act on it.
         let leaves_ms =
             self.shared.now_ms + self.shared.config.retention_ms.max(RESTORED_RETENTION_MS);
         self.with_step(root, |step| {

@@ -131,6 +131,7 @@ impl Sagas {
         self.version
     }
 
+    /// Executes one command. Work that it queues for parent or child sagas is not processed here.
     fn execute_command(&mut self, command: Command) -> Result<Reply, Refused> {
         match command {
             Command::Define { tenant, text } => {

@@ -32,6 +32,7 @@ impl Step<'_> {
             }
         }
 
+        // The script may throw an exception of its own, or fail to evaluate.
         let result = match script.program.run(&bindings) {
             Ok(Ok(output)) => Ok(output),
             Ok(Err(thrown)) => Err(Exception::business(&thrown.class, thrown.message)),
@@ -49,9 +50,12 @@ impl Step<'_> {
             Err(exception) => (None, Some(Box::new(exception))),
         };
 
+        // `Some(None)` is an exception that no `Catch` rule matches.
         let caught = exception
             .as_ref()
             .map(|exception| catch_target(task, exception));
+
+        // An element of a loop only updates the loop's counters.
         if element.is_some() {
             if let Some(repeat) = self.running_loop(id) {
                 repeat.active -= 1;

@@ -44,17 +44,17 @@ impl Step<'_> {
             return Flow::Wait;
         };
 
-        let in_loop = self.loop_member(number);
+        let loop_member = self.loop_member(number);
         let mut exception = result.exception;
         let is_doubtful =
             result.may_have_executed || self.saga.records[number as usize].is_doubtful;
-        let decided = self.decide_status(
+        let decision = self.decide_status(
             task,
             result.output.as_deref(),
             exception.as_deref(),
             result.status,
         );
-        let (status, status_error) = match decided {
+        let (status, status_error) = match decision {
             // This attempt reached no participant, but an earlier one may have been executed. Seata
             // ignores the earlier attempt.
             Ok(Status::Failed)
@@ -75,18 +75,20 @@ impl Step<'_> {
         record.output = result.output;
         self.saga.run.last = Some(number);
 
+        // A status that cannot be decided is an error of the engine, which no `Catch` rule handles.
         if let Some(status_error) = status_error {
-            if let Some(member) = in_loop {
+            if let Some(member) = loop_member {
                 return self.leave_loop(member, Some(status_error), None);
             }
             self.saga.thrown = true;
             return self.fail(status_error);
         }
 
+        // `Some(None)` is an exception that no `Catch` rule matches.
         let caught = exception
             .as_ref()
             .map(|exception| catch_target(task, exception));
-        if let Some(member) = in_loop {
+        if let Some(member) = loop_member {
             let exception = exception.filter(|_| status != Status::Succeeded);
             return self.leave_loop(member, exception, caught.flatten().flatten());
         }
@@ -157,6 +159,8 @@ impl Step<'_> {
             Status::Failed
         };
 
+        // The first `Status` rule that matches decides. If there are rules, a result must match
+        // one.
         if !task.status.is_empty() && !is_async {
             let root = Root::Value(output.unwrap_or(&Value::Null));
             for rule in &task.status {
@@ -189,6 +193,8 @@ impl Step<'_> {
             }
         }
 
+        // Without a matching rule, a result is a success, and an exception is classified by its
+        // kind.
         Ok(match (status, exception) {
             (Some(status), _) if status != Status::Running => status,
             (_, None) => Status::Succeeded,

@@ -119,6 +119,7 @@ impl Sagas {
         sagas.shared.wall_offset_ms = snapshot.wall_offset_ms;
         sagas.version = snapshot.version;
 
+        // The snapshot has only the text of each definition, which is loaded again.
         for (id, definition) in (0_u32..).zip(snapshot.machines) {
             let name = || definition.name.to_string();
             let machine = lang::load_at_version(snapshot.version, None, &definition.text)
@@ -129,6 +130,7 @@ impl Sagas {
             sagas.add_machine(definition.tenant, machine, MachineId(id));
         }
 
+        // Validate the sagas, and rebuild the indexes and timers.
         let mut empty_slots = BTreeSet::new();
         for (slot, (generation, saga)) in (0_u32..).zip(&snapshot.slots) {
             if let Some(saga) = saga {
@@ -171,7 +173,7 @@ impl Sagas {
         ))?;
 
         let is_record = |number: u32| (number as usize) < saga.records.len();
-        let records = saga.records.iter().all(|record| {
+        let records_are_valid = saga.records.iter().all(|record| {
             usize::from(record.state.0) < machine.states.len()
                 && [record.compensates, record.retries, record.compensation]
                     .into_iter()
@@ -179,18 +181,18 @@ impl Sagas {
                     .all(is_record)
         });
 
-        let pending = saga.pending.iter().all(|pending| is_record(pending.record));
-        let undoing = saga.run.undoing.iter().all(|undoing| {
+        let calls_are_valid = saga.pending.iter().all(|call| is_record(call.record));
+        let compensation_is_valid = saga.run.undoing.iter().all(|undoing| {
             let done = undoing.done.iter().map(|(_, record)| *record);
             undoing.stack.iter().copied().chain(done).all(is_record)
         });
 
-        let members = saga.run.repeats.iter().all(|repeat| {
+        let loops_are_valid = saga.run.repeats.iter().all(|repeat| {
             usize::from(repeat.state.0) < machine.states.len()
                 && repeat.members.iter().all(|member| is_record(member.record))
         });
 
-        let forks = saga.run.forks.iter().all(|forked| {
+        let forks_are_valid = saga.run.forks.iter().all(|forked| {
             machine.states.get(usize::from(forked.fork.0)).is_some()
                 && forked
                     .waiting
@@ -198,14 +200,20 @@ impl Sagas {
                     .all(|state| usize::from(state.0) < machine.states.len())
         });
 
-        let run = saga
+        let run_is_valid = saga
             .run
             .last
             .into_iter()
             .chain(saga.run.retried)
             .all(is_record);
 
-        if records && pending && undoing && members && forks && run {
+        if records_are_valid
+            && calls_are_valid
+            && compensation_is_valid
+            && loops_are_valid
+            && forks_are_valid
+            && run_is_valid
+        {
             Ok(())
         } else {
             Err(RestoreError::Broken(

@@ -109,6 +109,8 @@ impl Sagas {
         clippy::too_many_arguments,
         reason = "a new saga needs all these values"
     )]
+    /// Creates a saga and runs it until it waits. `parent` is the saga and the history record that
+    /// start a child. Only a root saga has a timeout and is indexed by its business key.
     pub(super) fn create_saga(
         &mut self,
         id: Arc<str>,

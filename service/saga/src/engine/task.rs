@@ -31,6 +31,8 @@ impl Step<'_> {
             return self.throw(Code::VariablesAssign, "the state to execute is not a task");
         };
 
+        // Without automatic recovery, a saga that has timed out stops before its next call, as in
+        // Seata.
         if self.saga.is_timed_out
             && !self.shared.config.recovers
             && self.saga.run.operation == Operation::Start
@@ -55,6 +57,7 @@ impl Step<'_> {
             );
         }
 
+        // Evaluate the input. The first sequence number that it draws is the state's business key.
         let overrides =
             loop_variable_overrides(self.saga, machine, id, element.as_ref(), compensates);
         let mut sequence = Sequence {
@@ -63,11 +66,11 @@ impl Step<'_> {
             first: None,
         };
         let mut input = Args::new();
-        let mut size = 0_usize;
+        let mut input_bytes = 0_usize;
         for template in &task.input {
             match template.of_vars(&self.saga.vars, &overrides, &mut sequence) {
                 Ok(value) => {
-                    size = size.saturating_add(approximate_json_size(&value));
+                    input_bytes = input_bytes.saturating_add(approximate_json_size(&value));
                     input.push(value);
                 }
                 Err(error) => {
@@ -81,7 +84,7 @@ impl Step<'_> {
         }
 
         let business_key = sequence.first;
-        if size > self.shared.config.value_bytes_max {
+        if input_bytes > self.shared.config.value_bytes_max {
             let message = format!(
                 "Task [{}]: the input exceeds the size or nesting limit",
                 state.name
@@ -127,7 +130,8 @@ impl Step<'_> {
         }
     }
 
-    /// Dispatches a task's work: a service call or an operation on a child saga.
+    /// Dispatches the work of the task with history record `number`: a service call or an operation
+    /// on a child saga.
     fn dispatch_work(&mut self, number: u32, task: &Task) -> Flow {
         self.saga.run.last = Some(number);
         match &task.work {
@@ -142,6 +146,7 @@ impl Step<'_> {
                 let record = &self.saga.records[number as usize];
                 let params = first_object(&record.input);
                 let parent = self.saga.key;
+                // A retried state resumes the child that it has already started.
                 let queued = match record.child {
                     Some(child) => Errand::Forward {
                         parent,
@@ -178,6 +183,7 @@ impl Step<'_> {
                     None => self.apply_task_result(number, TaskResult::default()),
                 }
             }
+            // A script has no record, and was run by `start_task`.
             Work::Script(_) => Flow::Wait,
         }
     }

@@ -161,7 +161,9 @@ impl Sagas {
         };
 
         saga.armed_ms = None;
-        let calls: Vec<u32> = saga
+        // Each step below may stop the saga or one of its children, so the work that it queues is
+        // processed before the next. First, the calls whose timeout or retry is due.
+        let due_calls: Vec<u32> = saga
             .pending
             .iter()
             .filter(|pending| {
@@ -169,17 +171,19 @@ impl Sagas {
             })
             .map(|pending| pending.number)
             .collect();
-        for number in calls {
+        for number in due_calls {
             self.with_step(key, |step| step.on_call_timer(number));
             self.process_queued_work();
         }
 
+        // The timeout of a fork's join.
         self.with_step(key, |step| {
             let flow = step.on_join_timeout();
             step.proceed(flow);
         });
         self.process_queued_work();
 
+        // The timeout of the whole saga.
         self.with_step(key, |step| {
             let saga = &*step.saga;
             if saga.parent.is_none() && !saga.is_timed_out && saga.deadline_ms <= now_ms {
@@ -189,6 +193,7 @@ impl Sagas {
         });
         self.process_queued_work();
 
+        // Automatic recovery.
         self.with_step_and_children(key, true, |step, child| {
             let recovery = step.saga.recovery.as_ref();
             if !step.saga.is_running && recovery.is_some_and(|recovery| recovery.due_ms <= now_ms) {
@@ -197,6 +202,7 @@ impl Sagas {
         });
         self.process_queued_work();
 
+        // The end of the saga's retention in memory.
         let leaves_ms = self.saga(key).and_then(|saga| saga.leaves_ms);
         if leaves_ms.is_some_and(|leaves_ms| leaves_ms <= now_ms) {
             self.retire_saga(key);

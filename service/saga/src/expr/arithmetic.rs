@@ -122,6 +122,8 @@ pub(super) fn compare_values(
     }
 }
 
+/// Applies `+`, `-`, `*`, `/` or `%`. With a string operand, `+` concatenates. Numbers are combined
+/// as decimals if one is a `BigDecimal`, as integers if both are, and otherwise as floats.
 pub(super) fn apply_arithmetic<'a>(
     operator: Operator,
     left: &Value,
@@ -168,6 +170,7 @@ pub(super) fn apply_arithmetic<'a>(
         };
 
         let result = result.ok_or(EvalError::TooLarge)?;
+        // An operand that is an object is a tagged `BigInteger`, so the result may exceed 64 bits.
         let is_big = left.is_object() || right.is_object();
         if is_big && i64::try_from(result).is_err() {
             return Ok(Cow::Owned(

@@ -53,6 +53,7 @@ impl Parser {
             return Ok(None);
         }
 
+        // Without a parenthesis, `size` and `has` are ordinary names.
         let start = self.position();
         self.take_word(&word);
         if !self.take_symbol("(") {
@@ -62,6 +63,7 @@ impl Parser {
 
         let (mut arguments, depth) = self.parse_arguments(outer_depth + 1, ")")?;
         let depth = self.check_depth(depth + 1)?;
+        // Both take exactly one argument.
         match (word.as_str(), arguments.pop(), arguments.is_empty()) {
             ("has", Some(Node::Property { of, name, .. }), true) => {
                 Ok(Some((Node::Has { of, name }, depth)))

@@ -96,6 +96,7 @@ pub(super) type EvalResult<'a> = Result<Cow<'a, Value>, EvalError>;
 const NULL: &Value = &Value::Null;
 
 impl<'a> Scope<'a, '_> {
+    /// Evaluates a node. Every node counts against the limit on steps.
     pub fn eval(self, node: &'a Node) -> EvalResult<'a> {
         self.charge_steps(1)?;
         match node {
@@ -111,8 +112,8 @@ impl<'a> Scope<'a, '_> {
                 safe,
             } => {
                 if self.is_root(target) && self.names == NameResolution::Members {
-                    let found = self.root_entry(name)?.map(Cow::Borrowed);
-                    return found.ok_or_else(|| EvalError::NoProperty(name.to_string()));
+                    let entry = self.root_entry(name)?.map(Cow::Borrowed);
+                    return entry.ok_or_else(|| EvalError::NoProperty(name.to_string()));
                 }
                 // Saga variables are map entries, not properties, however the root is written.
                 if self.is_root(target) && matches!(self.root, Root::Vars { .. }) {
@@ -167,6 +168,8 @@ impl<'a> Scope<'a, '_> {
         }
     }
 
+    /// Evaluates `target.method(arguments)`. With `safe`, as in `target?.method()`, a null target
+    /// gives null.
     fn eval_method_call(
         self,
         target: &'a Node,
@@ -184,6 +187,7 @@ impl<'a> Scope<'a, '_> {
             };
         }
 
+        // CEL's `size` of a string counts its code points.
         if let (NameResolution::Members, Method::Size, Value::String(text)) =
             (self.names, method, &*target)
         {
@@ -197,6 +201,7 @@ impl<'a> Scope<'a, '_> {
             .collect();
         let arguments = arguments?;
 
+        // A method that walks its whole target costs more steps.
         self.charge_steps(match method {
             Method::Contains | Method::Equals | Method::ToString | Method::CompareTo => {
                 traversal_cost(&target)
@@ -317,6 +322,8 @@ impl<'a> Scope<'a, '_> {
         java::read_property(target, name)
     }
 
+    /// Evaluates `target[index]`. In SpEL, a bare name as the index of a map is its key, and a
+    /// missing entry is null. In CEL, a missing entry is an error.
     fn eval_index(self, target: &'a Node, index: &'a Node) -> EvalResult<'a> {
         let is_map = match self.root {
             Root::Vars { .. } => true,
@@ -324,54 +331,63 @@ impl<'a> Scope<'a, '_> {
             Root::Value(value @ Value::Object(_)) => !self.has_java || java::is_plain_map(value),
             Root::Value(_) => false,
         };
-
         if self.is_root(target) && is_map {
-            // Look up the entry directly, without building an object of all variables.
-            let found = match index {
-                Node::Name(key) if self.names == NameResolution::Properties => {
-                    self.root_entry(key)?
-                }
-                index => match &*self.eval(index)? {
-                    Value::String(key) => self.root_entry(key)?,
-                    Value::Number(key) => self.root_entry(&key.to_string())?,
-                    other => return Err(EvalError::Type("a map index", type_name(other))),
-                },
-            };
-            if found.is_none() && self.names == NameResolution::Members {
-                return Err(EvalError::NoEntry);
-            }
-            return Ok(Cow::Borrowed(found.unwrap_or(NULL)));
+            return self.index_root(index);
         }
 
         let target = self.eval(target)?;
         if self.has_java {
-            if target.is_null() {
-                return Err(EvalError::OfNull("an index"));
-            }
+            self.index_java_value(target, index)
+        } else {
+            self.index_json_value(target, index)
+        }
+    }
 
-            let name;
-            let index = match index {
-                Node::Name(key)
-                    if self.names == NameResolution::Properties && target.is_object() =>
-                {
-                    name = Value::from(&**key);
-                    Cow::Borrowed(&name)
-                }
-                index => self.eval(index)?,
-            };
+    /// Looks up an entry of the root directly, without building an object of all variables.
+    fn index_root(self, index: &'a Node) -> EvalResult<'a> {
+        let entry = match index {
+            Node::Name(key) if self.names == NameResolution::Properties => self.root_entry(key)?,
+            index => match &*self.eval(index)? {
+                Value::String(key) => self.root_entry(key)?,
+                Value::Number(key) => self.root_entry(&key.to_string())?,
+                other => return Err(EvalError::Type("a map index", type_name(other))),
+            },
+        };
+        if entry.is_none() && self.names == NameResolution::Members {
+            return Err(EvalError::NoEntry);
+        }
+        Ok(Cow::Borrowed(entry.unwrap_or(NULL)))
+    }
 
-            if let (Value::Object(map), Value::String(key), NameResolution::Members) =
-                (&*target, &*index, self.names)
-                && !map.contains_key(key)
-                && java::tagged_map_entries(&target).is_none()
-            {
-                return Err(EvalError::NoEntry);
-            }
-
-            self.charge_steps(java::lookup_cost(&target))?;
-            return java::index_value(target, &index);
+    /// Indexes a value that may be a tagged Java value.
+    fn index_java_value(self, target: Cow<'a, Value>, index: &'a Node) -> EvalResult<'a> {
+        if target.is_null() {
+            return Err(EvalError::OfNull("an index"));
         }
 
+        let name;
+        let index = match index {
+            Node::Name(key) if self.names == NameResolution::Properties && target.is_object() => {
+                name = Value::from(&**key);
+                Cow::Borrowed(&name)
+            }
+            index => self.eval(index)?,
+        };
+
+        if let (Value::Object(map), Value::String(key), NameResolution::Members) =
+            (&*target, &*index, self.names)
+            && !map.contains_key(key)
+            && java::tagged_map_entries(&target).is_none()
+        {
+            return Err(EvalError::NoEntry);
+        }
+
+        self.charge_steps(java::lookup_cost(&target))?;
+        java::index_value(target, &index)
+    }
+
+    /// Indexes a plain JSON value.
+    fn index_json_value(self, target: Cow<'a, Value>, index: &'a Node) -> EvalResult<'a> {
         if let (Value::Object(_), Node::Name(key), NameResolution::Properties) =
             (&*target, index, self.names)
         {
@@ -448,6 +464,8 @@ impl<'a> Scope<'a, '_> {
         Ok(Cow::Owned(projected?.into()))
     }
 
+    /// Evaluates a selection: all elements or entries of `target` that match `predicate`, or only
+    /// the first or the last.
     fn eval_selection(
         self,
         target: &Value,
@@ -476,9 +494,9 @@ impl<'a> Scope<'a, '_> {
             return Ok(Cow::Owned(selected.unwrap_or_default()));
         }
 
-        let keep = |value: &Value| {
-            self.eval_with_this(value, predicate, |kept| match kept {
-                Value::Bool(keep) => Ok(*keep),
+        let is_match = |value: &Value| {
+            self.eval_with_this(value, predicate, |result| match result {
+                Value::Bool(holds) => Ok(*holds),
                 other => Err(EvalError::Type("a selection", type_name(other))),
             })
         };
@@ -487,7 +505,7 @@ impl<'a> Scope<'a, '_> {
             Value::Array(list) => {
                 let mut kept = Vec::new();
                 for value in list {
-                    if keep(value)? {
+                    if is_match(value)? {
                         self.charge_steps(traversal_cost(value))?;
                         kept.push(value.clone());
                     }
@@ -498,7 +516,7 @@ impl<'a> Scope<'a, '_> {
                 let mut kept = Vec::new();
                 for pair in java::tagged_map_entries(target).into_iter().flatten() {
                     self.charge_steps(traversal_cost(pair))?;
-                    if keep(&serde_json::json!({"key": pair[0], "value": pair[1]}))? {
+                    if is_match(&serde_json::json!({"key": pair[0], "value": pair[1]}))? {
                         kept.push(pair.clone());
                     }
                 }
@@ -510,7 +528,7 @@ impl<'a> Scope<'a, '_> {
                     // The predicate sees a `key` and a `value`, as with Java's `Map.Entry`.
                     let entry = serde_json::json!({"key": key, "value": value});
                     self.charge_steps(traversal_cost(value))?;
-                    if keep(&entry)? {
+                    if is_match(&entry)? {
                         kept.insert(key.clone(), value.clone());
                     }
                 }
@@ -590,6 +608,7 @@ fn json_property<'a>(target: Cow<'a, Value>, name: &str) -> EvalResult<'a> {
     }
 }
 
+/// Calls a method of Java's `List`, `Map` or `String` on the corresponding JSON value.
 fn call_json_method<'a>(
     target: Cow<'a, Value>,
     method: Method,

@@ -161,11 +161,12 @@ pub(super) fn read_property<'a>(target: Cow<'a, Value>, name: &str) -> EvalResul
     }
 
     let missing = || EvalError::NoProperty(name.into());
+    // A property of a map is one of its entries.
     if tagged_map_entries(&target).is_some() {
         let key = Value::from(name);
-        let has =
+        let has_entry =
             tagged_map_entries(&target).is_some_and(|pairs| find_map_entry(pairs, &key).is_some());
-        return if has {
+        return if has_entry {
             Ok(take_part(target, |target| {
                 find_map_entry(tagged_map_entries(target)?, &key)
             }))
@@ -192,9 +193,9 @@ pub(super) fn read_property<'a>(target: Cow<'a, Value>, name: &str) -> EvalResul
     // The field behind `isPaid()` may itself be named `isPaid`.
     let mut letters = name.chars();
     let first = letters.next().map(|first| first.to_ascii_uppercase());
-    let flag = format!("is{}{}", first.unwrap_or_default(), letters.as_str());
-    if is_object(&target) && has_field(&flag) {
-        Ok(take_part(target, |target| target.get(&flag)))
+    let boolean_field = format!("is{}{}", first.unwrap_or_default(), letters.as_str());
+    if is_object(&target) && has_field(&boolean_field) {
+        Ok(take_part(target, |target| target.get(&boolean_field)))
     } else {
         Err(missing())
     }
@@ -261,7 +262,8 @@ pub(super) fn call_java_method<'a>(
         };
     }
 
-    let compared = |holds: fn(std::cmp::Ordering) -> bool| {
+    // `before` and `after` test the result of a comparison.
+    let compare_with = |holds: fn(std::cmp::Ordering) -> bool| {
         if argument.is_null() {
             return Some(Err(EvalError::OfNull("a comparison")));
         }
@@ -277,8 +279,8 @@ pub(super) fn call_java_method<'a>(
             compare_values(target, argument, true)
                 .map(|ordering| Cow::Owned((ordering as i8).into())),
         ),
-        Method::Before => compared(std::cmp::Ordering::is_lt),
-        Method::After => compared(std::cmp::Ordering::is_gt),
+        Method::Before => compare_with(std::cmp::Ordering::is_lt),
+        Method::After => compare_with(std::cmp::Ordering::is_gt),
         Method::ToString => return_value(super::arithmetic::to_concat_string(target, true).into()),
         Method::Name => match enum_constant_name(target) {
             Some(name) => return_value(name.into()),
@@ -532,6 +534,7 @@ mod tests {
             assert_eq!(decimal(text).to_string(), expected);
         }
 
+        // A quotient keeps the dividend's scale, and a comparison ignores the scale.
         assert_eq!(decimal("0.10").plus(decimal("0.2")), Some(decimal("0.30")));
         assert_eq!(
             decimal("10.00").divided(decimal("3")),
@@ -546,6 +549,7 @@ mod tests {
             Some(std::cmp::Ordering::Equal)
         );
 
+        // Malformed numbers are rejected. Only `1.` may also be read as 1.
         for text in ["", "1.", "x", "1e99999999", "1.-5", "--1"] {
             assert!(
                 Decimal::parse(text).is_none_or(|parsed| text == "1." && parsed == decimal("1")),

@@ -91,25 +91,27 @@ pub(super) fn tokenize(text: &str, is_cel: bool) -> Result<Vec<(usize, Token)>, 
     Ok(tokens)
 }
 
+/// Reads the number at the start of `rest`: digits, then an optional fraction, exponent and type
+/// suffix. Returns its token and its length in bytes.
 fn read_number(rest: &str, is_cel: bool) -> Result<(Token, usize), &'static str> {
-    let digits = |from: usize| {
+    let end_of_digits = |from: usize| {
         rest[from..]
             .find(|c: char| !c.is_ascii_digit())
             .map_or(rest.len(), |end| from + end)
     };
 
-    let mut end = digits(0);
+    let mut end = end_of_digits(0);
     let mut is_real = false;
     if rest[end..].starts_with('.') && rest[end + 1..].starts_with(|c: char| c.is_ascii_digit()) {
         is_real = true;
-        end = digits(end + 1);
+        end = end_of_digits(end + 1);
     }
 
     if rest[end..].starts_with(['e', 'E']) {
-        let sign = usize::from(rest[end + 1..].starts_with(['+', '-']));
-        if rest[end + 1 + sign..].starts_with(|c: char| c.is_ascii_digit()) {
+        let sign_length = usize::from(rest[end + 1..].starts_with(['+', '-']));
+        if rest[end + 1 + sign_length..].starts_with(|c: char| c.is_ascii_digit()) {
             is_real = true;
-            end = digits(end + 1 + sign);
+            end = end_of_digits(end + 1 + sign_length);
         }
     }
 

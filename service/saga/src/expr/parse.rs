@@ -269,87 +269,103 @@ impl Parser {
         true
     }
 
+    /// Parses a primary expression and the indexes, selections, projections, properties and method
+    /// calls that follow it.
     fn parse_postfix(&mut self, outer_depth: usize) -> Result<NodeWithDepth, ParseError> {
-        let mut is_method = self.starts_with_method_call();
-        let (mut node, mut depth) = if is_method {
+        // An expression that starts with a method call applies it to `#this`, without a dot.
+        let mut lacks_dot = self.starts_with_method_call();
+        let (mut node, mut depth) = if lacks_dot {
             (Node::This, 1)
         } else {
             self.parse_primary(outer_depth)?
         };
 
         loop {
-            let boxed = |node| Box::new(node);
             let inner_depth;
             if self.take_symbol("[") {
                 let index;
-                (index, inner_depth) = self.parse_conditional(outer_depth + 1)?;
-                self.expect("]")?;
+                (index, inner_depth) = self.parse_until_bracket(outer_depth)?;
                 node = Node::Index {
-                    of: boxed(node),
-                    index: Box::new(index),
+                    of: Box::new(node),
+                    index,
                 };
             } else if let Some(which) = self.take_selection_start() {
                 let predicate;
-                (predicate, inner_depth) = self.parse_conditional(outer_depth + 1)?;
-                self.expect("]")?;
+                (predicate, inner_depth) = self.parse_until_bracket(outer_depth)?;
                 node = Node::Select {
-                    of: boxed(node),
-                    predicate: Box::new(predicate),
+                    of: Box::new(node),
+                    predicate,
                     which,
                 };
             } else if self.has_java && self.mode == Mode::Spring && self.take_symbol(".![") {
                 let expression;
-                (expression, inner_depth) = self.parse_conditional(outer_depth + 1)?;
-                self.expect("]")?;
+                (expression, inner_depth) = self.parse_until_bracket(outer_depth)?;
                 node = Node::Project {
-                    of: boxed(node),
-                    expression: Box::new(expression),
+                    of: Box::new(node),
+                    expression,
                 };
-            } else if is_method || matches!(self.peek(), Some(Token::Symbol("." | "?."))) {
-                let safe = self.peek() == Some(&Token::Symbol("?."));
-                if safe && self.mode == Mode::Cel {
-                    return Err(self.error("`?.` is not valid in CEL"));
-                }
-                self.next += usize::from(!std::mem::take(&mut is_method));
-                if self.mode == Mode::Spring && self.take_symbol("[") {
-                    return Err(self.error("`.[` is not valid here: write `[`"));
-                }
-
-                let name = self.expect_word()?;
-                if self.take_symbol("(") {
-                    let arguments;
-                    (arguments, inner_depth) = self.parse_arguments(outer_depth + 1, ")")?;
-                    if let Some(name) = self.getter_property(&name, arguments.len()) {
-                        node = Node::Property {
-                            of: boxed(node),
-                            name: name.into(),
-                            safe,
-                        };
-                        depth = self.check_depth(depth + 1)?;
-                        continue;
-                    }
-                    let method = self.resolve_method(&name, arguments.len())?;
-                    node = Node::Call {
-                        of: boxed(node),
-                        method,
-                        arguments,
-                        safe,
-                    };
-                } else {
-                    inner_depth = 0;
-                    let name = name.into();
-                    node = Node::Property {
-                        of: boxed(node),
-                        name,
-                        safe,
-                    };
-                }
+            } else if lacks_dot || matches!(self.peek(), Some(Token::Symbol("." | "?."))) {
+                let has_dot = !std::mem::take(&mut lacks_dot);
+                (node, inner_depth) = self.parse_member(node, has_dot, outer_depth)?;
             } else {
                 return Ok((node, depth));
             }
 
             depth = self.check_depth(depth.max(inner_depth) + 1)?;
         }
+    }
+
+    /// Parses the expression after an opening bracket, and the closing bracket. Returns it with its
+    /// depth.
+    fn parse_until_bracket(
+        &mut self,
+        outer_depth: usize,
+    ) -> Result<(Box<Node>, usize), ParseError> {
+        let (node, depth) = self.parse_conditional(outer_depth + 1)?;
+        self.expect("]")?;
+        Ok((Box::new(node), depth))
+    }
+
+    /// Parses a property or a method call of `target`. Returns it with the depth of its arguments.
+    fn parse_member(
+        &mut self,
+        target: Node,
+        has_dot: bool,
+        outer_depth: usize,
+    ) -> Result<(Node, usize), ParseError> {
+        let safe = self.peek() == Some(&Token::Symbol("?."));
+        if safe && self.mode == Mode::Cel {
+            return Err(self.error("`?.` is not valid in CEL"));
+        }
+        self.next += usize::from(has_dot);
+        if self.mode == Mode::Spring && self.take_symbol("[") {
+            return Err(self.error("`.[` is not valid here: write `[`"));
+        }
+
+        let of = Box::new(target);
+        let name = self.expect_word()?;
+        if !self.take_symbol("(") {
+            let name = name.into();
+            return Ok((Node::Property { of, name, safe }, 0));
+        }
+
+        let (arguments, arguments_depth) = self.parse_arguments(outer_depth + 1, ")")?;
+        // A getter reads the property of its name.
+        if let Some(name) = self.getter_property(&name, arguments.len()) {
+            let name = name.into();
+            return Ok((Node::Property { of, name, safe }, 0));
+        }
+
+        let method = self.resolve_method(&name, arguments.len())?;
+        Ok((
+            Node::Call {
+                of,
+                method,
+                arguments,
+                safe,
+            },
+            arguments_depth,
+        ))
     }
 
     /// Returns whether a bare call such as `isSuccess()` follows, which is a method of `#this`.
@@ -441,6 +457,7 @@ impl Parser {
         }
     }
 
+    /// Parses an expression in parentheses, a list, a variable, a literal or a name.
     fn parse_primary(&mut self, outer_depth: usize) -> Result<NodeWithDepth, ParseError> {
         if self.take_symbol("(") {
             let inner = self.parse_conditional(outer_depth + 1)?;
@@ -449,9 +466,9 @@ impl Parser {
         }
 
         if self.mode == Mode::Cel
-            && let Some(found) = self.parse_cel_primary(outer_depth)?
+            && let Some(primary) = self.parse_cel_primary(outer_depth)?
         {
-            return Ok(found);
+            return Ok(primary);
         }
 
         if self.has_java && self.mode == Mode::Spring && self.take_symbol("{") {
@@ -469,6 +486,7 @@ impl Parser {
             return Ok((node, 1));
         }
 
+        // A leading `[` indexes `#this`. The caller consumes it.
         if self.mode == Mode::Spring && self.peek() == Some(&Token::Symbol("[")) {
             return Ok((Node::This, 1));
         }

@@ -57,8 +57,8 @@ fn collect_read_keys(node: &Node, keys: &mut BTreeSet<Arc<str>>) -> bool {
         },
         Node::Property { of, .. } => collect_read_keys(of, keys),
         Node::Index { of, index } => {
-            let fixed = matches!(**index, Node::Name(_) | Node::Literal(_));
-            fixed && collect_read_keys(of, keys)
+            let is_constant_index = matches!(**index, Node::Name(_) | Node::Literal(_));
+            is_constant_index && collect_read_keys(of, keys)
         }
         Node::Call { of, arguments, .. } => {
             collect_read_keys(of, keys)

@@ -93,6 +93,8 @@ impl Program {
     }
 }
 
+/// Parses one statement of the supported subset of Groovy: `if`, `throw`, `return` or an
+/// expression.
 fn parse_statement(parser: &mut Parser, depth: usize) -> Result<Statement, ParseError> {
     if depth > DEPTH_MAX {
         return Err(parser.error(format!(
@@ -105,6 +107,7 @@ fn parse_statement(parser: &mut Parser, depth: usize) -> Result<Statement, Parse
         let condition = parser.parse_conditional(0)?.0;
         parser.expect(")")?;
         let then = parse_branch(parser, depth + 1)?;
+        // A semicolon may precede the `else`.
         while parser.take_symbol(";") {}
         let otherwise = if parser.take_word("else") {
             parse_branch(parser, depth + 1)?
@@ -130,6 +133,7 @@ fn parse_statement(parser: &mut Parser, depth: usize) -> Result<Statement, Parse
         };
         parser.expect(")")?;
 
+        // A class without a package is taken from `java.lang`.
         if !class.contains('.') {
             class.insert_str(0, "java.lang.");
         }

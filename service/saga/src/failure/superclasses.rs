@@ -105,6 +105,8 @@ impl Superclasses {
     }
 }
 
+/// Returns the superclass of an exception class of the JDK, Spring or an RPC framework. An unknown
+/// class is treated as an unchecked exception.
 fn library_parent(class: &str) -> &str {
     if let Some(name) = class.strip_prefix(SPRING_PACKAGE) {
         return match name {

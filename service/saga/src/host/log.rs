@@ -224,6 +224,8 @@ impl Service for Sagas {
         DATED_SINCE
     }
 
+    /// Applies a command to the engine, and translates the engine's effects: a call is executed by
+    /// the leader, a stop wakes the saga's waiters, and an ended saga moves to the archive.
     fn apply(
         &mut self,
         context: Context,

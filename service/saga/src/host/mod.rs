@@ -140,40 +140,11 @@ pub fn start_on(
         barrier: barrier_fn(|| false),
     };
 
-    let call = move |host: &diwan_storage_service_host::Host<Sagas>, call: Call| {
-        let host = host.clone();
-        let id = call.id;
-        let logged_saga = tracing::enabled!(tracing::Level::DEBUG).then(|| call.saga.clone());
-        tracing::debug!(
-            saga = &*call.saga,
-            call = id.number,
-            state = &*call.service.state,
-            service = &*call.service.name,
-            attempt = call.attempt,
-            is_compensation = call.is_compensation,
-            "calling a participant"
-        );
-
-        let outcome = invoker.invoke(call);
-        tokio::spawn(async move {
-            let call = id;
-            let outcome = outcome.await;
-            if let Some(saga) = logged_saga {
-                let is_success = matches!(outcome, Outcome::Value(_));
-                tracing::debug!(
-                    saga = &*saga,
-                    call = id.number,
-                    is_success,
-                    "a participant call returned"
-                );
-            }
-
-            let returned = Command::Returned { call, outcome };
-            host.submit_repeatedly(returned, OUTCOME_TIMEOUT).await
-        });
+    let on_call = move |host: &diwan_storage_service_host::Host<Sagas>, call: Call| {
+        spawn_call(host.clone(), &*invoker, call);
     };
 
-    let stopped = {
+    let on_stopped = {
         let waiting = waiting.clone();
         move |id: Arc<str>| {
             let mut waiting = waiting.lock();
@@ -185,9 +156,41 @@ pub fn start_on(
 
     Host {
         shared,
-        host: diwan_storage_service_host::start(options, call, stopped),
+        host: diwan_storage_service_host::start(options, on_call, on_stopped),
         waiting,
     }
+}
+
+/// Calls a participant in a new task, and submits the outcome to the log.
+fn spawn_call(host: diwan_storage_service_host::Host<Sagas>, invoker: &dyn Invoker, call: Call) {
+    let id = call.id;
+    let logged_saga = tracing::enabled!(tracing::Level::DEBUG).then(|| call.saga.clone());
+    tracing::debug!(
+        saga = &*call.saga,
+        call = id.number,
+        state = &*call.service.state,
+        service = &*call.service.name,
+        attempt = call.attempt,
+        is_compensation = call.is_compensation,
+        "calling a participant"
+    );
+
+    let outcome = invoker.invoke(call);
+    tokio::spawn(async move {
+        let outcome = outcome.await;
+        if let Some(saga) = logged_saga {
+            let is_success = matches!(outcome, Outcome::Value(_));
+            tracing::debug!(
+                saga = &*saga,
+                call = id.number,
+                is_success,
+                "a participant call returned"
+            );
+        }
+
+        let returned = Command::Returned { call: id, outcome };
+        host.submit_repeatedly(returned, OUTCOME_TIMEOUT).await
+    });
 }
 
 impl Host {
@@ -278,19 +281,19 @@ impl Host {
             log::CommandResult { refused: None, .. } => {}
         }
 
-        let visible = match tokio::time::timeout(timeout, &mut stopped).await {
+        // After the timeout, the running saga is returned. A follower may first have to apply its
+        // start.
+        let lookup = match tokio::time::timeout(timeout, &mut stopped).await {
             Ok(_) => self.find(&id).await,
             Err(_) => {
-                let visible = tokio::time::timeout(
-                    FOLLOWER_LAG_TIMEOUT,
-                    self.wait_until_visible(&id, stopped),
-                )
-                .await;
-                visible.unwrap_or(Ok(None))
+                let visible = self.wait_until_visible(&id, stopped);
+                tokio::time::timeout(FOLLOWER_LAG_TIMEOUT, visible)
+                    .await
+                    .unwrap_or(Ok(None))
             }
         };
 
-        visible?.ok_or_else(|| {
+        lookup?.ok_or_else(|| {
             HostError::Log(format!(
                 "saga `{id}` was started but is not available on this node"
             ))

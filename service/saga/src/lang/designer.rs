@@ -68,6 +68,8 @@ fn diagram_error(object: &JsonObject<'_>, reason: impl Into<String>) -> Rejectio
     (object.path.clone(), Fault::Designer(reason.into()))
 }
 
+/// Converts a node of a designer diagram. The start node has the definition's own attributes, and
+/// most other nodes become states.
 fn add_node(
     node: &JsonObject<'_>,
     machine: &mut Map<String, Value>,
@@ -85,6 +87,7 @@ fn add_node(
                 machine.extend(machine_properties.map.clone());
             }
         }
+        // A catch node only matters as the source of an edge.
         "Catch" => {}
         _ => {
             let name = node.required_text("stateId")?;
@@ -114,13 +117,15 @@ fn add_node(
     Ok(())
 }
 
+/// Converts an edge of a designer diagram into an attribute of its source: the start state, a
+/// compensation, a `Catch` rule, a choice or `Next`.
 fn add_edge(
     edge: &JsonObject<'_>,
     nodes: &[JsonObject<'_>],
     machine: &mut Map<String, Value>,
     states: &mut Map<String, Value>,
 ) -> Result<(), Rejection> {
-    let node = |key: &str| -> Result<Option<&JsonObject<'_>>, Rejection> {
+    let endpoint = |key: &str| -> Result<Option<&JsonObject<'_>>, Rejection> {
         let Some(id) = edge.non_blank_text(key)? else {
             return Ok(None);
         };
@@ -131,10 +136,10 @@ fn add_edge(
             .find(|node| node.get("id").and_then(Value::as_str) == Some(id)))
     };
 
-    let Some(source) = node("source")? else {
+    let Some(source) = endpoint("source")? else {
         return Ok(());
     };
-    let Some(target) = node("target")? else {
+    let Some(target) = endpoint("target")? else {
         return Err(diagram_error(edge, "the edge has no target node"));
     };
 
@@ -147,6 +152,7 @@ fn add_edge(
         return Ok(());
     }
 
+    // A catch node belongs to the task that it overlaps in the diagram.
     let owner = match kind {
         "Catch" => overlapped_task(source, nodes)?,
         _ => source,
@@ -173,6 +179,7 @@ fn add_edge(
             }
         }
         "Choice" => {
+            // The list must exist even if the only edge is the default.
             list_entry(state, "Choices");
             let Some(properties) = properties else {
                 return Ok(());

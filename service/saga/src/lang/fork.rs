@@ -75,10 +75,11 @@ fn analyze_branches(
     enclosing.push(id);
     let mut join = None;
     let mut branch_states = Vec::new();
-    let mut seen_before: BTreeSet<StateId> = BTreeSet::new();
+    let mut earlier_branches_states: BTreeSet<StateId> = BTreeSet::new();
 
+    // Walk each branch up to the join.
     for start in &fork.branches {
-        let mut seen = BTreeSet::new();
+        let mut visited = BTreeSet::new();
         let mut next = vec![*start];
         while let Some(current) = next.pop() {
             let state = machine.state(current);
@@ -96,27 +97,29 @@ fn analyze_branches(
                 _ => {}
             }
 
-            if !seen.insert(current) {
+            if !visited.insert(current) {
                 continue;
             }
-            if seen_before.contains(&current) {
+            if earlier_branches_states.contains(&current) {
                 return reject(format!("state `{}` is in more than one branch", state.name));
             }
 
+            // A branch of a `Parallel` is one task. A nested fork belongs to the branch as a whole,
+            // and the walk continues after its join.
             if fork.is_parallel {
                 next.extend(state.next);
             } else if matches!(state.kind, StateKind::Fork(_)) {
                 let (inner_join, states) = analyze_branches(machine, current, enclosing)?;
-                seen.extend(states.into_iter().flatten());
-                seen.insert(inner_join);
+                visited.extend(states.into_iter().flatten());
+                visited.insert(inner_join);
                 next.extend(machine.state(inner_join).next);
             } else {
                 next.extend(successors(state));
             }
         }
 
-        seen_before.extend(&seen);
-        branch_states.push(seen.into_iter().collect());
+        earlier_branches_states.extend(&visited);
+        branch_states.push(visited.into_iter().collect());
     }
 
     enclosing.pop();

@@ -121,6 +121,8 @@ struct JsonCursor<'a> {
 }
 
 impl<'a> JsonCursor<'a> {
+    /// Moves from the value at the cursor to its descendant at `path`, or to the last part of the
+    /// path that exists.
     fn move_to(&mut self, path: &[Step]) {
         self.skip_whitespace();
         let Some((step, rest)) = path.split_first() else {
@@ -128,18 +130,19 @@ impl<'a> JsonCursor<'a> {
         };
 
         let start = self.offset;
-        let mut found = None;
+        let mut child_offset = None;
         match (self.peek(), step) {
             (b'{', Step::Key(target)) => {
                 self.offset += 1;
                 while self.next_entry(b'}') {
                     let key = self.read_string();
                     self.skip_whitespace();
+                    // Skip the colon.
                     self.offset += 1;
                     self.skip_whitespace();
                     if serde_json::from_slice::<String>(key).is_ok_and(|key| key == *target) {
                         // If a key is duplicated, the last one wins.
-                        found = Some(self.offset);
+                        child_offset = Some(self.offset);
                     }
                     self.skip_value();
                 }
@@ -149,7 +152,7 @@ impl<'a> JsonCursor<'a> {
                 let mut index = 0;
                 while self.next_entry(b']') {
                     if index == *target {
-                        found = Some(self.offset);
+                        child_offset = Some(self.offset);
                         break;
                     }
                     self.skip_value();
@@ -159,8 +162,8 @@ impl<'a> JsonCursor<'a> {
             _ => {}
         }
 
-        self.offset = found.unwrap_or(start);
-        if found.is_some() {
+        self.offset = child_offset.unwrap_or(start);
+        if child_offset.is_some() {
             self.move_to(rest);
         }
     }
@@ -233,7 +236,9 @@ impl<'a> JsonCursor<'a> {
 pub(super) fn duplicate_keys(text: &str) -> Vec<(Path, String)> {
     use std::collections::BTreeSet;
     enum OpenContainer {
+        /// The keys so far, the object's path, and the key whose value is being read.
         Object(BTreeSet<String>, Path, Option<String>),
+        /// The index of the current element, and the list's path.
         List(usize, Path),
     }
     fn child_path(stack: &[OpenContainer]) -> Path {
@@ -278,12 +283,13 @@ pub(super) fn duplicate_keys(text: &str) -> Vec<(Path, String)> {
                 }
                 cursor.offset += 1;
             }
+            // A string is a key if it is in an object that has no current key.
             b'"' => {
                 let text = cursor.read_string();
-                if let Some(OpenContainer::Object(seen, path, key @ None)) = stack.last_mut()
+                if let Some(OpenContainer::Object(keys, path, key @ None)) = stack.last_mut()
                     && let Ok(name) = serde_json::from_slice::<String>(text)
                 {
-                    if !seen.insert(name.clone()) {
+                    if !keys.insert(name.clone()) {
                         duplicates.push((path.clone(), name.clone()));
                     }
                     *key = Some(name);

@@ -31,19 +31,60 @@ pub(super) fn expand_parallel_states(root: &Value) -> Result<Option<(Value, Copi
         return Ok(None);
     }
 
-    let mut copies = Copies::new();
-    let mut copied_bytes = 0_usize;
-    let mut originals = BTreeSet::new();
+    let mut expansion = Expansion::default();
     let mut expanded = Map::new();
-    let mut generated = Map::new();
-
     for (name, state) in states {
-        let path = Path::root().key("States").key(name);
-        let Some(parallel) = state.as_object().filter(|_| is_parallel(state)) else {
-            expanded.insert(name.clone(), state.clone());
-            continue;
+        let state = match state.as_object().filter(|_| is_parallel(state)) {
+            Some(parallel) => expansion.expand_state(name, state, parallel, states)?,
+            None => state.clone(),
         };
+        expanded.insert(name.clone(), state);
+    }
 
+    let Expansion {
+        copies,
+        originals,
+        generated,
+        ..
+    } = expansion;
+    if let Some(name) = generated.keys().find(|name| states.contains_key(*name)) {
+        let path = Path::root().key("States").key(name);
+        let reason =
+            format!("state `{name}` conflicts with the generated name of a Parallel branch");
+        return Err((path, Fault::Fork(reason)));
+    }
+
+    expanded.extend(generated);
+    remove_unused_originals(&mut expanded, &originals, root);
+
+    let mut root = root.clone();
+    root["States"] = Value::Object(expanded);
+    Ok(Some((root, copies)))
+}
+
+/// The states that were generated for the `Parallel` states so far.
+#[derive(Default)]
+struct Expansion<'a> {
+    /// The copies of the branches and the joins, by name.
+    generated: Map<String, Value>,
+    copies: Copies,
+    /// Approximate size of the copies, in bytes.
+    copied_bytes: usize,
+    /// Names of the tasks that were copied.
+    originals: BTreeSet<&'a String>,
+}
+
+impl<'a> Expansion<'a> {
+    /// Generates a join for the `Parallel` state `name`, and a copy of each branch that leads to
+    /// it. Returns the state with the copies as its branches. `parallel` is the content of `state`.
+    fn expand_state(
+        &mut self,
+        name: &str,
+        state: &Value,
+        parallel: &Map<String, Value>,
+        states: &'a Map<String, Value>,
+    ) -> Result<Value, Rejection> {
+        let path = Path::root().key("States").key(name);
         let branches = JsonObject::from_value(state, path.clone())?.string_list("Branches")?;
         let branches = branches.unwrap_or_default();
         let join = format!("_join_of_{name}");
@@ -69,26 +110,28 @@ pub(super) fn expand_parallel_states(root: &Value) -> Result<Option<(Value, Copi
 
             let text = serde_json::to_string(task).unwrap_or_default();
             // The generated name is stored several times.
-            copied_bytes =
-                copied_bytes.saturating_add(text.len() + 4 * (name.len() + branch.len()));
-            if copies.len() >= STATES_MAX || copied_bytes > COPIES_BYTES_MAX {
+            self.copied_bytes = self
+                .copied_bytes
+                .saturating_add(text.len() + 4 * (name.len() + branch.len()));
+            if self.copies.len() >= STATES_MAX || self.copied_bytes > COPIES_BYTES_MAX {
                 let reason = "the Parallel states have too many or too large branches";
                 return Err((path, Fault::Fork(reason.into())));
             }
 
-            originals.insert(original);
+            self.originals.insert(original);
             let mut task = task.clone();
             task.insert("Next".into(), join.as_str().into());
             let copy = format!("{name}-parallel-{index}-{branch}");
-            if generated.insert(copy.clone(), task.into()).is_some() {
+            if self.generated.insert(copy.clone(), task.into()).is_some() {
                 let reason = format!("two Parallel branches have the same generated name `{copy}`");
                 return Err((path, Fault::Fork(reason)));
             }
 
-            copies.insert(copy.clone(), branch.to_string());
+            self.copies.insert(copy.clone(), branch.to_string());
             names.push(copy);
         }
 
+        // The join takes over the state's `Next`.
         let mut parallel = parallel.clone();
         let mut join_state = Map::new();
         join_state.insert("Type".into(), "Join".into());
@@ -99,22 +142,19 @@ pub(super) fn expand_parallel_states(root: &Value) -> Result<Option<(Value, Copi
             parallel.insert("Branches".into(), json!(names));
         }
 
-        generated.insert(join.clone(), join_state.into());
-        copies.insert(join, name.clone());
-        expanded.insert(name.clone(), parallel.into());
+        self.generated.insert(join.clone(), join_state.into());
+        self.copies.insert(join, name.to_owned());
+        Ok(parallel.into())
     }
+}
 
-    if let Some(name) = generated.keys().find(|name| states.contains_key(*name)) {
-        let path = Path::root().key("States").key(name);
-        let reason =
-            format!("state `{name}` conflicts with the generated name of a Parallel branch");
-        return Err((path, Fault::Fork(reason)));
-    }
-
-    expanded.extend(generated);
-
-    // Remove the source tasks that are used only as branches, including those that only such a task
-    // refers to.
+/// Removes the copied tasks that are used only as branches, including those that only such a task
+/// refers to.
+fn remove_unused_originals(
+    expanded: &mut Map<String, Value>,
+    originals: &BTreeSet<&String>,
+    root: &Value,
+) {
     let mut kept: BTreeSet<String> = BTreeSet::new();
     let mut pending: Vec<&Value> = expanded
         .iter()
@@ -135,9 +175,6 @@ pub(super) fn expand_parallel_states(root: &Value) -> Result<Option<(Value, Copi
     }
 
     expanded.retain(|name, _| !originals.contains(name) || kept.contains(name));
-    let mut root = root.clone();
-    root["States"] = Value::Object(expanded);
-    Ok(Some((root, copies)))
 }
 
 /// Returns the names of all states that `state` refers to.

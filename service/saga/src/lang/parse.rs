@@ -88,7 +88,9 @@ pub(crate) fn load_at_version(
         });
     }
 
-    let (root, strict) = if has_java {
+    // The lenient parser may also return the text as strict JSON, in which duplicate keys are
+    // searched.
+    let (root, strict_text) = if has_java {
         parse_lenient_json(text).map_err(|(offset, message)| {
             let (line, column) = line_and_column(text, offset);
             LoadError {
@@ -128,13 +130,13 @@ pub(crate) fn load_at_version(
         (number < LOCATED_WARNINGS_MAX && !is_drawn).then(|| path.find(text))
     };
     // Report a warning only once if several copies of a state have it.
-    let mut seen = BTreeSet::new();
+    let mut reported = BTreeSet::new();
     let warnings = load_warnings
         .into_iter()
         .map(|(path, cause)| (parallel::source_path(path, &copies), cause))
-        .filter(|(path, cause)| seen.insert(format!("{path} {cause}")))
+        .filter(|(path, cause)| reported.insert(format!("{path} {cause}")))
         .chain(
-            duplicate_keys(strict.as_deref().unwrap_or(text))
+            duplicate_keys(strict_text.as_deref().unwrap_or(text))
                 .into_iter()
                 .map(|(path, key)| (path, WarningKind::DuplicateKey(key))),
         )
@@ -151,6 +153,9 @@ pub(crate) fn load_at_version(
     })
 }
 
+/// Compiles and validates a parsed definition. A designer diagram is converted and `Parallel`
+/// states are expanded first. `copies` receives the generated states, so that the caller can locate
+/// errors in the source.
 fn read_machine(
     root: &Value,
     text: &str,
@@ -183,11 +188,12 @@ fn read_machine(
         return Err((states.path, Fault::TooManyStates(states.map.len())));
     }
 
+    // All states get their IDs first, because a state may refer to a later one.
     let by_name: BTreeMap<Arc<str>, StateId> = (0_u16..)
         .zip(states.map.keys())
         .map(|(id, name)| (name.as_str().into(), StateId(id)))
         .collect();
-    let names = ParseContext {
+    let context = ParseContext {
         by_name: &by_name,
         language: Language {
             dialect: read_dialect(&object)?,
@@ -203,11 +209,11 @@ fn read_machine(
     let mut compiled = Vec::with_capacity(states.map.len());
     for (name, value) in states.map {
         let object = JsonObject::from_value(value, states.path.key(name))?;
-        compiled.push(state::read_state(name, &object, names, load_warnings)?);
+        compiled.push(state::read_state(name, &object, context, load_warnings)?);
     }
 
     let start = object.required_text("StartState")?;
-    let start = names.find(start, &Path::root().key("StartState"))?;
+    let start = context.find(start, &Path::root().key("StartState"))?;
 
     let mut machine = Machine {
         name: object.required_text("Name")?.into(),

@@ -46,6 +46,7 @@ impl ParseContext<'_> {
     }
 }
 
+/// Compiles one state according to its `Type`, and adds warnings for unknown or misleading keys.
 pub(super) fn read_state(
     name: &str,
     object: &JsonObject<'_>,
@@ -53,7 +54,7 @@ pub(super) fn read_state(
     warnings: &mut Warnings,
 ) -> Result<State, Rejection> {
     let kind = object.required_text("Type")?;
-    let unknown = keys::unknown_keys(object.map, &keys::keys_of_state(kind), &object.path);
+    let unknown_keys = keys::unknown_keys(object.map, &keys::keys_of_state(kind), &object.path);
     let next = names.resolve_attribute(object, "Next")?;
 
     let state_kind = match kind {
@@ -97,7 +98,7 @@ pub(super) fn read_state(
         other => return Err((object.path.key("Type"), Fault::StateType(other.into()))),
     };
 
-    warn_about_unknown_keys(unknown, warnings);
+    warn_about_unknown_keys(unknown_keys, warnings);
     let extensions = object.object("Extensions")?;
     Ok(State {
         name: name.into(),

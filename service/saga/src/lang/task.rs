@@ -43,6 +43,7 @@ impl Task {
     }
 }
 
+/// Reads the attributes that all kinds of tasks share, and combines them with `work`.
 pub(super) fn read_task(
     work: Work,
     object: &JsonObject<'_>,
@@ -53,8 +54,8 @@ pub(super) fn read_task(
 
     let compensation = object.non_blank_text("CompensateState")?;
     task.compensate = compensation.and_then(|name| names.by_name.get(name).copied());
-    let is_missing = compensation.is_some() && task.compensate.is_none();
-    if let (Some(name), true) = (compensation, is_missing) {
+    let lacks_compensation_state = compensation.is_some() && task.compensate.is_none();
+    if let (Some(name), true) = (compensation, lacks_compensation_state) {
         // Seata loads such a definition and treats the state as compensated. Here, compensation
         // stops at the state.
         let path = object.path.key("CompensateState");
@@ -70,7 +71,8 @@ pub(super) fn read_task(
         task.is_persist = object.flag("IsPersist", warnings) != Some(false);
     }
 
-    task.is_for_update |= is_missing;
+    // A task that names a compensation changes data, even if that state does not exist.
+    task.is_for_update |= lacks_compensation_state;
     task.retry_updates = object.flag("IsRetryPersistModeUpdate", warnings);
     task.compensation_updates = object.flag("IsCompensatePersistModeUpdate", warnings);
 
@@ -276,6 +278,7 @@ fn read_loop(object: &JsonObject<'_>, names: ParseContext<'_>) -> Result<Option<
         Some(_) => object.count("Parallel")?.unwrap_or(1),
     };
 
+    // The default condition is written in SpEL, whatever the definition's dialect.
     let (language, completion) = match object.non_blank_text("CompletionCondition")? {
         Some(completion) => (names.language, completion),
         None => (

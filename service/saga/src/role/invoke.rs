@@ -226,6 +226,31 @@ fn not_called(reason: String) -> CallFailure {
     CallFailure::Call(Failure::NotCalled, reason)
 }
 
+/// Converts the error of a generic method call into the failure that the saga sees.
+fn method_call_failure(error: CallError) -> CallFailure {
+    match error {
+        CallError::Argument(reason) => not_called(reason),
+        // The participant has no method with any of the candidate signatures.
+        CallError::NoMethod(error, first_signature, other_count) => {
+            let others = match other_count {
+                0 => String::new(),
+                count => format!(" and {count} other signatures"),
+            };
+            not_called(format!(
+                "{error}; tried {first_signature}{others}: specify the types in `ParameterTypes`, \
+                 and those of fields in `saga.types_file`"
+            ))
+        }
+        // An exception of the participant's code keeps its class, so that `Catch` rules can match
+        // it.
+        CallError::Call(error) => match *error {
+            RpcError::Exception(thrown) => CallFailure::Thrown(thrown.into()),
+            RpcError::Thrown(thrown) => CallFailure::Thrown(thrown),
+            error => classify_failure(&error),
+        },
+    }
+}
+
 /// The time limits of a call.
 #[derive(Clone, Copy)]
 struct Deadline {
@@ -326,6 +351,10 @@ impl Participants {
         }
     }
 
+    /// Calls a SOFARPC or Dubbo method without its Java interface, and returns its result as JSON.
+    ///
+    /// Such a generic call must name the method's parameter types. If the state does not declare
+    /// them, [`MethodCall`] infers candidates from the arguments and tries them in turn.
     async fn call_method(
         &self,
         call: &Call,
@@ -342,9 +371,12 @@ impl Participants {
             allows_arity_mismatch: true,
         };
 
+        // Sends the call with one candidate signature. `Participant::send` supplies the options,
+        // and applies the concurrency limit and the deadline.
         let consumer = &participant.service.consumer;
-        let attempt = |signature: Vec<String>, values: Vec<Value<'static>>| async move {
+        let call_with_signature = |signature: Vec<String>, values: Vec<Value<'static>>| async move {
             let signature: Vec<&str> = signature.iter().map(String::as_str).collect();
+            // `send` may run more than once, so its futures capture only references.
             let signature = &signature;
             let values = &values;
             let send = |options| async move {
@@ -353,26 +385,17 @@ impl Participants {
             participant.send(call, deadline, send).await
         };
 
-        match method_call.call(&participant.signatures, attempt).await {
-            Ok(value) if self.supports_java_values.load(Relaxed) => Ok(from_value(&value)),
-            Ok(value) => Ok(from_value_legacy(&value)),
-            Err(CallError::Argument(reason)) => Err(not_called(reason)),
-            Err(CallError::NoMethod(error, first, others)) => {
-                let others = match others {
-                    0 => String::new(),
-                    others => format!(" and {others} other signatures"),
-                };
-                Err(not_called(format!(
-                    "{error}; tried {first}{others}: specify the types in `ParameterTypes`, \
-                     and those of fields in `saga.types_file`"
-                )))
-            }
-            Err(CallError::Call(error)) => Err(match *error {
-                RpcError::Exception(thrown) => CallFailure::Thrown(thrown.into()),
-                RpcError::Thrown(thrown) => CallFailure::Thrown(thrown),
-                error => classify_failure(&error),
-            }),
-        }
+        let value = method_call
+            .call(&participant.signatures, call_with_signature)
+            .await
+            .map_err(method_call_failure)?;
+
+        // The result goes into the log, so it has tagged Java values only if all members read them.
+        Ok(if self.supports_java_values.load(Relaxed) {
+            from_value(&value)
+        } else {
+            from_value_legacy(&value)
+        })
     }
 }
 

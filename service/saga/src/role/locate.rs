@@ -163,6 +163,7 @@ impl Locator {
             (authority, service) = rest.split_once('/').unwrap_or((rest, ""));
         }
 
+        // An HTTPS host name with a dot and without a port is an address, not an application.
         let is_secure = name.to_ascii_lowercase().starts_with("https://");
         let with_default_port = format!("{authority}:443");
         if is_secure && authority.contains('.') && !authority.contains(':') {
@@ -195,6 +196,7 @@ impl Locator {
             options.connection.tls = Some(self.tls.for_host(interface)?);
         }
 
+        // Without an address, the binding selects the registry in which the service is discovered.
         let consumer = match binding {
             _ if !authority.is_empty() => Consumer::direct(
                 interface,

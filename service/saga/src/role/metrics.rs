@@ -8,6 +8,7 @@ use crate::host::Counts;
 /// busy.
 type ParticipantLoad = (String, (usize, u64));
 
+/// Adds the numbers of sagas, and the concurrency limit of each participant, to `readings`.
 pub(crate) fn record_metrics(
     counts: &Counts,
     rejected_count: usize,

@@ -210,14 +210,16 @@ impl Role for SagaRole {
 }
 
 impl SagaRole {
+    /// Starts an engine for each log, all of which share the connections to participants, and
+    /// serves the saga API.
     async fn start(
         self,
         node: &Node,
         logs: Vec<SagaLog>,
         types: Types,
     ) -> Result<RunningSagas, RoleError> {
-        let names: Vec<&'static str> = logs.iter().map(|log| log.group).collect();
-        let groups = RouteLogs::new(&*node.cluster, &names);
+        let group_names: Vec<&'static str> = logs.iter().map(|log| log.group).collect();
+        let route_logs = RouteLogs::new(&*node.cluster, &group_names);
 
         let beans = BeanResolver {
             table: Arc::new(self.table.services),
@@ -254,7 +256,7 @@ impl SagaRole {
             participants.clone(),
         ));
 
-        let read_barrier = middleware::from_fn_with_state(groups, wait_until_current);
+        let read_barrier = middleware::from_fn_with_state(route_logs, wait_until_current);
         let addr = self.table.listen;
         let login = Login::new(self.users, self.table.login.then(|| node.users.clone()));
         if !addr.ip().is_loopback() && !login.is_enabled() {

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use diwan_service_saga::engine::{Call, Command, Config, Effect, Exception, Kind, Outcome, Sagas};
+use diwan_service_saga::engine::{
+    Call, Command, Config, Effect, Exception, Kind, Outcome, Saga, Sagas,
+};
 use serde_json::{Map, Value, json};
 
 /// Xorshift random number generator.
@@ -46,6 +48,8 @@ struct Bank {
 }
 
 impl Bank {
+    /// Executes a call at most once, and returns false if a compensation has blocked it. A
+    /// compensation that arrives first blocks its operation.
     fn execute(&mut self, call: &Call) -> bool {
         let amount = call
             .args
@@ -115,10 +119,8 @@ fn random_params(random: &mut Random) -> Map<String, Value> {
     }
 }
 
-/// Runs one random schedule of a saga of the first definition, and returns the violated invariant,
-/// if any.
-pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violation> {
-    let mut random = Random::new(seed);
+/// Creates an engine with a random timeout, and starts the saga `s` of the first definition.
+fn start_saga(machines: &[Value], random: &mut Random, effects: &mut Vec<Effect>) -> Sagas {
     let mut sagas = Sagas::new(Config {
         retention_ms: 1 << 50,
         records_max: 400,
@@ -126,12 +128,11 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
         ..Config::default()
     });
 
-    let mut effects = Vec::new();
     for machine in machines {
         let tenant = "t".into();
         let text = machine.to_string();
         sagas
-            .apply(0, Command::Define { tenant, text }, &mut effects)
+            .apply(0, Command::Define { tenant, text }, effects)
             .unwrap();
     }
 
@@ -140,19 +141,46 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
         machine: machines[0]["Name"].as_str().unwrap().into(),
         tenant: "t".into(),
         business_key: None,
-        params: random_params(&mut random).into(),
+        params: random_params(random).into(),
     };
-    sagas.apply(0, start, &mut effects).unwrap();
+    sagas.apply(0, start, effects).unwrap();
+    sagas
+}
+
+fn print_history(sagas: &Sagas, saga: &Saga) {
+    println!(
+        "{}/{:?} {:?}",
+        saga.status, saga.compensation, saga.exception
+    );
+    for record in &saga.records {
+        let machine = sagas.machine(saga.machine).unwrap();
+        let exception = record.exception.as_ref().map(|exception| &exception.class);
+        let name = record.name(machine);
+        println!(
+            "    {} {name} {} {exception:?} {:?}",
+            record.started_ms, record.status, record.output
+        );
+    }
+}
+
+/// Runs one random schedule of a saga of the first definition, and returns the violated invariant,
+/// if any.
+pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violation> {
+    let mut random = Random::new(seed);
+    let mut effects = Vec::new();
+    let mut sagas = start_saga(machines, &mut random, &mut effects);
 
     let mut bank = Bank::default();
-    let mut late: Vec<Call> = Vec::new();
+    let mut delayed_calls: Vec<Call> = Vec::new();
     let mut faults_left = [0, 1, 2, 4, 8, 20][random.below(6)];
     // Select a permanent rejection: the debit of one account, or the preceding check.
-    let rejects = [None, None, None, Some("A"), Some("B"), Some("check")][random.below(6)];
+    let permanent_rejection =
+        [None, None, None, Some("A"), Some("B"), Some("check")][random.below(6)];
     let mut now_ms = 0;
-    let mut idle = 0;
+    let mut faultless_ticks = 0;
     let mut ticks = 0;
 
+    // Each iteration responds to the pending calls, or advances the time if there are none.
     loop {
         let mut calls: Vec<Call> = effects
             .drain(..)
@@ -168,6 +196,7 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
             calls = sagas.outstanding().collect();
         }
 
+        // Shuffle the calls.
         while calls.len() > 1 && random.below(2) == 0 {
             calls.rotate_left(1);
         }
@@ -176,8 +205,9 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
             let is_faulty = faults_left > 0 && random.below(2) == 0;
             faults_left -= i32::from(is_faulty);
             let fault = if is_faulty { 1 + random.below(5) } else { 0 };
-            let Some(outcome) = respond(&mut bank, &call, fault, rejects, &mut random) else {
-                late.push(call);
+            let Some(outcome) = respond(&mut bank, &call, fault, permanent_rejection, &mut random)
+            else {
+                delayed_calls.push(call);
                 continue;
             };
 
@@ -185,7 +215,8 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
                 // Once a participant has responded, it does not execute an earlier attempt of the
                 // same call.
                 let method = &call.service.method;
-                late.retain(|other| other.args != call.args || other.service.method != *method);
+                delayed_calls
+                    .retain(|other| other.args != call.args || other.service.method != *method);
             }
             let call = call.id;
             sagas
@@ -193,8 +224,9 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
                 .unwrap();
         }
 
-        if !late.is_empty() && random.below(4) == 0 {
-            let call = late.remove(0);
+        // A call that the saga has given up on may still be executed.
+        if !delayed_calls.is_empty() && random.below(4) == 0 {
+            let call = delayed_calls.remove(0);
             bank.execute(&call);
         }
 
@@ -204,9 +236,9 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
 
         let saga = sagas.get("s").unwrap();
         let is_finished = !saga.is_running && saga.recovery.is_none();
-        idle += usize::from(faults_left == 0);
+        faultless_ticks += usize::from(faults_left == 0);
         ticks += 1;
-        if is_finished || idle > 40 || ticks > 200 {
+        if is_finished || faultless_ticks > 40 || ticks > 200 {
             break;
         }
 
@@ -214,44 +246,36 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
         sagas.apply(now_ms, Command::Tick, &mut effects).unwrap();
     }
 
-    late.iter().for_each(|call| {
+    delayed_calls.iter().for_each(|call| {
         bank.execute(call);
     });
 
     let saga = sagas.get("s").unwrap();
     if std::env::var("HISTORY").is_ok() {
-        println!(
-            "{}/{:?} {:?}",
-            saga.status, saga.compensation, saga.exception
-        );
-        for record in &saga.records {
-            let machine = sagas.machine(saga.machine).unwrap();
-            let exception = record.exception.as_ref().map(|exception| &exception.class);
-            let name = record.name(machine);
-            println!(
-                "    {} {name} {} {exception:?} {:?}",
-                record.started_ms, record.status, record.output
-            );
-        }
+        print_history(&sagas, saga);
     }
 
     // A saga may wait for an operator if it is rejected permanently or has no state to resume from.
     let may_wait = saga
         .recovery
         .as_ref()
-        .is_none_or(|recovery| recovery.refused.is_some() || rejects.is_some());
-    match (
-        bank.is_short,
-        may_wait && !saga.is_running,
-        bank.debited == bank.credited,
-    ) {
-        (true, _, _) => Err(Violation::Short),
-        (_, false, _) => Err(Violation::Endless),
-        (_, _, false) => Err(Violation::Lost),
-        _ => Ok(()),
+        .is_none_or(|recovery| recovery.refused.is_some() || permanent_rejection.is_some());
+    if bank.is_short {
+        Err(Violation::Short)
+    } else if saga.is_running || !may_wait {
+        Err(Violation::Endless)
+    } else if bank.debited != bank.credited {
+        Err(Violation::Lost)
+    } else {
+        Ok(())
     }
 }
 
+/// Returns the bank's response to a call, or `None` if the call is delayed. `rejects` is the
+/// account or check that is always rejected.
+// /
+/// `fault` is 0 for none, 1 for a lost response, 2 for a lost call, 3 for a failed connection, 4
+/// for a delayed call, and 5 for a temporary rejection.
 fn respond(
     bank: &mut Bank,
     call: &Call,
@@ -269,6 +293,7 @@ fn respond(
     let method = &*call.service.method;
     let account = call.args.first().and_then(|value| value.as_str());
     let is_debit = method.starts_with("debit");
+    // A call that was already executed is never rejected afterwards.
     let rejection = |bank: &Bank| match method {
         _ if bank.has_executed(call) => Some(Outcome::Value(json!(true).into())),
         "debitOrFalse" => Some(Outcome::Value(json!(false).into())),

@@ -25,6 +25,7 @@ impl DemoService {
         outcome
     }
 
+    /// Records a call, and responds as the demo service of Seata's tests does.
     fn execute(&mut self, call: &Call) -> Outcome {
         let method = &*call.service.method;
         let arity = if method == "complexParameterMethod" {
@@ -32,6 +33,7 @@ impl DemoService {
         } else {
             1
         };
+        // Missing arguments are null.
         let mut args: Vec<Value> = call.args.iter().map(|value| Value::clone(value)).collect();
         args.resize(arity, Value::Null);
 
@@ -50,6 +52,7 @@ impl DemoService {
             "complexParameterMethod" => Outcome::Value(args.swap_remove(2).into()),
             "interfaceParameterMethod" => Outcome::Value(args.swap_remove(0).into()),
             "randomExceptionMethod" => {
+                // The method alternates between a business exception and a connection failure.
                 self.random += 1;
                 Outcome::Exception(if self.random % 2 == 1 {
                     demo_exception("randomExceptionMethod execute failed")

@@ -39,6 +39,10 @@ fn serialize_definitions(machines: &[Value]) -> String {
 
 type Mutations = Vec<(String, Value)>;
 
+/// Records a mutation with its description, given the change that it makes to a `T`.
+type AddMutation<'a, T> = dyn FnMut(String, &dyn Fn(&mut T)) + 'a;
+
+/// Returns every definition that differs from `machine` by one mistake, with its description.
 fn mutate_definition(machine: &Value) -> Mutations {
     let mut mutations = Mutations::new();
     let states = machine["States"].as_object().unwrap();
@@ -50,6 +54,7 @@ fn mutate_definition(machine: &Value) -> Mutations {
         mutations.push((description, machine));
     };
 
+    // Mistakes in the definition's own attributes.
     for strategy in ["Compensate", "Forward", ""] {
         add_mutation(format!("recovers by `{strategy}`"), &|machine| {
             let machine = machine.as_object_mut().unwrap();
@@ -75,6 +80,7 @@ fn mutate_definition(machine: &Value) -> Mutations {
             machine["States"].as_object_mut().unwrap().remove(*name);
         });
 
+        // Point each reference at every state, and at one that does not exist.
         let state = &states[*name];
         for pointer in reference_pointers(state) {
             for target in names.iter().map(|name| name.as_str()).chain(["Nowhere"]) {
@@ -91,77 +97,94 @@ fn mutate_definition(machine: &Value) -> Mutations {
                 change(machine["States"][name.as_str()].as_object_mut().unwrap());
             });
         };
-        for key in state
-            .as_object()
-            .unwrap()
-            .keys()
-            .filter(|key| *key != "Extensions")
-        {
-            mutate_state(format!("is without {key}"), &|state| {
-                state.remove(key);
-            });
-            mutate_state(format!("has a misspelt {key}"), &|state| {
-                misspell_key_in(state, key)
-            });
-        }
+        add_state_mutations(state, &names, &mut mutate_state);
+    }
 
-        if state["Type"] == "ServiceTask" {
-            mutate_state("is called on and on".into(), &|state| {
-                let retry = json!([{"Exceptions": ["java.lang.Throwable"], "IntervalSeconds": 1, "MaxAttempts": 1_000_000, "BackoffRate": 1}]);
-                state.insert("Retry".into(), retry);
-            });
-            mutate_state("is not waited for".into(), &|state| {
-                state.insert("IsAsync".into(), json!(true));
-            });
-            mutate_state("changes nothing".into(), &|state| {
-                state.insert("IsForUpdate".into(), json!(false));
-                state.remove("CompensateState");
-            });
-            for target in &names {
-                for class in ["java.lang.Throwable", "com.bank.Refused"] {
-                    mutate_state(format!("catches {class} and goes to {target}"), &|state| {
-                        let catch = json!([{"Exceptions": [class], "Next": target}]);
-                        state.insert("Catch".into(), catch);
-                    });
-                }
-            }
-        }
+    add_money_mutations(states, &mut add_mutation);
+    mutations
+}
 
-        for rule in state["Status"]
-            .as_object()
-            .into_iter()
-            .flatten()
-            .map(|(rule, _)| rule)
-        {
-            for status in ["SU", "FA", "UN"] {
-                mutate_state(format!("takes {rule} for {status}"), &|state| {
-                    state["Status"][rule] = json!(status)
-                });
-            }
-            mutate_state(format!("does not know {rule}"), &|state| {
-                state["Status"].as_object_mut().unwrap().remove(rule);
-            });
-        }
+/// Adds the mistakes in the attributes of one state. `names` are all states of the definition.
+fn add_state_mutations(
+    state: &Value,
+    names: &[&String],
+    mutate_state: &mut AddMutation<'_, Map<String, Value>>,
+) {
+    for key in state
+        .as_object()
+        .unwrap()
+        .keys()
+        .filter(|key| *key != "Extensions")
+    {
+        mutate_state(format!("is without {key}"), &|state| {
+            state.remove(key);
+        });
+        mutate_state(format!("has a misspelt {key}"), &|state| {
+            misspell_key_in(state, key)
+        });
+    }
 
-        if state.get("Loop").is_some() {
-            mutate_state("loops once".into(), &|state| {
-                state["Loop"]["CompletionCondition"] = json!("[nrOfCompletedInstances] >= 1");
-            });
-        }
-
-        for list in ["Choices", "Branches", "Catch"] {
-            for index in 0..state[list].as_array().map_or(0, Vec::len) {
-                mutate_state(format!("is without {list}/{index}"), &|state| {
-                    state[list].as_array_mut().unwrap().remove(index);
+    if state["Type"] == "ServiceTask" {
+        mutate_state("is called on and on".into(), &|state| {
+            let retry = json!([{"Exceptions": ["java.lang.Throwable"], "IntervalSeconds": 1, "MaxAttempts": 1_000_000, "BackoffRate": 1}]);
+            state.insert("Retry".into(), retry);
+        });
+        mutate_state("is not waited for".into(), &|state| {
+            state.insert("IsAsync".into(), json!(true));
+        });
+        mutate_state("changes nothing".into(), &|state| {
+            state.insert("IsForUpdate".into(), json!(false));
+            state.remove("CompensateState");
+        });
+        for target in names {
+            for class in ["java.lang.Throwable", "com.bank.Refused"] {
+                mutate_state(format!("catches {class} and goes to {target}"), &|state| {
+                    let catch = json!([{"Exceptions": [class], "Next": target}]);
+                    state.insert("Catch".into(), catch);
                 });
             }
         }
     }
 
-    let money_states = names
-        .iter()
-        .filter(|name| states[name.as_str()].get("Extensions").is_some());
-    let money_states: Vec<&&String> = money_states.collect();
+    for rule in state["Status"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(rule, _)| rule)
+    {
+        for status in ["SU", "FA", "UN"] {
+            mutate_state(format!("takes {rule} for {status}"), &|state| {
+                state["Status"][rule] = json!(status)
+            });
+        }
+        mutate_state(format!("does not know {rule}"), &|state| {
+            state["Status"].as_object_mut().unwrap().remove(rule);
+        });
+    }
+
+    if state.get("Loop").is_some() {
+        mutate_state("loops once".into(), &|state| {
+            state["Loop"]["CompletionCondition"] = json!("[nrOfCompletedInstances] >= 1");
+        });
+    }
+
+    for list in ["Choices", "Branches", "Catch"] {
+        for index in 0..state[list].as_array().map_or(0, Vec::len) {
+            mutate_state(format!("is without {list}/{index}"), &|state| {
+                state[list].as_array_mut().unwrap().remove(index);
+            });
+        }
+    }
+}
+
+/// Adds the mistakes that concern the states which move money.
+fn add_money_mutations(states: &Map<String, Value>, add_mutation: &mut AddMutation<'_, Value>) {
+    let money_states: Vec<&String> = states
+        .keys()
+        .filter(|name| states[name.as_str()].get("Extensions").is_some())
+        .collect();
+
+    // Swap each pair of them, with and without their compensations.
     for (index, first_name) in money_states.iter().enumerate() {
         for second_name in &money_states[index + 1..] {
             add_mutation(
@@ -202,8 +225,6 @@ fn mutate_definition(machine: &Value) -> Mutations {
             });
         }
     }
-
-    mutations
 }
 
 /// Returns the JSON pointers at which a state refers to other states or definitions.

@@ -292,11 +292,11 @@ impl ResourceChannels {
         let by_resource = self.by_resource.borrow();
         // Clients register resources as a comma-separated list, so an ID that contains commas was
         // registered as several parts.
-        let (first, other_parts) = if by_resource.contains_key(&*end.resource_id) {
+        let (first_part, other_parts) = if by_resource.contains_key(&*end.resource_id) {
             (&*end.resource_id, None)
         } else {
             match end.resource_id.split_once(',') {
-                Some((first, other_parts)) => (first, Some(other_parts)),
+                Some((first_part, other_parts)) => (first_part, Some(other_parts)),
                 None => return None,
             }
         };
@@ -311,16 +311,18 @@ impl ResourceChannels {
             })
         };
         let channels = by_resource
-            .get(first)?
+            .get(first_part)?
             .iter()
             .filter(|candidate| has_all_parts(candidate));
         let channels: Vec<&Rc<Channel>> = channels.collect();
 
+        // Any client of the saga's resource can continue it, so take the latest responsive one.
         if end.branch_type == BranchType::Saga {
             let responsive = channels.iter().rfind(|channel| !channel.is_silent());
             return responsive.or(channels.last()).copied().cloned();
         }
 
+        // A client's ID is `application:ip:port`.
         let mut parts = client.splitn(2, ':');
         let application = parts.next().unwrap_or_default();
         let address = parts.next().unwrap_or_default();

@@ -177,6 +177,7 @@ pub(super) fn handle_request(queue: &Rc<RequestQueue>, content: &Bytes, reply_to
             queue.submit(operation, ReplyTo::Peer(reply_to))
         }
         Some(PeerOperation::Read(read)) => queue.submit_read(read, ReplyTo::Peer(reply_to)),
+        // The leader asks this node to call a branch whose resource manager may be connected here.
         Some(PeerOperation::Call(call)) => {
             let branch_type = u8::try_from(call.branch_type).ok();
             let end = BranchEndRequest {

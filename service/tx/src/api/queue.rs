@@ -302,6 +302,7 @@ impl RequestQueue {
                     let reason = reason.unwrap_or_default();
                     queue.retry_or_reject(peer_operation, request, &reason, may_be_applied);
                 }
+                // Without a valid response, the leader may have applied the request.
                 Err(reason) => queue.retry_or_reject(peer_operation, request, &reason, true),
             }
         });
@@ -450,6 +451,8 @@ impl RequestQueue {
         })
     }
 
+    /// Completes the requests of a batch when the log has applied it or has failed, and those of a
+    /// batch of reads when its barrier has finished.
     fn on_log_reply(self: &Rc<Self>, reply: LogReply) {
         match reply {
             LogReply::Batch(batch_id, Ok(content)) => {
@@ -574,6 +577,7 @@ impl RequestQueue {
         });
     }
 
+    /// Handles a change of the leader, or the effects of applied entries.
     fn on_signal(self: &Rc<Self>, signal: Signal) {
         // Sample the clock now, so that it advances from this entry instead of from the next tick.
         self.shared.clock();
@@ -584,6 +588,8 @@ impl RequestQueue {
                 let leader = self.nodes.as_ref().map(|nodes| nodes.name.clone());
                 self.leadership.send_replace(Leadership { leader, epoch });
 
+                // The previous leader's calls may have been lost, so all outstanding ones are sent
+                // again.
                 let frozen = self.shared.lock().freeze();
                 let outstanding = frozen.outstanding_calls();
                 tracing::info!(
@@ -660,6 +666,8 @@ impl RequestQueue {
         self.resources.select_channel(end, client)
     }
 
+    /// Asks a branch to commit or roll back, through a resource manager on this node or on another,
+    /// and submits the result to the log.
     fn call_branch(
         self: &Rc<Self>,
         transaction: i64,
@@ -691,26 +699,7 @@ impl RequestQueue {
 
         let queue = self.clone();
         tokio::task::spawn_local(async move {
-            let mut result = None;
-            if let Some(nodes) = &queue.nodes {
-                let peer_names = nodes.members.borrow().clone();
-                for peer in peer_names.iter().filter(|peer| **peer != nodes.name) {
-                    let message = PeerRequest {
-                        kind: Some(PeerOperation::Call(BranchCall::new(commit, &end, &client))),
-                    };
-                    let response_future = nodes
-                        .caller
-                        .request(peer, message.encode_to_vec().into())
-                        .await;
-                    let response = response_future
-                        .ok()
-                        .and_then(|content| PeerResponse::decode(&content[..]).ok());
-                    result = response.and_then(PeerResponse::into_call_result);
-                    if result.is_some() {
-                        break;
-                    }
-                }
-            }
+            let result = queue.call_branch_via_peers(commit, &end, &client).await;
 
             // An unresponsive local connection is the last resort.
             if let (None, Some(local_channel)) = (&result, local_channel) {
@@ -724,6 +713,33 @@ impl RequestQueue {
             };
             on_ended(result.unwrap_or_else(no_resource_manager));
         });
+    }
+
+    /// Offers a phase-two call to each other node in turn, and returns the first result.
+    async fn call_branch_via_peers(
+        &self,
+        commit: bool,
+        end: &BranchEndRequest,
+        client: &str,
+    ) -> Option<CallResult> {
+        let nodes = self.nodes.as_ref()?;
+        let peer_names = nodes.members.borrow().clone();
+        for peer in peer_names.iter().filter(|peer| **peer != nodes.name) {
+            let message = PeerRequest {
+                kind: Some(PeerOperation::Call(BranchCall::new(commit, end, client))),
+            };
+            let content = nodes
+                .caller
+                .request(peer, message.encode_to_vec().into())
+                .await;
+            let response = content
+                .ok()
+                .and_then(|content| PeerResponse::decode(&content[..]).ok());
+            if let Some(result) = response.and_then(PeerResponse::into_call_result) {
+                return Some(result);
+            }
+        }
+        None
     }
 
     fn submit_call_result(

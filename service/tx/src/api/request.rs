@@ -127,14 +127,15 @@ impl ResponseKind {
 }
 
 impl RequestQueue {
-    /// Handles a request from a client.
+    /// Handles a request from a client. A change becomes an operation for the log, and a query
+    /// becomes a read.
     pub(super) fn handle_client_request(
         self: &Rc<Self>,
         client: &Client,
         message: Spoken,
         responder: Responder,
     ) {
-        let xid = |xid: &str| transaction_id_from_xid(xid);
+        let transaction_id = |xid: &str| transaction_id_from_xid(xid);
         let (operation, response_kind): (Kind, ResponseKind) = match message {
             Spoken::GlobalBegin { timeout_ms, name } => (
                 Kind::Begin(Begin {
@@ -146,46 +147,28 @@ impl RequestQueue {
                 }),
                 ResponseKind::Begin,
             ),
-            Spoken::GlobalCommit(request) => {
-                (Kind::Commit(xid(&request.xid)), ResponseKind::Commit)
-            }
-            Spoken::GlobalRollback(request) => {
-                (Kind::Rollback(xid(&request.xid)), ResponseKind::Rollback)
-            }
+            Spoken::GlobalCommit(request) => (
+                Kind::Commit(transaction_id(&request.xid)),
+                ResponseKind::Commit,
+            ),
+            Spoken::GlobalRollback(request) => (
+                Kind::Rollback(transaction_id(&request.xid)),
+                ResponseKind::Rollback,
+            ),
             Spoken::GlobalStatus(request) => {
                 let read = ReadQuery {
-                    transaction: xid(&request.xid),
+                    transaction: transaction_id(&request.xid),
                     rows: None,
                 };
                 return self.submit_read(read, ReplyTo::Client(responder, ResponseKind::Status));
             }
-            Spoken::GlobalLockQuery(request) => {
-                let lock_key = match normalize_lock_key(&request.lock_key) {
-                    Ok(lock_key) => lock_key,
-                    Err(reason) => {
-                        return reject_invalid_request(
-                            responder,
-                            ResponseKind::LockQuery,
-                            reason.to_string(),
-                            &self.label,
-                        );
-                    }
-                };
-                let read = ReadQuery {
-                    transaction: xid(&request.xid),
-                    rows: Some(LockRows {
-                        resource: request.resource_id,
-                        lock_key,
-                    }),
-                };
-                return self.submit_read(read, ReplyTo::Client(responder, ResponseKind::LockQuery));
-            }
+            Spoken::GlobalLockQuery(request) => return self.query_locks(request, responder),
             Spoken::GlobalReport {
                 xid: request,
                 status,
             } => (
                 Kind::GlobalReport(GlobalReport {
-                    transaction: xid(&request.xid),
+                    transaction: transaction_id(&request.xid),
                     status: status.unwrap_or(GlobalStatus::UnKnown).byte().into(),
                 }),
                 ResponseKind::GlobalReport,
@@ -211,27 +194,15 @@ impl RequestQueue {
             }
             Spoken::BranchReport(request) => (
                 Kind::Report(Report {
-                    transaction: xid(&request.xid),
+                    transaction: transaction_id(&request.xid),
                     branch: request.branch_id,
                     status: request.status.byte().into(),
                     application_data: request.application_data,
                 }),
                 ResponseKind::Report,
             ),
-            Spoken::Merge { messages, .. } if messages.is_empty() => {
-                return responder.send(Spoken::MergeResult(messages));
-            }
             Spoken::Merge { messages, .. } => {
-                let merged = Rc::new(MergedResponses {
-                    responses: RefCell::new(messages.iter().map(|_| None).collect()),
-                    remaining: Cell::new(messages.len()),
-                    parent: RefCell::new(Some(responder)),
-                });
-                for (index, message) in messages.into_iter().enumerate() {
-                    let merged = merged.clone();
-                    self.handle_client_request(client, message, Responder::Part { merged, index });
-                }
-                return;
+                return self.handle_merged_requests(client, messages, responder);
             }
             other => {
                 self.count_malformed();
@@ -241,6 +212,51 @@ impl RequestQueue {
         };
 
         self.submit(operation.into(), ReplyTo::Client(responder, response_kind));
+    }
+
+    /// Handles a client's query whether rows could be locked.
+    fn query_locks(self: &Rc<Self>, request: BranchRegister, responder: Responder) {
+        let lock_key = match normalize_lock_key(&request.lock_key) {
+            Ok(lock_key) => lock_key,
+            Err(reason) => {
+                return reject_invalid_request(
+                    responder,
+                    ResponseKind::LockQuery,
+                    reason.to_string(),
+                    &self.label,
+                );
+            }
+        };
+        let read = ReadQuery {
+            transaction: transaction_id_from_xid(&request.xid),
+            rows: Some(LockRows {
+                resource: request.resource_id,
+                lock_key,
+            }),
+        };
+        self.submit_read(read, ReplyTo::Client(responder, ResponseKind::LockQuery));
+    }
+
+    /// Handles the requests of a merged message. Their responses are sent together, after the last.
+    fn handle_merged_requests(
+        self: &Rc<Self>,
+        client: &Client,
+        messages: Vec<Spoken>,
+        responder: Responder,
+    ) {
+        if messages.is_empty() {
+            return responder.send(Spoken::MergeResult(messages));
+        }
+
+        let merged = Rc::new(MergedResponses {
+            responses: RefCell::new(messages.iter().map(|_| None).collect()),
+            remaining: Cell::new(messages.len()),
+            parent: RefCell::new(Some(responder)),
+        });
+        for (index, message) in messages.into_iter().enumerate() {
+            let merged = merged.clone();
+            self.handle_client_request(client, message, Responder::Part { merged, index });
+        }
     }
 }
 
@@ -334,6 +350,7 @@ pub(super) fn to_seata_response(
         },
         ResponseKind::Report => Spoken::BranchReportResult(outcome),
         ResponseKind::LockQuery => Spoken::GlobalLockQueryResult {
+            // A lock query reports its result in the ID: 1 if the rows can be locked.
             lockable: result.id == 1,
             outcome,
         },

@@ -40,6 +40,8 @@ impl SeataSession {
         self.channel.write(Kind::Response, encoding, id, message);
     }
 
+    /// Handles one frame: a heartbeat, a client's registration, the result of a phase-two call, or
+    /// a request to the coordinator.
     fn handle_frame(&self, frame: &Frame<'_>) {
         let decoded = match frame.kind {
             Kind::Ping => {
@@ -68,6 +70,7 @@ impl SeataSession {
             }
         };
 
+        // Calls to this client use the encoding of its latest message.
         self.channel.encoding.set(encoding);
         match message {
             Message::RegisterTm(identify) if !is_within_limits(&identify, "") => {

@@ -73,6 +73,7 @@ pub(super) fn register_coordinator(node: &Node, table: &Tx, advertise: &str) {
         availability: node.view.watch_availability(super::GROUP),
     };
 
+    // The registry may start after the coordinator.
     let registry = node.registry.clone();
     tokio::spawn(async move {
         loop {

@@ -5,6 +5,7 @@ use diwan_wire_seata::GlobalStatus;
 
 use crate::api::Status;
 
+/// Adds the coordinator's metrics to `readings`, some of them also under Seata's names.
 pub(crate) fn record_metrics(status: &Status, readings: &Readings) {
     let figures = [
         (

@@ -141,6 +141,8 @@ impl Role for Config {
 }
 
 impl Config {
+    /// Starts the coordinator, connects it to the other nodes, serves Seata's console API, and
+    /// lists the coordinator in the registry.
     async fn start(
         self,
         node: &Node,

@@ -298,6 +298,7 @@ impl Coordinator {
         CommandResult::with_id(id)
     }
 
+    /// Adds a branch to a transaction and locks its rows, all or none. Returns the branch's ID.
     fn register(&mut self, register: Register) -> CommandResult {
         let id = register.transaction;
         let Some(global) = self.globals.get(&id) else {
@@ -521,6 +522,8 @@ impl Coordinator {
         }
     }
 
+    /// Applies an operator's decision about a transaction, one of its branches or one of its row
+    /// locks, and returns the resulting status.
     fn apply_operator_decision(&mut self, operate: &Operate) -> CommandResult {
         let id = operate.transaction;
         let Some(global) = self.globals.get(&id) else {
@@ -529,45 +532,40 @@ impl Coordinator {
 
         let status = global.status;
         let commits = is_committing(status);
+        let invalid_status =
+            |reason| CommandResult::rejected(ExceptionCode::GlobalTransactionStatusInvalid, reason);
+
         match Decision::from_number(operate.decision) {
-            Some(Decision::Retry) if status == GlobalStatus::Begin => {
-                let reason = format!("transaction {id} has not been committed or rolled back yet");
-                return CommandResult::rejected(
-                    ExceptionCode::GlobalTransactionStatusInvalid,
-                    reason,
-                );
-            }
-            Some(Decision::Retry) => self.restart_phase_two(id, commits),
+            // An active transaction can be decided, but it has no phase two to control yet.
             Some(Decision::Commit) if status == GlobalStatus::Begin => {
                 return self.commit(id);
             }
             Some(Decision::Rollback) if status == GlobalStatus::Begin => {
                 return self.rollback(id);
             }
-            Some(Decision::Commit) => self.restart_phase_two(id, true),
-            Some(Decision::Rollback) => self.restart_phase_two(id, false),
-            Some(Decision::Forget) => self.end_transaction(id, GlobalStatus::Finished),
             Some(
-                Decision::Stop
+                Decision::Retry
+                | Decision::Stop
                 | Decision::ForgetBranch
                 | Decision::StopBranch
                 | Decision::StartBranch,
             ) if status == GlobalStatus::Begin => {
-                let reason = format!("transaction {id} has not been committed or rolled back yet");
-                return CommandResult::rejected(
-                    ExceptionCode::GlobalTransactionStatusInvalid,
-                    reason,
-                );
+                return invalid_status(format!(
+                    "transaction {id} has not been committed or rolled back yet"
+                ));
             }
+
+            // Retry keeps the direction of phase two, whereas Commit and Rollback may reverse it.
+            Some(Decision::Retry) => self.restart_phase_two(id, commits),
+            Some(Decision::Commit) => self.restart_phase_two(id, true),
+            Some(Decision::Rollback) => self.restart_phase_two(id, false),
+            Some(Decision::Forget) => self.end_transaction(id, GlobalStatus::Finished),
             Some(Decision::Stop) if global.is_stuck() => {
                 let reason = format!(
                     "cannot stop transaction {id}: it is not being retried (status {})",
                     status.name()
                 );
-                return CommandResult::rejected(
-                    ExceptionCode::GlobalTransactionStatusInvalid,
-                    reason,
-                );
+                return invalid_status(reason);
             }
             Some(Decision::Stop) => self.stop_phase_two(id, commits),
             Some(

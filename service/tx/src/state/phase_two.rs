@@ -98,6 +98,7 @@ impl Coordinator {
 
         let status = global.status;
         let commit = is_committing(status);
+        // A saga is called once as a whole, instead of branch by branch.
         if global.is_saga() {
             if global.saga_call == CALL_NOT_SENT {
                 global.saga_call = CALL_IN_FLIGHT;
@@ -113,6 +114,8 @@ impl Coordinator {
         match next_round_step(global, commit) {
             RoundStep::Wait => {}
             RoundStep::Call => {
+                // Branches are called one at a time, in reverse order for a rollback. Only an
+                // asynchronous commit calls all of them at once.
                 let is_concurrent = status == GlobalStatus::AsyncCommitting;
                 let call_order: Vec<usize> = if commit {
                     (0..global.branches.len()).collect()
@@ -130,6 +133,7 @@ impl Coordinator {
                     }
                 }
             }
+            // Every remaining branch was tried in this round, so another round is needed.
             RoundStep::RoundOver => {
                 if let Some(retrying) = status_after_failed_round(status) {
                     global.status = retrying;
@@ -312,16 +316,18 @@ impl Coordinator {
             return self.on_saga_call_ended(id, ended.commit, status);
         }
 
-        let nota_us = u64::from(global.timeout_ms) * 1_000;
+        // XAER_NOTA means that the database does not know the XA branch. As in Seata, the call is
+        // retried for a while after the transaction's deadline, and the branch then counts as done.
+        let timeout_us = u64::from(global.timeout_ms) * 1_000;
         let is_nota_expired = now_us
             > global
                 .deadline_us()
-                .saturating_add(nota_us.max(XAER_NOTA_RETRY_US));
+                .saturating_add(timeout_us.max(XAER_NOTA_RETRY_US));
         let Some(branch) = global.branch_mut(ended.branch) else {
             return;
         };
 
-        let done = match status {
+        let is_done = match status {
             Some(BranchStatus::PhaseTwoCommitted) => ended.commit,
             Some(BranchStatus::PhaseTwoRollbacked) => !ended.commit,
             Some(
@@ -334,17 +340,17 @@ impl Coordinator {
             }
             Some(BranchStatus::PhaseTwoRollbackFailedUnretryable) if !ended.commit => {
                 branch.call = CALL_FAILED;
-                let failed = if is_timeout(global.status) {
+                let failed_status = if is_timeout(global.status) {
                     GlobalStatus::TimeoutRollbackFailed
                 } else {
                     GlobalStatus::RollbackFailed
                 };
-                return self.suspend_phase_two(id, failed);
+                return self.suspend_phase_two(id, failed_status);
             }
             _ => false,
         };
 
-        if done {
+        if is_done {
             branch.status = if ended.commit {
                 BranchStatus::PhaseTwoCommitted
             } else {
@@ -380,6 +386,8 @@ impl Coordinator {
             (Some(BranchStatus::PhaseTwoCommitted), true) => {
                 self.end_transaction(id, GlobalStatus::Committed)
             }
+            // A saga that was asked to continue may have compensated itself, or have nothing to
+            // undo.
             (Some(BranchStatus::PhaseTwoRollbacked), true) => {
                 self.end_transaction(id, GlobalStatus::Rollbacked)
             }

@@ -380,6 +380,7 @@ fn saga_is_called_as_a_whole_and_may_change_direction() {
     world.register(id, BranchType::Saga, "app#group", "");
     world.apply(Kind::Rollback(id));
 
+    // The coordinator asks for a rollback, but the saga's engine wants to continue forward.
     let call = world.take_calls().remove(0);
     assert_eq!(
         (call.branch, &*call.resource, &*call.data),
@@ -394,6 +395,8 @@ fn saga_is_called_as_a_whole_and_may_change_direction() {
     world.finish_call(&call, COMMITTED);
     assert_eq!(world.ended, [(id, GlobalStatus::Committed)]);
 
+    // A saga can also report its status itself. A final status ends the transaction, and any other
+    // makes the coordinator call the saga.
     let report = |transaction, status: GlobalStatus| {
         Kind::GlobalReport(GlobalReport {
             transaction,
@@ -413,6 +416,7 @@ fn saga_is_called_as_a_whole_and_may_change_direction() {
         assert_eq!(world.state.is_empty(), ends);
         world.advance_time(SECOND);
         assert_eq!(world.take_calls().len(), usize::from(!ends));
+        // A report for an unknown transaction is echoed.
         assert_eq!(global_status(&world.apply(report(7, reported))), reported);
     }
 }

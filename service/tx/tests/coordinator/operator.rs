@@ -59,6 +59,7 @@ fn an_operator_stops_a_transaction_and_forgets_a_branch() {
         let operate = |world: &mut Harness, decision, branch| world.operate(id, decision, branch);
         let branches = ["a", "b", "c"].map(|resource| world.register_tcc(id, resource));
 
+        // An active transaction has no phase two to stop.
         for decision in [Decision::Stop, Decision::ForgetBranch] {
             let early = operate(&mut world, decision, branches[0]);
             assert_eq!(
@@ -91,6 +92,8 @@ fn an_operator_stops_a_transaction_and_forgets_a_branch() {
         assert_eq!(world.take_calls(), []);
         assert_eq!(world.state.global(id).unwrap().branches.len(), 2);
 
+        // A branch that has finished cannot be forgotten. A forgotten one is not called after a
+        // retry.
         let already_finished = operate(&mut world, Decision::ForgetBranch, call.branch);
         assert_eq!(
             exception_code(&already_finished),
@@ -143,8 +146,9 @@ fn an_operator_stops_one_branch_and_starts_it_again() {
         let twice = operate(&mut world, Decision::StopBranch, first.branch);
         assert!(twice.refused.unwrap().contains("is already stopped"));
 
+        // The remaining branch finishes, but the transaction stays open.
         let last = world.take_calls().remove(0);
-        assert!(!branches[1..2].contains(&last.branch) && last.branch != first.branch);
+        assert!(last.branch != branches[1] && last.branch != first.branch);
         world.finish_call(&last, success_status);
         world.advance_time(1_000 * SECOND);
         assert_eq!((world.take_calls(), world.ended.len()), (vec![], 0));
@@ -154,6 +158,7 @@ fn an_operator_stops_one_branch_and_starts_it_again() {
         operate(&mut world, Decision::Retry, 0);
         assert_eq!(world.take_calls(), []);
 
+        // Only starting the stopped branch calls it.
         operate(&mut world, Decision::StartBranch, branches[1]);
         let call = world.take_calls().remove(0);
         assert_eq!(call.branch, branches[1]);

@@ -132,6 +132,7 @@ fn call_to_a_hanging_resource_manager_moves_to_another() {
         extra_data: String::new(),
     }));
 
+    // The second one keeps responding to heartbeats, so it eventually gets the call.
     let received = loop {
         second_rm.ping();
         if let Some(received) = second_rm.receive_within(Duration::from_millis(100)) {
@@ -234,6 +235,7 @@ fn commit_after_rollback_returns_a_status_clients_treat_as_failure() {
         panic!("{begin_response:?}");
     };
 
+    // No resource manager serves this branch, so the rollback stays in progress.
     client.request(&Spoken::BranchRegister(BranchRegister {
         xid: xid.clone(),
         branch_type: BranchType::Tcc,

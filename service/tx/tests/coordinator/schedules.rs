@@ -3,16 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
+use proptest::test_runner::TestCaseResult;
 
 use diwan_service_tx::state::{Config, Coordinator, Decision, Kind};
 use diwan_wire_seata::{BranchStatus, BranchType, GlobalStatus};
 
 use crate::harness::{COMMITTED, Call, Harness, ROLLBACKED, SECOND, global_status};
 
-/// One step of a schedule.
+/// One step of a schedule. A step selects its transaction by age, where 0 is the newest.
 #[derive(Clone, Debug)]
 enum Step {
     Begin,
+    /// A branch of this type registers, and locks the row with this number.
     Register(usize, BranchType, u8),
     /// The last branch fails in its first phase.
     Fail(usize),
@@ -22,12 +24,13 @@ enum Step {
     Stop(usize),
     Start(usize),
     /// A call finishes. The fields select the call and its result.
-    Answer(usize, u8),
+    FinishCall(usize, u8),
     /// The last response is delivered again.
-    Again,
-    Pass(u64),
+    RepeatResponse,
+    /// This many microseconds pass.
+    AdvanceTime(u64),
     /// A new leader takes over and resends the calls in flight.
-    Leader,
+    ChangeLeader,
     /// The state is saved to a snapshot and restored.
     Snapshot,
 }
@@ -36,18 +39,194 @@ fn arbitrary_step() -> impl Strategy<Value = Step> {
     let kinds = prop::sample::select(vec![BranchType::At, BranchType::Tcc, BranchType::Xa]);
     prop_oneof![
         2 => Just(Step::Begin),
-        4 => (0_usize..6, kinds, 0_u8..6).prop_map(|(at, kind, row)| Step::Register(at, kind, row)),
+        4 => (0_usize..6, kinds, 0_u8..6).prop_map(|(age, kind, row)| Step::Register(age, kind, row)),
         1 => (0_usize..6).prop_map(Step::Fail),
         1 => (0_usize..6).prop_map(Step::Stop),
         1 => (0_usize..6).prop_map(Step::Start),
         2 => (0_usize..6).prop_map(Step::Commit),
         2 => (0_usize..6).prop_map(Step::Rollback),
-        8 => (0_usize..8, 0_u8..6).prop_map(|(at, how)| Step::Answer(at, how)),
-        1 => Just(Step::Again),
-        2 => (0_u64..40_000_000).prop_map(Step::Pass),
-        1 => Just(Step::Leader),
+        8 => (0_usize..8, 0_u8..6).prop_map(|(index, result)| Step::FinishCall(index, result)),
+        1 => Just(Step::RepeatResponse),
+        2 => (0_u64..40_000_000).prop_map(Step::AdvanceTime),
+        1 => Just(Step::ChangeLeader),
         1 => Just(Step::Snapshot),
     ]
+}
+
+/// A coordinator, and what its clients and resource managers have observed.
+struct ScheduleRun {
+    harness: Harness,
+    transactions: Vec<i64>,
+    /// The branches that have registered and have not failed in their first phase.
+    registered_branches: BTreeSet<i64>,
+    /// By transaction, whether its client was told that it commits.
+    acknowledged_commits: BTreeMap<i64, bool>,
+    /// By transaction and branch, whether the branch has executed a commit or a rollback.
+    executed_commits: BTreeMap<i64, BTreeMap<i64, bool>>,
+    last_response: Option<(Call, Option<BranchStatus>)>,
+}
+
+impl ScheduleRun {
+    fn new() -> Self {
+        Self {
+            harness: Harness::new(),
+            transactions: Vec::new(),
+            registered_branches: BTreeSet::new(),
+            acknowledged_commits: BTreeMap::new(),
+            executed_commits: BTreeMap::new(),
+            last_response: None,
+        }
+    }
+
+    fn transaction(&self, age: usize) -> Option<i64> {
+        self.transactions.iter().rev().nth(age).copied()
+    }
+
+    /// Returns the IDs of a transaction and of its last branch, if it is open and has one.
+    fn last_branch(&self, age: usize) -> Option<(i64, i64)> {
+        let global = self.harness.state.global(self.transaction(age)?)?;
+        Some((global.id, global.branches.last()?.id))
+    }
+
+    /// Executes a step. One whose transaction, branch or call does not exist does nothing.
+    fn run_step(&mut self, step: Step) -> TestCaseResult {
+        match step {
+            Step::Begin => self.transactions.push(self.harness.begin("t")),
+            Step::Register(age, kind, row) => self.register_branch(age, kind, row)?,
+            Step::Fail(age) => {
+                if let Some((id, branch)) = self.last_branch(age) {
+                    self.harness.fail_phase_one(id, branch);
+                    self.registered_branches.remove(&branch);
+                }
+            }
+            Step::Stop(age) => self.operate_on_last_branch(age, Decision::StopBranch),
+            Step::Start(age) => self.operate_on_last_branch(age, Decision::StartBranch),
+            Step::Commit(age) => self.decide(age, Kind::Commit)?,
+            Step::Rollback(age) => self.decide(age, Kind::Rollback)?,
+            Step::FinishCall(index, result) => self.finish_call(index, result)?,
+            Step::RepeatResponse => {
+                if let Some((call, status)) = &self.last_response {
+                    self.harness.finish_call(call, *status);
+                }
+            }
+            Step::AdvanceTime(us) => self.harness.advance_time(us),
+            Step::ChangeLeader => self.resend_calls(),
+            Step::Snapshot => {
+                let harness = &mut self.harness;
+                let before = (harness.state.len(), harness.locked_rows());
+                harness.state = restore_from_snapshot(&harness.state);
+                prop_assert_eq!((harness.state.len(), harness.locked_rows()), before);
+                self.resend_calls();
+            }
+        }
+        Ok(())
+    }
+
+    fn register_branch(&mut self, age: usize, kind: BranchType, row: u8) -> TestCaseResult {
+        if let Some(id) = self.transaction(age) {
+            let result = self.harness.register(id, kind, "db", &format!("t:{row}"));
+            if result.refused.is_none() {
+                prop_assert!(self.registered_branches.insert(result.id));
+            }
+        }
+        Ok(())
+    }
+
+    fn operate_on_last_branch(&mut self, age: usize, decision: Decision) {
+        if let Some((id, branch)) = self.last_branch(age) {
+            self.harness.operate(id, decision, branch);
+        }
+    }
+
+    /// Requests a commit or a rollback. The response must agree with all earlier ones.
+    fn decide(&mut self, age: usize, request: fn(i64) -> Kind) -> TestCaseResult {
+        let Some(id) = self.transaction(age) else {
+            return Ok(());
+        };
+
+        let commits = match global_status(&self.harness.apply(request(id))) {
+            GlobalStatus::Committed | GlobalStatus::Committing | GlobalStatus::CommitRetrying => {
+                true
+            }
+            GlobalStatus::Finished | GlobalStatus::AsyncCommitting => return Ok(()),
+            _ => false,
+        };
+        prop_assert_eq!(
+            *self.acknowledged_commits.entry(id).or_insert(commits),
+            commits
+        );
+        Ok(())
+    }
+
+    /// Finishes one of the calls in flight, in the way that the number `result` selects.
+    fn finish_call(&mut self, index: usize, result: u8) -> TestCaseResult {
+        let calls = &mut self.harness.calls;
+        if calls.is_empty() {
+            return Ok(());
+        }
+        let call = calls.remove(index % calls.len());
+
+        let status = match result {
+            // The call is lost.
+            0 => None,
+            1 if call.commit => Some(BranchStatus::PhaseTwoCommitFailedRetryable),
+            1 => Some(BranchStatus::PhaseTwoRollbackFailedRetryable),
+            // The branch executed the call, but the response was lost.
+            2 => {
+                let branches = self.executed_commits.entry(call.transaction).or_default();
+                branches.insert(call.branch, call.commit);
+                None
+            }
+            _ => self.execute_call(&call)?,
+        };
+
+        self.harness.finish_call(&call, status);
+        self.last_response = Some((call, status));
+        Ok(())
+    }
+
+    /// Executes a call in its branch, which must not have executed the opposite decision. Returns
+    /// the branch's response.
+    fn execute_call(&mut self, call: &Call) -> Result<Option<BranchStatus>, TestCaseError> {
+        let branches = self.executed_commits.entry(call.transaction).or_default();
+        let before = branches.insert(call.branch, call.commit);
+        prop_assert!(before.is_none_or(|before| before == call.commit));
+        Ok(if call.commit { COMMITTED } else { ROLLBACKED })
+    }
+
+    /// Replaces the calls in flight by those that a new leader sends.
+    fn resend_calls(&mut self) {
+        self.harness.calls.clear();
+        let outstanding = self.harness.state.outstanding_calls();
+        self.harness.record_effects(outstanding);
+    }
+
+    /// Starts all stopped branches, and lets every call succeed until no transaction is left.
+    fn run_to_completion(&mut self) -> TestCaseResult {
+        let stopped_branches = self.harness.state.globals().flat_map(|global| {
+            global
+                .branches
+                .iter()
+                .filter(|branch| branch.status == BranchStatus::StopRetry)
+                .map(|branch| (global.id, branch.id))
+        });
+        for (id, branch) in Vec::from_iter(stopped_branches) {
+            self.harness.operate(id, Decision::StartBranch, branch);
+        }
+        self.resend_calls();
+
+        for _ in 0..2_000 {
+            if self.harness.state.is_empty() {
+                break;
+            }
+            for call in self.harness.take_calls() {
+                let status = self.execute_call(&call)?;
+                self.harness.finish_call(&call, status);
+            }
+            self.harness.advance_time(SECOND);
+        }
+        Ok(())
+    }
 }
 
 proptest! {
@@ -57,137 +236,30 @@ proptest! {
     /// client. Once all resource managers respond, no lock or transaction remains.
     #[test]
     fn nothing_is_left_half_done(steps in prop::collection::vec(arbitrary_step(), 1..120)) {
-        let mut world = Harness::new();
-        let mut begun: Vec<i64> = Vec::new();
-        let mut promised: BTreeMap<i64, bool> = BTreeMap::new();
-        let mut done: BTreeMap<i64, BTreeMap<i64, bool>> = BTreeMap::new();
-        let mut last: Option<(Call, Option<BranchStatus>)> = None;
-        let mut register: BTreeSet<i64> = BTreeSet::new();
-        let pick = |begun: &[i64], at: usize| begun.get(begun.len().checked_sub(1 + at)?).copied();
+        let mut run = ScheduleRun::new();
         for step in steps {
-            match step {
-                Step::Begin => {
-                    let id = world.begin("t");
-                    begun.push(id);
-                }
-                Step::Register(at, kind, row) => {
-                    if let Some(id) = pick(&begun, at) {
-                        let answer = world.register(id, kind, "db", &format!("t:{row}"));
-                        if answer.refused.is_none() {
-                            prop_assert!(register.insert(answer.id));
-                        }
-                    }
-                }
-                Step::Fail(at) | Step::Stop(at) | Step::Start(at) => {
-                    let global = pick(&begun, at).and_then(|id| world.state.global(id));
-                    if let Some((id, branch)) = global.and_then(|it| Some((it.id, it.branches.last()?.id))) {
-                        match step {
-                            Step::Fail(_) => {
-                                world.fail_phase_one(id, branch);
-                                register.remove(&branch);
-                            }
-                            Step::Stop(_) => drop(world.operate(id, Decision::StopBranch, branch)),
-                            _ => drop(world.operate(id, Decision::StartBranch, branch)),
-                        }
-                    }
-                }
-                Step::Commit(at) | Step::Rollback(at) => {
-                    let commits = matches!(step, Step::Commit(_));
-                    if let Some(id) = pick(&begun, at) {
-                        let answer = world.apply(if commits { Kind::Commit(id) } else { Kind::Rollback(id) });
-                        let says = match global_status(&answer) {
-                            GlobalStatus::Committed | GlobalStatus::Committing | GlobalStatus::CommitRetrying => Some(true),
-                            GlobalStatus::Finished | GlobalStatus::AsyncCommitting => None,
-                            _ => Some(false),
-                        };
-                        if let Some(says) = says {
-                            prop_assert_eq!(*promised.entry(id).or_insert(says), says);
-                        }
-                    }
-                }
-                Step::Answer(at, how) => {
-                    if !world.calls.is_empty() {
-                        let at = at % world.calls.len();
-                        let call = world.calls.remove(at);
-                        let did = if call.commit { COMMITTED } else { ROLLBACKED };
-                        let failed = if call.commit {
-BranchStatus::PhaseTwoCommitFailedRetryable
-} else {
-BranchStatus::PhaseTwoRollbackFailedRetryable
-};
-                        let result = match how {
-                            0 => None,
-                            1 => Some(failed),
-                            // The branch executed the call, but the response was lost.
-                            2 => {
-                                done.entry(call.transaction).or_default().insert(call.branch, call.commit);
-                                None
-                            }
-                            _ => {
-                                let before = done.entry(call.transaction).or_default().insert(call.branch, call.commit);
-                                prop_assert!(before.is_none_or(|before| before == call.commit));
-                                did
-                            }
-                        };
-                        world.finish_call(&call, result);
-                        last = Some((call, result));
-                    }
-                }
-                Step::Again => {
-                    if let Some((call, result)) = &last {
-                        world.finish_call(call, *result);
-                    }
-                }
-                Step::Pass(us) => world.advance_time(us),
-                Step::Leader => {
-                    world.calls.clear();
-                    let outstanding = world.state.outstanding_calls();
-                    world.record_effects(outstanding);
-                }
-                Step::Snapshot => {
-                    let before = (world.state.len(), world.locked_rows());
-                    world.state = restore_from_snapshot(&world.state);
-                    prop_assert_eq!((world.state.len(), world.locked_rows()), before);
-                    world.calls.clear();
-                    let outstanding = world.state.outstanding_calls();
-                    world.record_effects(outstanding);
-                }
+            run.run_step(step)?;
+        }
+        run.run_to_completion()?;
+
+        prop_assert_eq!(run.harness.state.len(), 0);
+        prop_assert_eq!(run.harness.state.locked_rows(), 0);
+        prop_assert_eq!(run.harness.state.next_due_us(), None);
+
+        for (transaction, branches) in &run.executed_commits {
+            let decisions: BTreeSet<bool> = branches.values().copied().collect();
+            prop_assert_eq!(decisions.len(), 1, "transaction {} is half done", transaction);
+            if let Some(commits) = run.acknowledged_commits.get(transaction) {
+                prop_assert!(decisions.contains(commits));
             }
         }
-        // From here on, all resource managers are available and succeed.
-        let stopped: Vec<(i64, i64)> = world.state.globals().flat_map(|global| {
-            let branches = global.branches.iter();
-            branches.filter(|branch| branch.status == BranchStatus::StopRetry).map(|branch| (global.id, branch.id))
-        }).collect();
-        for (id, branch) in stopped {
-            world.operate(id, Decision::StartBranch, branch);
-        }
-        let outstanding = world.state.outstanding_calls();
-        world.calls.clear();
-        world.record_effects(outstanding);
-        for _ in 0..2_000 {
-            if world.state.is_empty() {
-                break;
-            }
-            for call in world.take_calls() {
-                let before = done.entry(call.transaction).or_default().insert(call.branch, call.commit);
-                prop_assert!(before.is_none_or(|before| before == call.commit));
-                world.finish_call(&call, if call.commit { COMMITTED } else { ROLLBACKED });
-            }
-            world.advance_time(SECOND);
-        }
-        prop_assert_eq!(world.state.len(), 0);
-        prop_assert_eq!(world.state.locked_rows(), 0);
-        prop_assert_eq!(world.state.next_due_us(), None);
-        for (transaction, branches) in &done {
-            let ways: BTreeSet<bool> = branches.values().copied().collect();
-            prop_assert_eq!(ways.len(), 1, "transaction {} is half done", transaction);
-            if let Some(promised) = promised.get(transaction) {
-                prop_assert!(ways.contains(promised));
-            }
-        }
-        let told: BTreeSet<i64> = done.values().flat_map(|branches| branches.keys().copied()).collect();
-        prop_assert!(register.is_subset(&told), "every branch must have been called");
+
+        let called_branches: BTreeSet<i64> =
+            run.executed_commits.values().flat_map(BTreeMap::keys).copied().collect();
+        prop_assert!(
+            run.registered_branches.is_subset(&called_branches),
+            "every branch must have been called"
+        );
     }
 }
 

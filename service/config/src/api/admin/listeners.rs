@@ -27,6 +27,19 @@ fn gray_name_for(key: &Key, item: &Item, client: &Client) -> Option<String> {
     )
 }
 
+/// Counts, for each gray release, the clients that it applies to and those that already have it.
+fn gray_progress(item: Option<&Item>, watchers: &[Watcher]) -> BTreeMap<String, GrayProgress> {
+    let names = item.iter().flat_map(|item| item.grays.keys());
+    let mut grays = BTreeMap::from_iter(names.map(|name| (name.clone(), GrayProgress::default())));
+    for watcher in watchers {
+        if let Some(progress) = watcher.gray.as_ref().and_then(|name| grays.get_mut(name)) {
+            progress.clients += 1;
+            progress.current += usize::from(watcher.is_current);
+        }
+    }
+    grays
+}
+
 /// Lists the clients that watch a configuration on any node, with the release that each client has.
 pub(super) async fn list_item_watchers(
     configuration: Configuration,
@@ -36,6 +49,7 @@ pub(super) async fn list_item_watchers(
     let query = call.list_query()?;
     let WatcherQuery { audience } = call.query()?;
 
+    // The optional audience previews a gray release: each client is marked if it would get it.
     let audience = if audience.is_empty() {
         None
     } else {
@@ -45,6 +59,7 @@ pub(super) async fn list_item_watchers(
         Some(parse_audience(parsed)?)
     };
 
+    // A client reports only the MD5 of its value, which is mapped back to a release number.
     let item = configuration.item(&key);
     let releases = item.iter().flat_map(|item| item.releases());
     let release_numbers: BTreeMap<String, u64> = releases
@@ -73,7 +88,7 @@ pub(super) async fn list_item_watchers(
                 is_current: configuration.md5(&key, &client) == entry.md5,
                 gets_it: audience
                     .as_ref()
-                    .map(|wanted| wanted.includes(&client, &key.to_string())),
+                    .map(|audience| audience.includes(&client, &key.to_string())),
                 gray: item
                     .as_ref()
                     .and_then(|item| gray_name_for(&key, item, &client)),
@@ -85,14 +100,8 @@ pub(super) async fn list_item_watchers(
         }
     }
 
-    let names = item.iter().flat_map(|item| item.grays.keys());
-    let mut grays = BTreeMap::from_iter(names.map(|name| (name.clone(), GrayProgress::default())));
-    for entry in &watchers {
-        if let Some(progress) = entry.gray.as_ref().and_then(|name| grays.get_mut(name)) {
-            progress.clients += 1;
-            progress.current += usize::from(entry.is_current);
-        }
-    }
+    // The totals cover all matching clients, not only the returned page.
+    let grays = gray_progress(item.as_deref(), &watchers);
 
     let current = watchers.iter().filter(|entry| entry.is_current).count();
     let selected = audience.map(|_| {

@@ -18,6 +18,7 @@ const SORT_FIELDS: [SortField<Namespace>; 3] = [
     ("configs", |it| (it.configs as u64).into()),
 ];
 
+/// Lists one page of the caller's namespaces, with the number of configurations in each.
 pub(super) async fn list_namespaces(
     configuration: Configuration,
     call: ApiRequest,
@@ -33,6 +34,7 @@ pub(super) async fn list_namespaces(
         namespaces.entry(id.to_owned()).or_default();
     }
 
+    // The default namespace is stored with an empty ID, and shown as `public`.
     let namespaces = namespaces.into_iter().map(
         |(id, (NamespaceDescription { name, description }, configs))| {
             let id = if id.is_empty() {

@@ -38,6 +38,8 @@ fn namespace_from_path(call: &ApiRequest) -> Result<String, ApiError> {
     Ok(Key::new(call.path_parameter("namespace"), "group", "id")?.namespace)
 }
 
+/// Exports a namespace's live configurations as a zip file in Nacos' format. The query can narrow
+/// the export to one group, or to a comma-separated list of `group/dataId` names.
 pub(super) async fn export_items(
     configuration: Configuration,
     call: ApiRequest,
@@ -47,8 +49,8 @@ pub(super) async fn export_items(
     caller.read(Items::all(ItemKind::Config, &namespace))?;
 
     let ExportQuery { group, items } = call.query()?;
-    let write = move || {
-        let names: Option<BTreeSet<_>> = items.as_ref().map(|list| {
+    let build_zip = move || {
+        let selected_names: Option<BTreeSet<_>> = items.as_ref().map(|list| {
             list.split(',')
                 .filter_map(|name| name.split_once('/'))
                 .collect()
@@ -57,9 +59,9 @@ pub(super) async fn export_items(
             key.namespace == namespace
                 && !is_description(key)
                 && group.as_ref().is_none_or(|group| *group == key.group)
-                && names
-                    .as_ref()
-                    .is_none_or(|names| names.contains(&(&*key.group, &*key.data_id)))
+                && selected_names.as_ref().is_none_or(|selected_names| {
+                    selected_names.contains(&(&*key.group, &*key.data_id))
+                })
         });
 
         export_format::write_export(
@@ -69,7 +71,7 @@ pub(super) async fn export_items(
         )
     };
 
-    let file = tokio::task::spawn_blocking(write)
+    let file = tokio::task::spawn_blocking(build_zip)
         .await
         .map_err(ApiError::internal)?;
     let headers = [
@@ -82,6 +84,7 @@ pub(super) async fn export_items(
     Ok((headers, file.map_err(ApiError::internal)?))
 }
 
+/// Publishes the configurations of an uploaded Nacos export file in a namespace.
 pub(super) async fn import_items(
     configuration: Configuration,
     call: ApiRequest,
@@ -98,6 +101,7 @@ pub(super) async fn import_items(
         tokio::task::spawn_blocking(move || export_format::read_export(&file, UPLOAD_BYTES_MAX));
     let export = export.await.map_err(ApiError::internal)?.map_err(invalid)?;
 
+    // Entries that cannot be read are in the report from the start.
     let unreadable = export
         .not_utf8
         .into_iter()
@@ -179,6 +183,9 @@ fn validate_candidate(
     Ok(publish)
 }
 
+/// Publishes imported or cloned configurations in the request's namespace, and adds the outcome of
+/// each to `report`. Nothing is written in a dry run, if a candidate is invalid, or if one
+/// conflicts under the policy `Abort`.
 async fn publish_candidates(
     configuration: &Configuration,
     call: &ApiRequest,
@@ -190,8 +197,9 @@ async fn publish_candidates(
     caller.write(Items::all(ItemKind::Config, &namespace))?;
     let TransferQuery { policy, dry_run } = call.query()?;
 
+    // Classify every candidate before the first write. Each publish keeps its index in the report.
     let mut publishes = Vec::new();
-    let mut seen = BTreeSet::new();
+    let mut validated_keys = BTreeSet::new();
     for mut candidate in candidates {
         let mut entry = TransferEntry {
             group: candidate.group.clone(),
@@ -200,7 +208,7 @@ async fn publish_candidates(
         };
         candidate.about.author = resolve_author(call, String::new())?;
 
-        match validate_candidate(configuration, &namespace, candidate, &mut seen)
+        match validate_candidate(configuration, &namespace, candidate, &mut validated_keys)
             .map_err(|error| error.to_string())
         {
             Err(error) => (entry.status, entry.error) = (TransferStatus::Invalid, Some(error)),
@@ -212,7 +220,8 @@ async fn publish_candidates(
                     Some(_) => TransferStatus::Conflict,
                 };
 
-                // The log decides whether a value exists, because this node's copy may be behind.
+                // An empty expected MD5 means "only if no value exists". The log checks that,
+                // because this node's copy may be behind.
                 publish.expected_md5 = (policy != ConflictPolicy::Overwrite).then(String::new);
                 let overwrites =
                     entry.status == TransferStatus::Conflict && policy == ConflictPolicy::Overwrite;
@@ -240,7 +249,11 @@ async fn publish_candidates(
             .apply_change(caller, Command::Publish(publish))
             .await
         {
-            Ok(_) => (report.entries[index].written, report.written) = (true, report.written + 1),
+            Ok(_) => {
+                report.entries[index].written = true;
+                report.written += 1;
+            }
+            // A value exists that this node had not applied when it classified the candidate.
             Err(ChangeError::Refused(Rejection::Changed(_))) => {
                 report.entries[index].status = TransferStatus::Conflict;
                 report.aborted = policy == ConflictPolicy::Abort;

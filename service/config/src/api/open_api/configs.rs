@@ -162,6 +162,7 @@ pub(super) async fn read_beta(call: OpenApiCall) -> Reply {
             _ => String::new(),
         };
 
+        // Nacos describes a beta release as a gray rule with this version and the highest priority.
         let rule = GrayRule {
             r#type: BETA_GRAY_NAME,
             version: "1.0.0",
@@ -176,6 +177,7 @@ pub(super) async fn read_beta(call: OpenApiCall) -> Reply {
         })
     });
 
+    // Before version 3, a missing beta release is a successful response without data.
     if beta.is_none() && call.version == ApiVersion::V3 {
         return Err(Error::not_found("Config is not in beta."));
     }

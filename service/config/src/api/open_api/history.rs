@@ -106,6 +106,7 @@ fn changes_from_releases(releases: &[Release]) -> Vec<ConfigChange<'_>> {
     changes
 }
 
+/// Converts a change into a record of Nacos' history, with the fields of the request's API version.
 fn history_record<'a>(
     call: &OpenApiCall,
     key: &'a Key,

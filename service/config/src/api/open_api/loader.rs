@@ -17,6 +17,7 @@ use super::call::{ApiVersion, Error, OpenApiCall, Reply, SERVER_ERROR, envelope_
 use crate::api::load::{NodeLoad, send_connect_reset};
 use crate::api::{Connection, SharedConfiguration};
 
+/// Returns the routes that inspect and rebalance client connections, and the client metrics routes.
 pub(super) fn loader_routes() -> Router<SharedConfiguration> {
     Router::new()
         .route("/nacos/v2/core/loader/current", get(list_connections))
@@ -96,7 +97,7 @@ async fn list_connections(call: OpenApiCall) -> Reply {
     call.caller.require(Role::Viewer)?;
     let connections = call.configuration.connections.all();
 
-    let description = connections.iter().filter_map(|connection| {
+    let descriptions = connections.iter().filter_map(|connection| {
         let session = connection.session.get()?;
         let description = ConnectionDescription {
             connected: true,
@@ -114,7 +115,7 @@ async fn list_connections(call: OpenApiCall) -> Reply {
         };
         Some((connection.name(), description))
     });
-    Ok(loader_format(&call).respond(BTreeMap::from_iter(description)))
+    Ok(loader_format(&call).respond(BTreeMap::from_iter(descriptions)))
 }
 
 /// Makes the connections in excess of `count` reconnect. As in Nacos, a count below 1 sets no limit.

@@ -52,6 +52,7 @@ pub fn nacos_public_router(configuration: Configuration) -> Router {
         .with_state(Arc::new(configuration))
 }
 
+/// Returns the routes for configurations and their listeners in versions 1 to 3 of Nacos' HTTP API.
 fn config_routes() -> Router<SharedConfiguration> {
     let write_routes = post(configs::publish_config).delete(configs::remove_config);
 

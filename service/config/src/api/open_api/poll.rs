@@ -38,6 +38,7 @@ pub(super) async fn long_poll(call: OpenApiCall) -> Reply {
             Failure::new(code, error)
         })?;
 
+    // Respond shortly before the client's own timeout, or immediately if it asks not to be held.
     let client_timeout =
         Duration::from_millis(call.header("Long-Pulling-Timeout").parse().unwrap_or(0));
     let deadline = Instant::now() + client_timeout.saturating_sub(TIMEOUT_MARGIN).min(HOLD_MAX);
@@ -60,12 +61,14 @@ pub(super) async fn long_poll(call: OpenApiCall) -> Reply {
         }
     }
 
-    let client_values = keys
+    // The record lists the client as a listener. It does not affect the response.
+    let recorded_md5s = keys
         .iter()
         .map(|(key, config)| (Key::clone(key), Some(config.md5.clone())));
     configuration
         .polling_clients
-        .record_request(&client, client_values.collect());
+        .record_request(&client, recorded_md5s.collect());
+
     let client_values: Vec<_> = keys
         .iter()
         .map(|(key, config)| (key, &*config.md5))
@@ -81,6 +84,7 @@ pub(super) async fn long_poll(call: OpenApiCall) -> Reply {
             .filter(|(_, is_outdated)| *is_outdated);
         let changed: Vec<_> = changed.map(|((_, config), _)| *config).collect();
 
+        // Wait only if nothing is outdated. After a change, the loop compares the values again.
         if !changed.is_empty()
             || !may_wait
             || timeout_at(deadline, watcher.next_changes()).await.is_err()

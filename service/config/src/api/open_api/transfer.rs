@@ -190,6 +190,8 @@ fn authorise_target<'a>(
     Ok((namespace, policy))
 }
 
+/// Publishes the configurations of an uploaded export file. As in Nacos, an unusable file is
+/// reported by a code in the response body.
 pub(super) async fn import_configs(call: OpenApiCall) -> Reply {
     let target = authorise_target(&call, "import")?;
     let mut report = ImportReport::default();
@@ -234,6 +236,8 @@ pub(super) async fn import_configs(call: OpenApiCall) -> Reply {
     publish_candidates(&call, target, candidates.collect(), report).await
 }
 
+/// Copies the live values of the selected configurations to a namespace, optionally under another
+/// group or data ID.
 pub(super) async fn clone_configs(call: OpenApiCall) -> Reply {
     /// Nacos' console sends an ID as a string, and its Java client sends a number.
     #[derive(Deserialize)]
@@ -255,6 +259,7 @@ pub(super) async fn clone_configs(call: OpenApiCall) -> Reply {
 
     let selections: Vec<Option<Selection>> = serde_json::from_slice(&call.body)
         .map_err(|error| Error::invalid(format!("invalid list of configurations: {error}")))?;
+    // Null elements are ignored, and the first selection of an ID takes precedence.
     let mut selected = BTreeMap::new();
     for selection in selections.into_iter().flatten() {
         let id = &selection.cfg_id;
@@ -313,7 +318,8 @@ fn validate_candidates(
                 author: author.clone(),
                 ..candidate.about
             },
-            // The log decides whether a value exists. This node's copy may be behind.
+            // An empty expected MD5 means "only if no value exists". The log checks that, because
+            // this node's copy may be behind.
             expected_md5: (policy != ConflictPolicy::Overwrite).then(String::new),
             gray: None,
             content: candidate.content,
@@ -330,6 +336,8 @@ fn validate_candidates(
     publishes
 }
 
+/// Publishes imported or cloned configurations, and responds with the completed `report`. `target`
+/// is the namespace and the policy for configurations that already exist there.
 async fn publish_candidates(
     call: &OpenApiCall,
     target: (&str, ConflictPolicy),
@@ -339,6 +347,7 @@ async fn publish_candidates(
     let publishes = validate_candidates(call, target, candidates, &mut report);
     let policy = target.1;
 
+    // A single invalid configuration rejects the whole request.
     if !report.fail_data.is_empty() {
         let failed = report.fail_data.iter();
         let names =
@@ -349,15 +358,16 @@ async fn publish_candidates(
         return Ok(report.rejection_response(DATA_EMPTY, "no configuration was found"));
     }
 
-    let existing =
+    let conflict_entry =
         |key: &Key| ReportedConfig::new(&key.group, &key.data_id, "the configuration exists");
+    // Look for conflicts first, so that an aborted request normally writes nothing.
     if policy == ConflictPolicy::Abort {
         for publish in &publishes {
             let item = call
                 .configuration
                 .item(&call.caller.read(publish.key.clone())?);
             if item.is_some_and(|item| item.live.is_some()) {
-                report.fail_data.push(existing(&publish.key));
+                report.fail_data.push(conflict_entry(&publish.key));
             }
         }
     }
@@ -366,7 +376,7 @@ async fn publish_candidates(
         if !report.fail_data.is_empty() {
             break;
         }
-        let conflict = existing(&publish.key);
+        let conflict = conflict_entry(&publish.key);
         let command = Command::Publish(publish);
         match call.configuration.apply_change(&call.caller, command).await {
             Ok(_) => report.succ_count += 1,

@@ -26,7 +26,8 @@ pub(super) async fn check_resume_time(jobs: &Jobs, from_ms: u64) -> Result<(), A
     require_upgrade(jobs).await
 }
 
-/// Changes the jobs in batches. Repeating the request completes one that has failed halfway.
+/// Pauses or resumes all jobs, in batches. A resume leaves stopped jobs alone, and only counts
+/// them. Repeating the request completes one that has failed halfway.
 pub(super) async fn pause_or_resume_all(jobs: Jobs, call: ApiRequest) -> Reply<AllJobsChanged> {
     let AllJobs { from } = call.json_or_default()?;
     let resumes = match (call.path_parameter("action"), from) {
@@ -55,6 +56,7 @@ pub(super) async fn pause_or_resume_all(jobs: Jobs, call: ApiRequest) -> Reply<A
         match from {
             _ if !resumes => commands.extend((!job.is_paused).then(|| Command::Pause(name()))),
             _ if job.is_stopped() => result.stopped += 1,
+            // With `from`, a job whose resumption is still in the future also gets the new time.
             Some(from_ms) if job.is_dormant(now_ms) => commands.push(Command::ResumeFrom {
                 name: name(),
                 from_ms,
@@ -69,6 +71,7 @@ pub(super) async fn pause_or_resume_all(jobs: Jobs, call: ApiRequest) -> Reply<A
             .host
             .submit_all_once(batch.to_vec(), SUBMIT_TIMEOUT)
             .await;
+        // Only the commands that succeeded are counted.
         result.changed += results.map_err(ChangeError::from)?.iter().flatten().count();
     }
 

@@ -172,12 +172,45 @@ fn plan_import(
     request: JobImport,
     query: &JobImportQuery,
 ) -> Result<(Import, JobImportResult), ApiError> {
-    let JobImport {
-        groups,
-        jobs: requested,
-        mut notes,
-    } = request;
+    let mut notes = request.notes;
+    let now_ms = jobs.host.state().wall_ms();
+    let mut import = validate_import(request.groups, request.jobs, query, now_ms, &mut notes)?;
 
+    if serde_json::to_vec(&import).map_or(0, |json| json.len()) > ADMIN_BODY_BYTES_MAX {
+        return Err(ApiError::invalid(
+            "the import exceeds 7 MiB; import the groups in several parts",
+        ));
+    }
+
+    if !jobs.mailer.has_server()
+        && import
+            .jobs
+            .iter()
+            .any(|job| !job.spec.alarm_emails.is_empty())
+    {
+        notes.push(
+            "Jobs have alarm addresses, but no email is sent until job.smtp_server is set."
+                .to_owned(),
+        );
+    }
+
+    let current = jobs.with_state(Scheduler::clone);
+    current.assign_names(&mut import);
+    note_absent_jobs(&current, &import, &mut notes);
+    note_changed_addresses(&current, &import, &mut notes);
+
+    let result = predict_result(current, &import, notes)?;
+    Ok((import, result))
+}
+
+/// Validates the groups and jobs of a request, and converts them into the command's form.
+fn validate_import(
+    groups: Vec<api::ExecutorGroup>,
+    jobs: Vec<api::ImportedJob>,
+    query: &JobImportQuery,
+    now_ms: u64,
+    notes: &mut Vec<String>,
+) -> Result<Import, ApiError> {
     let prefix_error =
         |context: String| move |error: ApiError| ApiError::invalid(format!("{context}: {error}"));
     let mut ids = BTreeSet::new();
@@ -207,12 +240,11 @@ fn plan_import(
         jobs: Vec::new(),
         renumber: query.renumber,
     };
-    let now_ms = jobs.host.state().wall_ms();
 
-    for job in requested {
+    for job in jobs {
         let context = format!("job {} ({:.100})", job.id, job.name);
-        let job = check_identity("job", job.id, &job.name)
-            .and_then(|()| convert_job(job, now_ms, &mut notes));
+        let job =
+            check_identity("job", job.id, &job.name).and_then(|()| convert_job(job, now_ms, notes));
         let job = job.map_err(prefix_error(context))?;
         import.jobs.push(ImportedJob {
             is_paused: job.is_stopped || query.paused,
@@ -220,37 +252,23 @@ fn plan_import(
         });
     }
 
-    if serde_json::to_vec(&import).map_or(0, |json| json.len()) > ADMIN_BODY_BYTES_MAX {
-        return Err(ApiError::invalid(
-            "the import exceeds 7 MiB; import the groups in several parts",
-        ));
-    }
+    Ok(import)
+}
 
-    if !jobs.mailer.has_server()
-        && import
-            .jobs
-            .iter()
-            .any(|job| !job.spec.alarm_emails.is_empty())
-    {
-        notes.push(
-            "Jobs have alarm addresses, but no email is sent until job.smtp_server is set."
-                .to_owned(),
-        );
-    }
-
-    let current = jobs.with_state(Scheduler::clone);
-    current.assign_names(&mut import);
-    note_absent_jobs(&current, &import, &mut notes);
-    note_changed_addresses(&current, &import, &mut notes);
-
-    let replaced = Vec::from_iter(
+/// Applies an import to a copy of the state, and reports the ID that each job would get. A group or
+/// job that cannot keep its ID adds a note.
+fn predict_result(
+    current: Scheduler,
+    import: &Import,
+    mut notes: Vec<String>,
+) -> Result<JobImportResult, ApiError> {
+    let replaces_job = Vec::from_iter(
         import
             .jobs
             .iter()
             .map(|job| current.job(&job.name).is_some()),
     );
-
-    let predicted = current.preview(&import).map_err(ChangeError::from)?;
+    let predicted = current.preview(import).map_err(ChangeError::from)?;
     for group in import
         .groups
         .iter()
@@ -268,7 +286,7 @@ fn plan_import(
         groups: import.groups.len(),
         notes,
     };
-    for (job, replaced) in import.jobs.iter().zip(replaced) {
+    for (job, replaced) in import.jobs.iter().zip(replaces_job) {
         let id = predicted.job(&job.name).map_or(job.id, |job| job.id);
         if id != job.id {
             result.notes.push(format!(
@@ -285,9 +303,11 @@ fn plan_import(
         });
     }
 
-    Ok((import, result))
+    Ok(result)
 }
 
+/// Validates an imported job. Flaws that XXL-JOB tolerates are repaired instead of rejected, and
+/// each repair adds a note.
 fn convert_job(
     job: api::ImportedJob,
     now_ms: u64,

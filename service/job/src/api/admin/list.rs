@@ -40,46 +40,57 @@ fn last_results(jobs: &Jobs) -> HashMap<i32, (RunState, u64)> {
         .collect()
 }
 
+/// Lists one page of the jobs that match the filter. There can be millions of jobs, so the scan and
+/// the serialisation run on a blocking thread.
 pub(super) async fn list_jobs(jobs: Jobs, call: ApiRequest) -> Result<Response, ApiError> {
     let query = call.list_query()?;
     let filter = call.query::<JobQuery>()?;
     let order = SortOrder::parse(&filter.sort, &SORT_FIELDS)?;
 
     let respond = move || {
-        let source = jobs.with_state(Scheduler::jobs);
-        let results = if filter.failing || order.field == "last_run" {
+        let all_jobs = jobs.with_state(Scheduler::jobs);
+
+        // A job's last result is in memory or, failing that, in the summary of its archived runs.
+        // The runs in memory are scanned only if the filter or the order needs results.
+        let results_in_memory = if filter.failing || order.field == "last_run" {
             last_results(&jobs)
         } else {
             HashMap::new()
         };
 
         // This copy is taken after the scan, so that it has the runs that were archived meanwhile.
-        let past = jobs.with_state(|source| source.archived_summaries().clone());
-        let result = |job: &Job| {
+        let summaries = jobs.with_state(|scheduler| scheduler.archived_summaries().clone());
+        let last_result = |job: &Job| {
             let archived = || {
-                past.summary(job.id)
+                summaries
+                    .summary(job.id)
                     .last_result()
                     .map(|last| (last.state, last.ended_ms))
             };
-            results.get(&job.id).copied().or_else(archived)
+            results_in_memory.get(&job.id).copied().or_else(archived)
+        };
+        let has_failed = |job: &Job| {
+            matches!(
+                last_result(job),
+                Some((RunState::Failed | RunState::Unknown, _))
+            )
         };
 
-        let served: HashSet<String> = jobs
+        // A job is unserved if it is going to run, but its application has no executor.
+        let served_apps: HashSet<String> = jobs
             .with_state(Scheduler::executors)
-            .map(|item| item.app)
+            .map(|executor| executor.app)
             .collect();
-        let groups = jobs.with_state(|source| source.groups().clone());
+        let groups = jobs.with_state(|scheduler| scheduler.groups().clone());
         let is_unserved = |job: &Job| {
             !job.planned.is_empty()
                 && !job.is_paused
                 && !job.is_workflow()
-                && !served.contains(job.app())
-                && !served.contains(groups.appname(job.app()))
+                && !served_apps.contains(job.app())
+                && !served_apps.contains(groups.appname(job.app()))
         };
-        let has_failed =
-            |job: &Job| matches!(result(job), Some((RunState::Failed | RunState::Unknown, _)));
 
-        let matches = source.iter().filter(|job| {
+        let matches = all_jobs.iter().filter(|job| {
             (!filter.failing || has_failed(job))
                 && (!filter.unserved || is_unserved(job))
                 && filter.app.as_ref().is_none_or(|app| app == job.app())
@@ -90,20 +101,22 @@ pub(super) async fn list_jobs(jobs: Jobs, call: ApiRequest) -> Result<Response, 
                 && query.matches(job.name())
         });
 
+        // The sort key has a text part and a numeric part, of which a field uses one. The name
+        // breaks ties.
         let keyed = matches.map(|job| {
             let key = match order.field {
                 "app" => (job.app(), 0),
                 "handler" => (job.handler(), 0),
                 "next" => ("", job.planned.iter().next().unwrap_or(u64::MAX)),
-                "last_run" => ("", result(job).map_or(0, |(_, ended_ms)| ended_ms)),
+                "last_run" => ("", last_result(job).map_or(0, |(_, ended_ms)| ended_ms)),
                 "runs" => ("", job.runs),
                 _ => ("", 0),
             };
             ((key, job.name()), job)
         });
 
-        let page = order.page(&query, keyed.collect(), |item, second| {
-            item.0.cmp(&second.0)
+        let page = order.page(&query, keyed.collect(), |(left, _), (right, _)| {
+            left.cmp(right)
         });
         let list = JobList {
             jobs: LazyJobs(&jobs, page.items.into_iter().map(|(_, job)| job).collect()),

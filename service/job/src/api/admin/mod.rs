@@ -186,32 +186,35 @@ fn describe_script(version: &ScriptVersion, with_source: bool) -> api::ScriptVer
 fn describe_job(jobs: &Jobs, job: &Job, reads_archive: bool) -> api::Job {
     let spec = job.spec();
     let timing = spec.schedule.timing().unwrap_or(Timing::OnDemand);
-    let mut next: Vec<u64> = job.planned.iter().take(UPCOMING_DUE_TIMES).collect();
+    // The planned due times come first. If they are too few, the schedule supplies more.
+    let mut upcoming: Vec<u64> = job.planned.iter().take(UPCOMING_DUE_TIMES).collect();
     while !job.is_paused
-        && next.len() < UPCOMING_DUE_TIMES
-        && let Some(due) = timing.next(next.last().copied().unwrap_or(job.decided_until_ms))
+        && upcoming.len() < UPCOMING_DUE_TIMES
+        && let Some(due) = timing.next(upcoming.last().copied().unwrap_or(job.decided_until_ms))
     {
-        next.push(due);
+        upcoming.push(due);
     }
 
     let scripts = job.scripts();
-    let (recent, last_run, past) = jobs.with_state(|scheduler| {
-        let newest = || scheduler.runs_of(job.id, 0).rev();
-        let past = scheduler.archived_summaries().summary(job.id);
-        let states = newest()
+    // The recent states start with the runs in memory, and continue with the archived ones.
+    let (recent, last_run, archive_summary) = jobs.with_state(|scheduler| {
+        let newest_first = || scheduler.runs_of(job.id, 0).rev();
+        let archive_summary = scheduler.archived_summaries().summary(job.id);
+        let states = newest_first()
             .map(|run| run.state)
-            .chain(past.states())
+            .chain(archive_summary.states())
             .take(STATES_KEPT)
             .collect();
         (
             states,
-            newest().find(|run| run.state.has_result()).cloned(),
-            past,
+            newest_first().find(|run| run.state.has_result()).cloned(),
+            archive_summary,
         )
     });
 
+    // If no run in memory has a result, read the last one from the archive.
     let last_run = last_run.or_else(|| {
-        let id = past
+        let id = archive_summary
             .last_result()
             .filter(|_| reads_archive)?
             .run
@@ -231,7 +234,7 @@ fn describe_job(jobs: &Jobs, job: &Job, reads_archive: bool) -> api::Job {
         stopped: job.is_stopped(),
         // A node without log version 4 would reject this key in a `PUT`.
         xxl_rules: job.has_xxl_rules() && jobs.with_state(Scheduler::has_version_4),
-        next,
+        next: upcoming,
         open: job.open,
         runs: job.runs,
         missed: job.missed(),
@@ -315,11 +318,13 @@ fn take_flag(job: &mut Value, key: &str) -> Result<Option<bool>, ApiError> {
     }
 }
 
-/// Accepts a [`JobSpec`], or an [`api::Job`] as `GET` returns it.
+/// Creates or replaces a job, and returns it. The body is a [`JobSpec`], or an [`api::Job`] as
+/// `GET` returns it.
 async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
     let name = call.path_parameter("name");
     let mut job: Value = call.json_or_default()?;
 
+    // A body that came from `GET` also has the name and read-only keys.
     if let Value::Object(job) = &mut job {
         if job.get("name").is_some_and(|body_name| body_name != name) {
             return Err(ApiError::invalid(format!(
@@ -334,8 +339,8 @@ async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
     let spec = parse_spec(job)?;
 
     check_job(name, &spec)?;
-    let stored = jobs.with_state(|scheduler| scheduler.job(name).cloned());
-    match &stored {
+    let stored_job = jobs.with_state(|scheduler| scheduler.job(name).cloned());
+    match &stored_job {
         Some(job) if job.has_xxl_rules() && xxl_rules == Some(false) => {
             return Err(ApiError::invalid_field(
                 "xxl_rules",
@@ -349,7 +354,7 @@ async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
     }
 
     // A job whose schedule has expired can still be edited.
-    let is_same_schedule = stored.is_some_and(|job| job.schedule() == spec.schedule);
+    let is_same_schedule = stored_job.is_some_and(|job| job.schedule() == spec.schedule);
     if !is_same_schedule {
         upcoming_due_times(&spec.schedule, jobs.host.state().wall_ms(), 1)?;
     }
@@ -359,6 +364,7 @@ async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
 
     let spec = Box::new(spec);
     let PutJobQuery { expected_version } = call.query()?;
+    // Use the oldest command that can express the request, so that it works during an upgrade.
     let command = if xxl_rules == Some(true) {
         require_version(&jobs, Scheduler::has_version_4).await?;
         Command::PutWithXxlRules {
@@ -384,12 +390,14 @@ async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
     };
 
     match jobs.submit_change(command).await {
+        // An expected version of 0 means that the job must not exist yet.
         Err(ChangeError::Refused(Rejection::Changed(_))) if expected_version == Some(0) => {
             return Err(ApiError::already_exists("job", name));
         }
         result => result?,
     };
 
+    // Wait until this node has applied the change, so that the response includes it.
     jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
     get_job(jobs, call).await
 }
@@ -452,6 +460,7 @@ pub(super) async fn trigger_run(
             .await?);
     }
 
+    // Explicit executor addresses need a newer command, which all nodes must support.
     check_addresses("addresses", &addresses)?;
     if find_job(jobs, &name).is_ok_and(|job| job.is_workflow()) {
         return Err(ApiError::invalid_field(

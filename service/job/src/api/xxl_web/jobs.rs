@@ -38,6 +38,7 @@ fn is_running(job: &Job) -> bool {
     !job.is_paused && !job.has_expired()
 }
 
+/// Returns a job as a row of XXL-JOB's job list, with the keys of the caller's releases.
 fn describe_job(call: &WebCall, job: &Job) -> Value {
     let spec = job.spec();
     let (group, children) = call.jobs().with_state(|scheduler| {
@@ -218,6 +219,7 @@ async fn read_spec(call: &WebCall, current: Spec) -> Result<Spec, ApiError> {
         block: form
             .parse_enum("executorBlockStrategy")?
             .unwrap_or(current.block),
+        // The form has whole seconds, so an unchanged timeout keeps its milliseconds.
         timeout_ms: if timeout == current.timeout_ms.div_ceil(1_000) {
             current.timeout_ms
         } else {
@@ -254,6 +256,7 @@ fn check_startable(call: &WebCall, schedule: &Schedule) -> Result<(), ApiError> 
     admin::upcoming_due_times(schedule, call.now_ms(), 1).map(drop)
 }
 
+/// Creates a stopped job from the form, starts it if `triggerStatus` is 1, and returns its ID.
 pub(super) async fn add_job(call: &WebCall) -> Result<Value, ApiError> {
     let script = match call.form.get("glueType") {
         None | Some("BEAN") => None,
@@ -290,6 +293,7 @@ pub(super) async fn add_job(call: &WebCall) -> Result<Value, ApiError> {
 
     let id = call.submit_change(Command::Create { name, spec }).await?;
     if starts {
+        // The job's final name is looked up by its ID, once this node has applied the creation.
         call.jobs().host.read_barrier(super::SUBMIT_TIMEOUT).await;
         call.submit_change(Command::Resume(call.job(id as i32)?.name().to_owned()))
             .await?;

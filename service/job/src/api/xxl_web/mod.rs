@@ -108,6 +108,39 @@ impl XxlWebApi {
         }
         self.release.infer_from_request(route, headers, form)
     }
+
+    /// Handles a login or logout route, and sets the cookie that belongs to the route's release.
+    async fn log_in_or_out(
+        &self,
+        route: &str,
+        head: &Parts,
+        form: Result<Form, ApiError>,
+    ) -> Response {
+        if head.method != Method::POST {
+            return StatusCode::METHOD_NOT_ALLOWED.into_response();
+        }
+
+        let cookie_name = if route.starts_with("/auth/") {
+            NEW_COOKIE
+        } else {
+            OLD_COOKIE
+        };
+        let cookie = match form {
+            _ if route.ends_with("logout") => self.access.log_out(cookie_name, &head.headers).await,
+            Ok(form) => self.access.log_in(&self.jobs, cookie_name, &form).await,
+            Err(error) => Err(error),
+        };
+
+        let releases = self.releases(route, &head.headers, &Form::default());
+        match cookie {
+            Ok(cookie) => (
+                [(header::SET_COOKIE, cookie)],
+                Json(releases.trim_envelope(success_envelope(()))),
+            )
+                .into_response(),
+            Err(error) => failure_response(&self.jobs, releases, &error),
+        }
+    }
 }
 
 /// An authenticated request.
@@ -153,6 +186,8 @@ fn success_envelope(content: impl Into<Value>) -> Value {
     build_envelope(200, None, &content.into())
 }
 
+/// Handles every route of XXL-JOB's web API: logs a caller in or out, or authenticates the caller
+/// and executes the route.
 async fn handle_web_request(
     State(web): State<Arc<XxlWebApi>>,
     head: Parts,
@@ -165,56 +200,19 @@ async fn handle_web_request(
     }
 
     let route = without_context(head.uri.path());
-    let jobs = web.jobs.clone();
-    let failure = |releases: ReleaseRange, error: ApiError| {
-        jobs.rejected_forms.fetch_add(1, Relaxed);
-        (
-            Extension(ChangeFailed),
-            Json(releases.trim_envelope(build_envelope(
-                500,
-                Some(error.to_string()),
-                &Value::Null,
-            ))),
-        )
-            .into_response()
-    };
-
-    let kind = head
+    // The form is parsed only when this future is awaited, which is after authentication.
+    let content_type = head
         .headers
         .get(header::CONTENT_TYPE)
-        .and_then(|kind| kind.to_str().ok());
+        .and_then(|value| value.to_str().ok());
     let form = Form::read(
         head.uri.query().unwrap_or_default(),
-        kind.unwrap_or_default(),
+        content_type.unwrap_or_default(),
         body,
     );
 
     if let "/login" | "/logout" | "/auth/doLogin" | "/auth/logout" = route {
-        let name = if route.starts_with("/auth/") {
-            NEW_COOKIE
-        } else {
-            OLD_COOKIE
-        };
-        let cookie = match form.await {
-            _ if head.method != Method::POST => {
-                return StatusCode::METHOD_NOT_ALLOWED.into_response();
-            }
-            _ if route.ends_with("logout") => web.access.log_out(name, &head.headers).await,
-            Ok(form) => web.access.log_in(&jobs, name, &form).await,
-            Err(error) => Err(error),
-        };
-
-        let releases = web.releases(route, &head.headers, &Form::default());
-        return cookie.map_or_else(
-            |error| failure(releases, error),
-            |cookie| {
-                (
-                    [(header::SET_COOKIE, cookie)],
-                    Json(releases.trim_envelope(success_envelope(()))),
-                )
-                    .into_response()
-            },
-        );
+        return web.log_in_or_out(route, &head, form.await).await;
     }
 
     let caller = match web.access.authenticate_caller(&head.headers).await {
@@ -236,6 +234,7 @@ async fn handle_web_request(
     };
 
     // A script reads what it has just written, possibly through another node.
+    let jobs = web.jobs.clone();
     jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
     let form = form.await;
     let releases = web.releases(
@@ -244,30 +243,45 @@ async fn handle_web_request(
         form.as_ref().unwrap_or(&Form::default()),
     );
 
-    let result = async {
-        let form = form?;
-        let has_any_field = |names: [&str; 2]| names.iter().any(|name| form.get(name).is_some());
-        let has_new_cookie = session::find_cookie(&head.headers, NEW_COOKIE).is_some();
-        let expects_new_lists = has_any_field(["offset", "pagesize"])
-            || !has_any_field(["start", "length"])
-                && releases.has_new_lists().unwrap_or(has_new_cookie);
-
-        WebCall {
-            web,
-            caller: caller.clone(),
-            form,
-            expects_new_lists,
-            releases,
+    let result = match form {
+        Ok(form) => {
+            let call = WebCall {
+                web,
+                caller: caller.clone(),
+                expects_new_lists: expects_new_lists(&form, &head.headers, releases),
+                form,
+                releases,
+            };
+            call.execute(route).await
         }
-        .execute(route)
-        .await
+        Err(error) => Err(error),
     };
 
-    let response = match result.await {
+    let response = match result {
         Ok(body) => Json(releases.trim_envelope(body)).into_response(),
-        Err(error) => failure(releases, error),
+        Err(error) => failure_response(&jobs, releases, &error),
     };
     (Extension(caller), response).into_response()
+}
+
+/// Returns whether the caller expects the lists of 3.3 and later. The names of the paging
+/// parameters decide, then the caller's releases, and finally the name of its cookie.
+fn expects_new_lists(form: &Form, headers: &HeaderMap, releases: ReleaseRange) -> bool {
+    let has_any_field = |names: [&str; 2]| names.iter().any(|name| form.get(name).is_some());
+    let has_new_cookie = session::find_cookie(headers, NEW_COOKIE).is_some();
+
+    has_any_field(["offset", "pagesize"])
+        || !has_any_field(["start", "length"]) && releases.has_new_lists().unwrap_or(has_new_cookie)
+}
+
+/// Counts a failed request, and returns XXL-JOB's response to it: HTTP 200 with the code 500.
+fn failure_response(jobs: &Jobs, releases: ReleaseRange, error: &ApiError) -> Response {
+    jobs.rejected_forms.fetch_add(1, Relaxed);
+    (
+        Extension(ChangeFailed),
+        Json(releases.trim_envelope(build_envelope(500, Some(error.to_string()), &Value::Null))),
+    )
+        .into_response()
 }
 
 impl WebCall {

@@ -58,39 +58,41 @@ fn for_each_run(call: &WebCall, callback: impl FnMut(&Run, &Job, i32)) -> Result
             .number::<i32>(name)
             .map(|id| id.filter(|id| *id > 0))
     };
-    let wanted_job = optional_id("jobId")?;
-    let wanted_group = optional_id("jobGroup")?;
+    let job_filter = optional_id("jobId")?;
+    let group_filter = optional_id("jobGroup")?;
 
-    let (source, groups, hidden) = call.jobs().with_state(|source| {
+    let (jobs, groups, hidden) = call.jobs().with_state(|scheduler| {
         (
-            source.jobs(),
-            source.groups().clone(),
-            source.hidden_runs().clone(),
+            scheduler.jobs(),
+            scheduler.groups().clone(),
+            scheduler.hidden_runs().clone(),
         )
     });
 
     let callback = RefCell::new(callback);
     let visit = |run: &Run| {
         // XXL-JOB deletes the runs of a deleted job.
-        let job = source
+        let job = jobs
             .get(run.job)
             .filter(|job| call.may_read(job.app()) && !hidden.contains(run, job.app()))?;
         let group = groups.id(job.app());
-        let is_wanted =
-            wanted_job.map_or(wanted_group.is_none_or(|id| id == group), |id| id == job.id);
-        is_wanted.then(|| callback.borrow_mut()(run, job, group))
+        // A job ID takes precedence over a group.
+        let is_selected =
+            job_filter.map_or(group_filter.is_none_or(|id| id == group), |id| id == job.id);
+        is_selected.then(|| callback.borrow_mut()(run, job, group))
     };
 
     // A run can move to the archive during the scan.
-    let seen: HashSet<u64> = scan_runs(call.jobs(), 0, true)
+    let visited_ids: HashSet<u64> = scan_runs(call.jobs(), 0, true)
         .filter_map(|run| visit(&run).map(|()| run.id))
         .collect();
     if let Some(archive) = call.jobs().archive() {
         let scanned = archive.list(None, 1, |record| {
             let run: Run = serde_json::from_slice(&record.value).ok()?;
-            if !seen.contains(&run.id) {
+            if !visited_ids.contains(&run.id) {
                 visit(&run);
             }
+            // Selecting no record makes the listing visit all of them.
             None::<()>
         });
         scanned.map_err(ApiError::internal)?;
@@ -189,6 +191,7 @@ pub(super) async fn kill_requested_run(call: &WebCall) -> Result<Value, ApiError
     Ok(success_envelope(()))
 }
 
+/// Handles `clearLog`: hides the old runs of a job, of a group or of all jobs from this API.
 pub(super) async fn clear_runs(call: WebCall) -> Result<Value, ApiError> {
     // Ignoring a misspelled filter would hide the runs of other jobs. XXL-JOB requires both.
     if call.form.get("jobGroup").is_none() || call.form.get("jobId").is_none() {
@@ -208,7 +211,8 @@ pub(super) async fn clear_runs(call: WebCall) -> Result<Value, ApiError> {
         (None, None) => call.require_write("*")?,
     }
 
-    let (days, kept) = match call.form.required("type")? {
+    // XXL-JOB's types keep 1, 3, 6 or 12 months, or the newest runs, or nothing.
+    let (days_kept, newest_kept) = match call.form.required("type")? {
         1 => (31, 0),
         2 => (92, 0),
         3 => (184, 0),
@@ -221,20 +225,21 @@ pub(super) async fn clear_runs(call: WebCall) -> Result<Value, ApiError> {
         _ => return Err(ApiError::invalid("type: must be from 1 to 9")),
     };
 
-    let find_limit = move |call: &WebCall| {
+    // Keeping the newest runs needs a scan for the start time of the oldest one that stays.
+    let find_cutoff_ms = move |call: &WebCall| {
         let mut starts = Vec::new();
-        if kept > 0 {
+        if newest_kept > 0 {
             for_each_run(call, |run, _, _| starts.push(run.started_ms()))?;
         }
         starts.sort_unstable_by(|left, right| right.cmp(left));
-        Ok(match kept {
-            0 => call.now_ms().saturating_sub(days * DAY_MS),
-            _ => starts.get(kept - 1).copied().unwrap_or(0),
+        Ok(match newest_kept {
+            0 => call.now_ms().saturating_sub(days_kept * DAY_MS),
+            _ => starts.get(newest_kept - 1).copied().unwrap_or(0),
         })
     };
 
     let jobs = call.jobs().clone();
-    let before_ms = call.run_blocking(find_limit).await?;
+    let before_ms = call.run_blocking(find_cutoff_ms).await?;
     super::require_upgrade(&jobs).await?;
     jobs.submit_change(Command::HideRuns {
         job,

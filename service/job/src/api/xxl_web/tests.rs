@@ -239,6 +239,7 @@ async fn a_job_is_stopped_after_its_last_due_time() {
         1
     );
 
+    // The schedule ends: its last plan has a single due time, which is decided immediately.
     let last_plan = Command::Planned {
         job: 1,
         version: 1,
@@ -254,6 +255,7 @@ async fn a_job_is_stopped_after_its_last_due_time() {
         0
     );
 
+    // A new schedule does not start the stopped job again.
     client
         .post(
             "/jobinfo/update?id=1&scheduleType=FIX_RATE&scheduleConf=2",

@@ -32,12 +32,14 @@ impl Progress {
         let is_predecessor =
             |predecessor: &usize| step.after.contains(&self.steps[*predecessor].name);
         let predecessors = Vec::from_iter((0..self.steps.len()).filter(is_predecessor));
-        let all_handle = |failed: &usize| {
+        let is_handled_by_all = |failed: &usize| {
             predecessors
                 .iter()
                 .all(|predecessor| self.states[*predecessor].branch.handles.contains(failed))
         };
 
+        // The step inherits the exclusions of its predecessors. An exclusion is lifted if the step
+        // joins a selected branch that handles that failure, or handles it itself.
         let mut branch = Branch::default();
         let mut joined_failures = BTreeSet::new();
         for &predecessor in &predecessors {
@@ -48,8 +50,9 @@ impl Progress {
                 .filter(|when| when.step == self.steps[predecessor].name);
 
             branch.excluded_by.extend(&status.branch.excluded_by);
+            // The step belongs to a failure's handler if it cannot run without that branch.
             for failed in &status.branch.handles {
-                if condition.is_some() || all_handle(failed) {
+                if condition.is_some() || is_handled_by_all(failed) {
                     branch.handles.insert(*failed);
                 }
                 if status.state != StepState::NotSelected {
@@ -57,6 +60,7 @@ impl Progress {
                 }
             }
 
+            // A condition on the predecessor's failure starts a handler.
             if status.state == StepState::Failed && condition.is_some_and(|when| when.failed) {
                 branch.handles.insert(predecessor);
                 joined_failures.insert(predecessor);

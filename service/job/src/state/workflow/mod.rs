@@ -63,6 +63,8 @@ impl Scheduler {
         runs.cloned().collect()
     }
 
+    /// Starts the steps of a workflow's run. The run stays pending if it has to wait, and is
+    /// skipped if the block strategy discards it.
     pub(super) fn begin_workflow(&mut self, id: u64, output: &mut Output<Self>) -> CommandResult {
         let run = self
             .run(id)
@@ -93,15 +95,16 @@ impl Scheduler {
             );
         }
 
-        let graphs = self
+        // The run records which version of the workflow's graph it executes.
+        let version = self
             .jobs
             .get(run.job)
             .into_iter()
-            .flat_map(|job| job.graphs().rev());
+            .flat_map(|job| job.graphs().rev())
+            .find(|graph| graph.steps == spec.steps)
+            .map_or(0, |graph| graph.version);
         let progress = Progress {
-            version: { graphs }
-                .find(|graph| graph.steps == spec.steps)
-                .map_or(0, |graph| graph.version),
+            version,
             states: vec![StepProgress::default(); spec.steps.len()],
             steps: spec.steps.clone(),
             input: run.params.as_ref().unwrap_or(&spec.params).clone(),
@@ -176,6 +179,9 @@ impl Scheduler {
         progress.states[index].branch.is_excluded()
     }
 
+    /// Starts step `index` of the workflow run `id`, for the first time or again. The step creates
+    /// runs of its job, waits for an approval, or fails immediately. Returns `None` if the run has
+    /// no such step.
     fn start_step(&mut self, id: u64, index: usize, output: &mut Output<Self>) -> Option<()> {
         let run = self.run(id)?;
         let now_ms = self.head.now_ms;
@@ -185,6 +191,7 @@ impl Scheduler {
         let params = progress.step_params(index);
         let due_ms = run.due_ms;
 
+        // Clear what an earlier start has left.
         let mut status = progress.states[index].clone();
         status.starts += 1;
         status.lost_shards.clear();
@@ -192,6 +199,8 @@ impl Scheduler {
         status.needs_operator = false;
         (status.started_ms, status.ended_ms, status.result) = (Some(now_ms), None, String::new());
 
+        // `None` is an approval step, and `Some(None)` a step whose job is missing or is a
+        // workflow.
         let job = step
             .job
             .as_ref()

@@ -92,6 +92,7 @@ impl StepProgress {
             .map(|outcome| outcome.message.clone())
             .unwrap_or_default();
 
+        // These details let a late result of a lost shard settle the step afterwards.
         if has_version_4 {
             match run.state {
                 RunState::Succeeded => {}
@@ -100,6 +101,8 @@ impl StepProgress {
             }
         }
 
+        // A lost shard takes precedence over a failed one. Among failed shards, the first one
+        // counts.
         match run.state {
             RunState::Succeeded => _ = self.shard_results.insert(run.shard, message),
             RunState::Unknown => (self.failure, self.result) = (Some(StepState::Unknown), message),
@@ -119,6 +122,7 @@ impl StepProgress {
             return;
         }
 
+        // The result of several shards is a JSON array in shard order.
         let mut results = Vec::from_iter(std::mem::take(&mut self.shard_results).into_values());
         let is_sharded_result = has_version_4 && results.len() > 1;
         let result = match results.len() {

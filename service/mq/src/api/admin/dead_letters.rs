@@ -34,6 +34,8 @@ fn oldest_dead_letters(state: &Broker, group: &str, limit: usize) -> Vec<(u32, u
     records.take(limit).collect()
 }
 
+/// Lists one page of a group's dead letters, log by log and the oldest first. The query can filter
+/// them by a text in the body.
 pub(super) async fn list_dead_letters(
     messages: MessageLog,
     call: ApiRequest,
@@ -57,10 +59,10 @@ pub(super) async fn list_dead_letters(
 
     let mut page = Vec::new();
     let mut match_count = 0;
-    let mut count = 0;
+    let mut letter_count = 0;
     let body_query = call.query()?;
     for log in messages.all_logs() {
-        count += count_dead_letters(&log.frozen_state(), group);
+        letter_count += count_dead_letters(&log.frozen_state(), group);
         let group = group.to_owned();
         let records = log
             .scan_state(move |state| oldest_dead_letters(state, &group, per_log))
@@ -70,6 +72,7 @@ pub(super) async fn list_dead_letters(
             if match_count == scan_limit {
                 break;
             }
+            // A filter needs every body. Without one, only the page's messages are read.
             if is_filtered || query.includes(match_count) {
                 let letter = log
                     .read_for_delivery(&topic, queue, offset, position)
@@ -90,19 +93,20 @@ pub(super) async fn list_dead_letters(
         }
     }
 
+    // A filtered scan that stopped at its limit does not know the total.
     let (more, total) = if is_filtered {
         (
             match_count > query.end(),
             (match_count < scan_limit).then_some(match_count),
         )
     } else {
-        (count > match_count, Some(count))
+        (letter_count > match_count, Some(letter_count))
     };
     Ok(Json(DeadLetterList {
         messages: page,
         more,
         total,
-        count,
+        count: letter_count,
     }))
 }
 
@@ -172,7 +176,8 @@ async fn remove_selected(
     Ok(Json(DeadLettersRemoved { messages: count }))
 }
 
-/// Removes the oldest dead letters of one log, and returns their number.
+/// Removes the oldest dead letters of one log, and returns their number. With `resends`, each is
+/// first sent back to the group for another delivery.
 async fn remove_batch(
     messages: &MessageLog,
     group: &str,
@@ -190,6 +195,7 @@ async fn remove_batch(
         );
     }
 
+    // A resent letter refers to its source message. It is due at once, whatever its attempts.
     let resend_commands = letters.iter().filter(|_| resends).map(|letter| {
         Command::Back(SendBack {
             group: group.into(),
@@ -204,11 +210,11 @@ async fn remove_batch(
             from: Some((topic.clone(), letter.queue, letter.offset)),
         })
     });
-    for resend_commands in resend_commands
+    for batch in resend_commands
         .collect::<Vec<_>>()
         .chunks(Broker::BATCH_MAX)
     {
-        messages.submit_all(resend_commands.to_vec()).await?;
+        messages.submit_all(batch.to_vec()).await?;
     }
 
     // The letters are dropped only after they have been resent, so a failure loses none.
@@ -222,6 +228,7 @@ async fn remove_batch(
         messages.submit(drop_command).await?;
     }
 
+    // The next batch must not see these letters again.
     messages.catch_up().await;
     Ok(letters.len())
 }

@@ -8,13 +8,13 @@ use diwan_wire_admin::mq::{
     GroupQuery, NewOffsets, PutGroup, QueueOffset, QueueProgress, ResetOffsets,
 };
 use diwan_wire_admin::server::{ApiRequest, Reply};
-use diwan_wire_admin::{ApiError, Empty, SortOrder};
+use diwan_wire_admin::{ApiError, Empty, ListQuery, SortOrder};
 use diwan_wire_rocketmq::check_group;
 
 use super::dead_letters::count_dead_letters;
 use super::list_from_all_logs;
 use crate::api::{ChangeError, MessageLog, offsets};
-use crate::state::{Command, GroupConfig, Name, Rejection};
+use crate::state::{Broker, Command, GroupConfig, Name, Rejection};
 
 const SORT_FIELDS: [&str; 3] = ["name", "lag", "dead"];
 
@@ -66,6 +66,7 @@ async fn lag_ages(
     ages
 }
 
+/// Lists one page of the consumer groups, with their lag and dead letters summed over all logs.
 pub(super) async fn list_groups(
     messages: MessageLog,
     call: ApiRequest,
@@ -80,31 +81,11 @@ pub(super) async fn list_groups(
     let topic_filter = topic.as_deref().map(Name::from);
 
     let page = list_from_all_logs(&messages, move |states| {
-        let mut totals = BTreeMap::<&Name, ConsumerGroup>::new();
-        for state in states {
-            for (name, group) in state.groups().filter(|(name, _)| query.matches(name)) {
-                if topic_filter
-                    .as_ref()
-                    .is_some_and(|topic| !group.has_offset_in(topic))
-                {
-                    continue;
-                }
-                let total = totals.entry(name).or_default();
-                for backlog in state
-                    .backlogs(group)
-                    .filter(|it| topic_filter.as_ref().is_none_or(|topic| topic == it.topic))
-                {
-                    total.lag += backlog.lag();
-                    total.unacknowledged += backlog.in_flight();
-                }
-                total.ordered |= group.config.is_ordered;
-                total.dead += count_dead_letters(state, name);
-            }
-        }
-
+        let totals = sum_group_totals(states, &query, topic_filter.as_ref());
         let matching_groups = totals
             .into_iter()
-            .filter(|(_, it)| !behind || it.lag > 0 || it.dead > 0);
+            .filter(|(_, group)| !behind || group.lag > 0 || group.dead > 0);
+
         let sort_key = |group: &ConsumerGroup| match order.field {
             "lag" => group.lag,
             "dead" => group.dead as u64,
@@ -125,6 +106,7 @@ pub(super) async fn list_groups(
         }
     });
 
+    // The age of a lag needs message reads, so it is computed only for the groups of the page.
     let mut list = page.await?;
     let lagging = list.groups.iter().filter(|group| group.lag > 0);
     let ages = lag_ages(
@@ -139,6 +121,35 @@ pub(super) async fn list_groups(
         group.lag_ms = ages.get(&*group.name).copied().unwrap_or(0);
     }
     Ok(Json(list))
+}
+
+/// Sums the backlogs and dead letters of the groups that match `query` over all logs. With
+/// `topic_filter`, only the groups and backlogs of that topic count.
+fn sum_group_totals<'a>(
+    states: &'a [Broker],
+    query: &ListQuery,
+    topic_filter: Option<&Name>,
+) -> BTreeMap<&'a Name, ConsumerGroup> {
+    let mut totals = BTreeMap::<&Name, ConsumerGroup>::new();
+    for state in states {
+        for (name, group) in state.groups().filter(|(name, _)| query.matches(name)) {
+            if topic_filter.is_some_and(|topic| !group.has_offset_in(topic)) {
+                continue;
+            }
+
+            let total = totals.entry(name).or_default();
+            for backlog in state
+                .backlogs(group)
+                .filter(|backlog| topic_filter.is_none_or(|topic| topic == backlog.topic))
+            {
+                total.lag += backlog.lag();
+                total.unacknowledged += backlog.in_flight();
+            }
+            total.ordered |= group.config.is_ordered;
+            total.dead += count_dead_letters(state, name);
+        }
+    }
+    totals
 }
 
 pub(super) async fn put_group(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
@@ -175,6 +186,8 @@ pub(super) async fn delete_group(messages: MessageLog, call: ApiRequest) -> Repl
     result
 }
 
+/// Returns a consumer group's settings, its connected members, and its progress in each queue of
+/// all logs.
 pub(super) async fn get_group(
     messages: MessageLog,
     call: ApiRequest,
@@ -252,6 +265,8 @@ pub(super) async fn preview_reset(messages: MessageLog, call: ApiRequest) -> Rep
     .await
 }
 
+/// Computes a group's offsets at the time `from_ms` in all logs, and commits them if `applies` is
+/// set. Without a time, the offsets are the ends of the queues.
 async fn plan_or_apply_reset(
     messages: &MessageLog,
     group: &str,

@@ -12,6 +12,7 @@ use diwan_wire_rocketmq::{OffsetId, Properties, check_topic, key};
 
 use crate::api::message::{BODY_BYTES_MAX, ProducedMessage};
 use crate::api::{DeliveredMessage, MessageLog, offsets, produce};
+use crate::segment::QueuedMessage;
 use crate::state::{Broker, DeliveryTime, HalfMessageState, Position, checksum};
 
 /// The maximum number of messages of one log in a response.
@@ -19,6 +20,7 @@ pub(super) const MESSAGES_PER_LOG_MAX: usize = 1_000;
 /// The maximum number of messages that a search by unique ID compares.
 const SAME_ID_MAX: usize = 256;
 
+/// Sends one message on behalf of an operator.
 pub(super) async fn send_message(messages: MessageLog, call: ApiRequest) -> Reply<SentMessage> {
     let topic = call.path_parameter("topic");
     check_topic(topic).map_err(ApiError::invalid)?;
@@ -30,6 +32,7 @@ pub(super) async fn send_message(messages: MessageLog, call: ApiRequest) -> Repl
         )));
     }
 
+    // A topic that does not exist yet would be created with the default number of queues.
     let queues = messages
         .state()
         .lock()
@@ -90,6 +93,8 @@ pub(super) fn parse_offset_id(messages: &MessageLog, id: &str) -> Option<Positio
     belongs_to_log.then_some(Position(id.offset as u64))
 }
 
+/// Converts a message for the admin API, with its body truncated to `body_bytes_max`. A body that
+/// is not UTF-8 is also given in Base64.
 pub(super) fn describe_message(
     messages: &MessageLog,
     message: &DeliveredMessage,
@@ -102,10 +107,12 @@ pub(super) fn describe_message(
     let end = (0..=end).rfind(|end| text.is_none_or(|text| text.is_char_boundary(*end)));
     let body = &full_body[..end.unwrap_or(0)];
 
-    let trace = message
+    // The trace ID is the second field of a W3C `traceparent`, and has 32 hexadecimal digits.
+    let trace_id = message
         .properties
         .get("traceparent")
-        .and_then(|it| it.split('-').nth(1));
+        .and_then(|header| header.split('-').nth(1))
+        .filter(|id| id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit()));
     let properties = message.properties.iter();
     let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned()));
 
@@ -123,9 +130,7 @@ pub(super) fn describe_message(
         body_base64: text.is_none().then(|| BASE64_STANDARD.encode(body)),
         truncated: body.len() < full_body.len(),
         origin_topic: message.properties.get(key::RETRY_TOPIC).map(str::to_owned),
-        trace: trace
-            .filter(|id| id.len() == 32 && id.bytes().all(|it| it.is_ascii_hexdigit()))
-            .map(str::to_owned),
+        trace: trace_id.map(str::to_owned),
         groups: None,
         waits_for: None,
     }
@@ -163,7 +168,7 @@ pub(super) async fn tail_topic(messages: MessageLog, call: ApiRequest) -> Reply<
 /// Returns the messages of one log and its cursor, which is `None` if the log lacks the topic.
 async fn tail_log(
     messages: &MessageLog,
-    name: &str,
+    topic_name: &str,
     query: &TailQuery,
     after: Option<&str>,
 ) -> Result<(Vec<DeliveredMessage>, Option<String>), ApiError> {
@@ -171,7 +176,7 @@ async fn tail_log(
 
     let end_offsets: Option<Vec<u64>> = {
         let state = messages.state().lock();
-        let topic = state.topic(name);
+        let topic = state.topic(topic_name);
         topic.map(|topic| {
             topic
                 .queues()
@@ -183,6 +188,8 @@ async fn tail_log(
         return Ok((Vec::new(), None));
     };
 
+    // A cursor lists the next offset of each queue. Without one, the tail starts at the requested
+    // time, or else at the end.
     let mut next_offsets = end_offsets.clone();
     if let Some(after) = after.filter(|after| !after.is_empty()) {
         let after: Result<Vec<u64>, _> = after.split(',').map(str::parse).collect();
@@ -190,7 +197,7 @@ async fn tail_log(
         next_offsets.resize(end_offsets.len(), 0);
     } else if let Some(from_ms) = query.from_ms {
         for (queue, offset) in (0..).zip(&mut next_offsets) {
-            *offset = offsets::offset_at_time(messages, name, queue, from_ms as i64)
+            *offset = offsets::offset_at_time(messages, topic_name, queue, from_ms as i64)
                 .await
                 .map_err(ApiError::internal)?;
         }
@@ -199,11 +206,12 @@ async fn tail_log(
     let mut matching = Vec::new();
     for (queue, offset) in (0..).zip(&mut next_offsets) {
         while matching.len() < limit {
-            let records = messages.read_records(name, queue, *offset, 1).await;
+            let records = messages.read_records(topic_name, queue, *offset, 1).await;
             let Some((record_offset, record)) = records.map_err(ApiError::internal)?.pop() else {
                 break;
             };
             *offset = record_offset + 1;
+            // The index has the tag's checksum, which saves reading other messages.
             if query
                 .tag
                 .as_ref()
@@ -213,7 +221,7 @@ async fn tail_log(
             }
 
             let message = messages
-                .read_for_delivery(&name.into(), queue, record_offset, record.place)
+                .read_for_delivery(&topic_name.into(), queue, record_offset, record.place)
                 .await
                 .map_err(ApiError::internal)?;
             let has_key = |message: &DeliveredMessage| {
@@ -257,11 +265,12 @@ pub(super) async fn get_message(messages: MessageLog, call: ApiRequest) -> Reply
     Err(ApiError::missing("message", id))
 }
 
+/// Finds a message in one log by its offset ID or its unique ID. It may be in a queue, or still
+/// wait for its delivery time or its transaction.
 async fn find_message_in_log(
     messages: &MessageLog,
     message_id: &str,
 ) -> Result<Option<Message>, ApiError> {
-    let id_checksum = checksum(message_id);
     // A retry or a dead letter is shown as its source message, with its state in each group.
     let offset_id = parse_offset_id(messages, message_id).map(|position| {
         messages
@@ -269,14 +278,55 @@ async fn find_message_in_log(
             .map_or(position, |copy| copy.of)
     });
 
-    let queued = match offset_id {
+    let candidates = find_id_candidates(messages, offset_id, checksum(message_id)).await;
+    for (candidate, waits_for) in candidates.map_err(ApiError::internal)? {
+        let QueuedMessage {
+            topic,
+            queue,
+            offset,
+            position,
+        } = candidate;
+        let Some(message) = messages
+            .read_for_delivery(&topic, queue, offset, position)
+            .await
+            .map_err(ApiError::internal)?
+        else {
+            continue;
+        };
+        // Different unique IDs can have the same checksum.
+        if Some(position) != offset_id && message.properties.get(key::UNIQUE_ID) != Some(message_id)
+        {
+            continue;
+        }
+
+        let mut description = describe_message(messages, &message, BodyQuery::default());
+        if let Some(reason) = waits_for {
+            description.offset = None;
+            description.waits_for = Some(reason.to_owned());
+        } else {
+            let scan = messages.scan_state(move |state| delivery_states(state, &message));
+            description.groups = Some(scan.await.map_err(ApiError::internal)?);
+        }
+        return Ok(Some(description));
+    }
+
+    Ok(None)
+}
+
+/// Returns the messages that are at the position `offset_id`, or whose unique ID has `id_checksum`.
+/// One that is in no queue yet has the offset 0, and comes with what it waits for.
+async fn find_id_candidates(
+    messages: &MessageLog,
+    offset_id: Option<Position>,
+    id_checksum: u32,
+) -> std::io::Result<Vec<(QueuedMessage, Option<&'static str>)>> {
+    let mut queued = match offset_id {
         Some(position) => {
             let find = messages.scan_segments(move |reader| reader.find_message(None, position));
-            find.await.map(Vec::from_iter)
+            Vec::from_iter(find.await?)
         }
-        None => Ok(Vec::new()),
+        None => Vec::new(),
     };
-    let mut queued = queued.map_err(ApiError::internal)?;
 
     if queued.is_empty() {
         // Some clients' unique IDs also parse as offset IDs.
@@ -286,23 +336,17 @@ async fn find_message_in_log(
             0..=u64::MAX,
             SAME_ID_MAX,
         );
-        queued = search.await.map_err(ApiError::internal)?;
+        queued = search.await?;
         queued.reverse();
     }
 
     let scan = messages.scan_state(move |state| {
+        // Copies in retry and dead-letter topics, whose names start with `%`, are left out.
         let queued = queued
             .into_iter()
             .filter(|candidate| !candidate.topic.starts_with('%'));
-        let mut found = Vec::from_iter(queued.map(|candidate| {
-            (
-                candidate.topic,
-                candidate.queue,
-                candidate.offset,
-                candidate.position,
-                None,
-            )
-        }));
+        let mut candidates = Vec::from_iter(queued.map(|candidate| (candidate, None)));
+
         let timed = state
             .delayed_messages()
             .map(|(_, position, waiting)| (position, waiting, "its time"));
@@ -311,42 +355,18 @@ async fn find_message_in_log(
             .map(|(position, waiting)| (position, &waiting.waiter, "its transaction"));
         for (position, waiting, reason) in timed.chain(halves) {
             if waiting.id == id_checksum || Some(position) == offset_id {
-                found.push((
-                    waiting.topic.clone(),
-                    waiting.queue,
-                    0,
+                let candidate = QueuedMessage {
+                    topic: waiting.topic.clone(),
+                    queue: waiting.queue,
+                    offset: 0,
                     position,
-                    Some(reason),
-                ));
+                };
+                candidates.push((candidate, Some(reason)));
             }
         }
-        found
+        candidates
     });
-
-    for (topic, queue, offset, position, waits_for) in scan.await.map_err(ApiError::internal)? {
-        let Some(message) = messages
-            .read_for_delivery(&topic, queue, offset, position)
-            .await
-            .map_err(ApiError::internal)?
-        else {
-            continue;
-        };
-        if Some(position) != offset_id && message.properties.get(key::UNIQUE_ID) != Some(message_id)
-        {
-            continue;
-        }
-
-        let mut found = describe_message(messages, &message, BodyQuery::default());
-        if let Some(reason) = waits_for {
-            (found.offset, found.waits_for) = (None, Some(reason.to_owned()));
-        } else {
-            let scan = messages.scan_state(move |state| delivery_states(state, &message));
-            found.groups = Some(scan.await.map_err(ApiError::internal)?);
-        }
-        return Ok(Some(found));
-    }
-
-    Ok(None)
+    scan.await
 }
 
 /// Returns the state of a message in each consumer group.

@@ -54,6 +54,8 @@ fn newest_with_tag(
         let first = range.start.max(queue.first_offset());
         let mut end = range.end.min(queue.next_offset());
         let target_len = newest.len() + count;
+        // Read the queue backwards, a page at a time. A page does not cross the start of a sealed
+        // run or of the unsealed records.
         while first < end && newest.len() < target_len {
             let run_start = queue
                 .run_at(end - 1)
@@ -74,6 +76,7 @@ fn newest_with_tag(
             end = from;
         }
 
+        // Positions grow with time, so this keeps the newest messages of all queues so far.
         newest.sort_unstable_by_key(|record| Reverse(record.position));
         newest.truncate(count);
     }
@@ -123,11 +126,11 @@ async fn find_candidates(
 async fn search_log(
     log: &MessageLog,
     query: &MessageQuery,
-    (period, body): (Period, BodyQuery),
+    (period, body_query): (Period, BodyQuery),
     count: usize,
 ) -> io::Result<(Vec<Message>, bool)> {
     let mut matches = Vec::new();
-    let mut bytes = 0;
+    let mut body_bytes_total = 0;
     for QueuedMessage {
         topic,
         queue,
@@ -135,7 +138,7 @@ async fn search_log(
         position,
     } in find_candidates(log, query, period, count).await?
     {
-        if matches.len() == count || bytes > BODIES_BYTES_MAX {
+        if matches.len() == count || body_bytes_total > BODIES_BYTES_MAX {
             return Ok((matches, true));
         }
 
@@ -157,8 +160,8 @@ async fn search_log(
                 .as_deref()
                 .is_none_or(|tag| message.tag() == Some(tag))
         {
-            let message = describe_message(log, &message, body);
-            bytes += message.body.len();
+            let message = describe_message(log, &message, body_query);
+            body_bytes_total += message.body.len();
             matches.push(message);
         }
     }
@@ -166,9 +169,10 @@ async fn search_log(
     Ok((matches, false))
 }
 
+/// Searches all logs for messages by topic, key, tag and period, and returns the newest first.
 pub(super) async fn search_messages(messages: MessageLog, call: ApiRequest) -> Reply<MessageList> {
     let query = call.query::<MessageQuery>()?;
-    let options = (call.query()?, call.query()?);
+    let period_and_body_query = (call.query()?, call.query()?);
 
     let logs = messages.all_logs();
     match &query.topic {
@@ -196,7 +200,7 @@ pub(super) async fn search_messages(messages: MessageLog, call: ApiRequest) -> R
 
     // One message more than the limit is requested, to find out whether there are more.
     for log in &logs {
-        let (matches, more) = search_log(log, &query, options, limit + 1)
+        let (matches, more) = search_log(log, &query, period_and_body_query, limit + 1)
             .await
             .map_err(ApiError::internal)?;
         list.messages.extend(matches);

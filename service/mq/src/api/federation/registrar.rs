@@ -71,7 +71,7 @@ pub(super) async fn run_registrar(messages: MessageLog, address: String) {
         automatic_topics: AutomaticTopics::default(),
     };
 
-    let mut previous = None;
+    let mut previous_fingerprint = None;
     let mut next_registration = Instant::now();
     let mut last_error = None;
     loop {
@@ -79,31 +79,34 @@ pub(super) async fn run_registrar(messages: MessageLog, address: String) {
         if *registrar.messages.settings().availability.borrow() != Availability::Serving {
             registrar.connection = None;
             registrar.join.set_listed(false);
-            previous = None;
+            previous_fingerprint = None;
             sleep(POLL_INTERVAL_MIN).await;
             continue;
         }
 
         let started_at = Instant::now();
-        let current = registrar.fingerprint();
+        let current_fingerprint = registrar.fingerprint();
         let pause =
             (started_at.elapsed() * POLL_COST_FACTOR).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX);
         let is_closed = registrar
             .connection
             .take_if(|connection| connection.is_closed())
             .is_some();
-        if is_closed || current.is_none() {
+        if is_closed || current_fingerprint.is_none() {
             registrar.join.set_listed(false);
         }
 
+        // Register immediately after a change, and otherwise when the renewal is due.
         let is_changed = is_closed
-            || current != previous
+            || current_fingerprint != previous_fingerprint
             || registrar.join.is_read_only_period_over(&registrar.messages);
-        if let Some(fingerprint) = current.filter(|_| is_changed || started_at >= next_registration)
+        if let Some(fingerprint) =
+            current_fingerprint.filter(|_| is_changed || started_at >= next_registration)
         {
             let result = registrar.register(fingerprint.id).await;
             registrar.join.set_listed(matches!(result, Ok(MASTER_ID)));
 
+            // Repeat the registration soon, unless it was a plain renewal that succeeded.
             let is_settled = !is_changed && last_error.is_none();
             let is_settled = is_settled && result.as_ref().is_ok_and(|id| *id == fingerprint.id);
             next_registration = Instant::now()
@@ -115,7 +118,7 @@ pub(super) async fn run_registrar(messages: MessageLog, address: String) {
             registrar.record_result(result.err(), &mut last_error);
         }
 
-        previous = current;
+        previous_fingerprint = current_fingerprint;
         sleep(pause).await;
     }
 }
@@ -173,20 +176,23 @@ impl Registrar {
             None => self.connect().await?,
         };
 
+        // Only the master lists topics.
         let (id, topics) = if is_master {
             (MASTER_ID, self.topics_to_register(&mut connection).await?)
         } else {
             (self.follower_id(), BTreeMap::new())
         };
-        let mut listed = topics.clone();
+        let mut listed_topics = topics.clone();
         if is_master {
-            self.add_deleted_topics(&mut connection, &mut listed)
+            self.add_deleted_topics(&mut connection, &mut listed_topics)
                 .await?;
         }
 
-        let current = Some((id, topics));
-        let is_new_version = self.last_registration != current || listed.len() > TOPICS_PER_REQUEST;
-        let mut listed = listed.into_iter().peekable();
+        let registration = Some((id, topics));
+        let is_new_version =
+            self.last_registration != registration || listed_topics.len() > TOPICS_PER_REQUEST;
+        // The topics are sent in as many requests as they need, each with its own version.
+        let mut listed_topics = listed_topics.into_iter().peekable();
         loop {
             // Keep the version while nothing changes, because a new one undoes `wipeWritePerm`.
             if is_new_version {
@@ -196,19 +202,19 @@ impl Registrar {
 
             let table = TopicTable {
                 version: self.version,
-                topics: listed.by_ref().take(TOPICS_PER_REQUEST).collect(),
+                topics: listed_topics.by_ref().take(TOPICS_PER_REQUEST).collect(),
                 grpc_address: Some(self.messages.settings().advertised.grpc.clone()),
             };
             let body = table.write();
             connection
                 .request(self.registration_command(id, &body), &body)
                 .await?;
-            if listed.peek().is_none() {
+            if listed_topics.peek().is_none() {
                 break;
             }
         }
 
-        (self.connection, self.last_registration) = (Some(connection), current);
+        (self.connection, self.last_registration) = (Some(connection), registration);
         Ok(id)
     }
 

@@ -80,6 +80,9 @@ impl MessageLog {
         queues.take(QUEUES_MAX).collect()
     }
 
+    /// Evaluates an SQL92 filter for a queue's messages from offset `from` on, until `matches_max`
+    /// have matched or the deadline passes. Returns the examined range with its matches, or `None`
+    /// if no message could be examined.
     async fn select_in_queue(
         &self,
         pop: &Pop,
@@ -93,6 +96,7 @@ impl MessageLog {
             let position = match self.position_at(&pop.topic, queue, offset).await {
                 Ok(Some(position)) => position,
                 Err(error) if selection.is_none() => return Err(error),
+                // The queue ends here, or the error is left for the next selection.
                 _ => break,
             };
 

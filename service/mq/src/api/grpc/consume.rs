@@ -105,6 +105,8 @@ fn implied_poll_ms(messages: &MessageLog, client: &GrpcCaller) -> u64 {
     }
 }
 
+/// Validates and authorises a receive request, waits for messages, and returns each with its
+/// receipt handle. An empty poll fails with `MessageNotFound`.
 async fn pop_messages(
     messages: &MessageLog,
     client: &GrpcCaller,
@@ -153,9 +155,10 @@ async fn pop_messages(
         |timeout| timeout.as_ms(),
     );
     let deadline = Instant::now() + StdDuration::from_millis(poll_ms.min(long_poll::WAIT_MS_MAX));
-    let lapse = || client.lease.abandon_deliveries();
+    // If the pop is lost after it was submitted, its messages must no longer be renewed.
+    let on_lost = || client.lease.abandon_deliveries();
     let received = messages
-        .pop_with_long_poll(&pop, &filter, deadline, lapse)
+        .pop_with_long_poll(&pop, &filter, deadline, on_lost)
         .await?;
 
     if received.is_empty() {
@@ -166,6 +169,7 @@ async fn pop_messages(
     let received = received.iter().map(|(popped, delivered)| {
         let mut message = convert::to_proto(messages, delivered, namespace);
         if let Some(system) = &mut message.system_properties {
+            // A message from the retry queue also counts the attempts before it was moved there.
             let earlier_attempts = if popped.is_retry {
                 delivered.reconsume_times
             } else {
@@ -229,6 +233,8 @@ impl ReceiptScope {
     }
 }
 
+/// Acknowledges a batch of messages with one command. Each entry gets its own status, and the
+/// overall status is that of the last entry that failed.
 pub(super) async fn acknowledge_messages(
     messages: &MessageLog,
     client: &GrpcCaller,
@@ -262,6 +268,7 @@ pub(super) async fn acknowledge_messages(
         }
     };
 
+    // There is one outcome for each valid receipt, in order.
     let mut overall_status = ok_status();
     let mut entries = Vec::new();
     for (entry, receipt) in request.entries.into_iter().zip(receipts) {

@@ -138,69 +138,8 @@ pub(super) fn from_proto(
         return reject(Code::MessageCorrupted, &reason);
     }
 
-    let mut properties = Properties::default();
-    for (name, value) in &message.user_properties {
-        let is_invalid_name =
-            name.is_empty() || name.contains(char::is_control) || is_reserved(name);
-        if is_invalid_name || value.contains(['\u{1}', '\u{2}']) {
-            let reason = format!(
-                "invalid message property {name:?}: the name is empty or reserved, or the name or \
-                 value contains a control character"
-            );
-            return reject(Code::IllegalMessagePropertyKey, &reason);
-        }
-        properties.set(name, &**value);
-    }
-
-    properties.set(key::UNIQUE_ID, &*system.message_id);
-    if let Some(tag) = &system.tag {
-        if tag.trim().is_empty() || tag.contains('|') || tag.contains(char::is_control) {
-            return reject(
-                Code::IllegalMessageTag,
-                &format!(
-                    "invalid message tag {tag:?}: it must not be blank or contain '|' or control characters"
-                ),
-            );
-        }
-        properties.set(key::TAGS, &**tag);
-    }
-
-    if !system.keys.is_empty() {
-        if system
-            .keys
-            .iter()
-            .any(|key| key.trim().is_empty() || key.contains(char::is_control))
-        {
-            return reject(
-                Code::IllegalMessageKey,
-                &"invalid message key: it must not be blank or contain control characters",
-            );
-        }
-        properties.set(key::KEYS, system.keys.join(" "));
-    }
-
-    if let Some(trace) = &system.trace_context {
-        properties.set(key::TRACE_CONTEXT, &**trace);
-    }
-    if !system.born_host.is_empty() {
-        properties.set(BORN_HOST, &*system.born_host);
-    }
-
-    if let Some(group) = &system.message_group {
-        if group.trim().is_empty()
-            || group.len() > GROUP_BYTES_MAX
-            || group.contains(char::is_control)
-        {
-            return reject(
-                Code::IllegalMessageGroup,
-                &format!(
-                    "invalid message group {group:?}: it is blank, exceeds the maximum length or \
-                     contains control characters"
-                ),
-            );
-        }
-        properties.set(key::SHARDING_KEY, &**group);
-    }
+    let mut properties = user_properties(&message.user_properties)?;
+    add_system_properties(&mut properties, &system)?;
 
     let due = match &system.delivery_timestamp {
         Some(timestamp) => {
@@ -254,6 +193,88 @@ pub(super) fn from_proto(
     })
 }
 
+/// Validates the properties that the application has set.
+fn user_properties<'a>(
+    entries: impl IntoIterator<Item = (&'a String, &'a String)>,
+) -> Result<Properties, Status> {
+    let mut properties = Properties::default();
+    for (name, value) in entries {
+        let is_invalid_name =
+            name.is_empty() || name.contains(char::is_control) || is_reserved(name);
+        // The stored form separates names and values with these two characters.
+        if is_invalid_name || value.contains(['\u{1}', '\u{2}']) {
+            let reason = format!(
+                "invalid message property {name:?}: the name is empty or reserved, or the name or \
+                 value contains a control character"
+            );
+            return Err(build_status(Code::IllegalMessagePropertyKey, reason));
+        }
+        properties.set(name, &**value);
+    }
+    Ok(properties)
+}
+
+/// Validates a message's tag, keys and message group, and stores them with its ID, trace context
+/// and host under their property names of the Remoting protocol.
+fn add_system_properties(
+    properties: &mut Properties,
+    system: &SystemProperties,
+) -> Result<(), Status> {
+    let reject = |code, reason: &dyn ToString| Err(build_status(code, reason.to_string()));
+
+    properties.set(key::UNIQUE_ID, &*system.message_id);
+    if let Some(tag) = &system.tag {
+        if tag.trim().is_empty() || tag.contains('|') || tag.contains(char::is_control) {
+            return reject(
+                Code::IllegalMessageTag,
+                &format!(
+                    "invalid message tag {tag:?}: it must not be blank or contain '|' or control characters"
+                ),
+            );
+        }
+        properties.set(key::TAGS, &**tag);
+    }
+
+    if !system.keys.is_empty() {
+        if system
+            .keys
+            .iter()
+            .any(|key| key.trim().is_empty() || key.contains(char::is_control))
+        {
+            return reject(
+                Code::IllegalMessageKey,
+                &"invalid message key: it must not be blank or contain control characters",
+            );
+        }
+        properties.set(key::KEYS, system.keys.join(" "));
+    }
+
+    if let Some(trace) = &system.trace_context {
+        properties.set(key::TRACE_CONTEXT, &**trace);
+    }
+    if !system.born_host.is_empty() {
+        properties.set(BORN_HOST, &*system.born_host);
+    }
+
+    if let Some(group) = &system.message_group {
+        if group.trim().is_empty()
+            || group.len() > GROUP_BYTES_MAX
+            || group.contains(char::is_control)
+        {
+            return reject(
+                Code::IllegalMessageGroup,
+                &format!(
+                    "invalid message group {group:?}: it is blank, exceeds the maximum length or \
+                     contains control characters"
+                ),
+            );
+        }
+        properties.set(key::SHARDING_KEY, &**group);
+    }
+
+    Ok(())
+}
+
 /// Returns the checksum of the message group, which selects the queue of a FIFO message.
 pub(super) fn message_group_checksum(properties: &Properties) -> Option<u32> {
     properties.get(key::SHARDING_KEY).map(checksum)
@@ -297,11 +318,14 @@ pub(super) fn to_proto(
 
     let message = &delivered.message;
     let is_transaction = delivered.sys_flag & sys_flag::TRANSACTION != 0;
-    let kind = match () {
-        () if is_transaction => MessageType::Transaction,
-        () if properties.get(key::SHARDING_KEY).is_some() => MessageType::Fifo,
-        () if message.due != DeliveryTime::Now => MessageType::Delay,
-        () => MessageType::Normal,
+    let kind = if is_transaction {
+        MessageType::Transaction
+    } else if properties.get(key::SHARDING_KEY).is_some() {
+        MessageType::Fifo
+    } else if message.due != DeliveryTime::Now {
+        MessageType::Delay
+    } else {
+        MessageType::Normal
     };
 
     let (body, encoding) = client_readable_body(delivered);
@@ -316,7 +340,7 @@ pub(super) fn to_proto(
     } else {
         &delivered.topic
     };
-    let origin =
+    let dead_letter_origin =
         property(key::DEAD_TOPIC).zip(property(key::UNIQUE_ID).or(property(key::DEAD_MESSAGE_ID)));
 
     Message {
@@ -342,7 +366,7 @@ pub(super) fn to_proto(
             born_host: property(BORN_HOST).unwrap_or_else(|| message.born_host.to_string()),
             store_timestamp: Some(Timestamp::from_unix_ms(delivered.client_stored_ms())),
             delivery_timestamp: delivered.due_ms.map(Timestamp::from_unix_ms),
-            dead_letter_queue: origin
+            dead_letter_queue: dead_letter_origin
                 .map(|(topic, message_id)| DeadLetterQueue { topic, message_id }),
             store_host: messages.store_host().to_string(),
             queue_id: delivered.queue as i32,

@@ -81,11 +81,15 @@ async fn prepare_message(
     // All messages of a message group go to the same queue, which preserves their order.
     message.queue = group_checksum.map(|number| number % queues);
 
-    let kind = match () {
-        () if message.is_half => "TRANSACTION",
-        () if group_checksum.is_some() => "FIFO",
-        () if message.due != DeliveryTime::Now => "DELAY",
-        () => "NORMAL",
+    // A topic that declares a message type accepts only messages of that type.
+    let kind = if message.is_half {
+        "TRANSACTION"
+    } else if group_checksum.is_some() {
+        "FIFO"
+    } else if message.due != DeliveryTime::Now {
+        "DELAY"
+    } else {
+        "NORMAL"
     };
     let accepted_type = config.message_type();
     if matches!(accepted_type, "" | "MIXED" | "UNSPECIFIED") || accepted_type == kind {

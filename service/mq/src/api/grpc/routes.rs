@@ -163,6 +163,7 @@ async fn brokers_of_topic(
     topic: &str,
     first_log: Option<Endpoints>,
 ) -> Result<Vec<BrokerQueues>, Status> {
+    // `shared_route` is set if other broker groups share the name servers with this cluster.
     let (mut other_brokers, shared_route) = if messages.federation().is_enabled() {
         let (route, common_route) = tokio::join!(
             messages.route_of_all_groups(topic),

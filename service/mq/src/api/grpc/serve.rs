@@ -68,12 +68,14 @@ impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
     }
 }
 
+/// Serves one gRPC connection until the client closes it, or until this node drains it.
 fn serve_connection(messages: MessageLog, socket: Socket) -> Serving {
     let connection = socket.connection().clone();
     connection.set_may_end_any_time();
     let peer = connection.remote();
     let lease = Lease::default();
 
+    // Each call runs in its own task, and streams its response through a channel.
     let service = service_fn(move |request: Request<Incoming>| {
         let (responder, body) = response_channel(messages.0.error_responses.clone());
         let mut client = GrpcCaller::from_headers(request.headers(), peer, lease.clone());
@@ -103,6 +105,7 @@ fn serve_connection(messages: MessageLog, socket: Socket) -> Serving {
             () = connection.closing() => {}
         }
 
+        // This node is closing the connection. Calls in progress get a grace period.
         serving.as_mut().graceful_shutdown();
         let _ = timeout(SHUTDOWN_GRACE_PERIOD, serving).await;
         CloseReason::Drained

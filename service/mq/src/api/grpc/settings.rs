@@ -32,6 +32,7 @@ pub(super) fn complete_settings(
     mut settings: Settings,
     group: &str,
 ) -> Settings {
+    // This policy is for a producer's failed sends. A consumer gets its group's policy below.
     settings.backoff_policy = Some(RetryPolicy {
         max_attempts: 3,
         strategy: Some(Backoff::ExponentialBackoff(ExponentialBackoff {

@@ -30,7 +30,7 @@ pub(super) async fn serve_telemetry_stream(
     mut requests: RequestReader,
     responder: Responder,
 ) {
-    let stream = NEXT_STREAM.fetch_add(1, Relaxed);
+    let stream_id = NEXT_STREAM.fetch_add(1, Relaxed);
     if client.id.is_empty() {
         return responder.fail(
             GrpcCode::INVALID_ARGUMENT,
@@ -52,7 +52,7 @@ pub(super) async fn serve_telemetry_stream(
             Ok(TelemetryCommand {
                 command: Some(Telemetry::Settings(settings)),
                 ..
-            }) => apply_client_settings(messages, client, stream, settings, &responder).await,
+            }) => apply_client_settings(messages, client, stream_id, settings, &responder).await,
             // Other commands are responses to requests that this server never sends.
             Ok(_) => {}
             Err(error) => {
@@ -62,9 +62,10 @@ pub(super) async fn serve_telemetry_stream(
         }
     }
 
+    // The client may have opened a newer stream, whose session must stay.
     messages
         .grpc_clients()
-        .remove_if_stream_matches(&client.id, stream);
+        .remove_if_stream_matches(&client.id, stream_id);
 }
 
 /// Resolves the names in a consumer's settings, and parses its filters.
@@ -118,6 +119,8 @@ async fn validate_and_create_groups(
     Ok(())
 }
 
+/// Registers a client's session from the settings that it has sent on its telemetry stream, and
+/// responds with the completed settings.
 async fn apply_client_settings(
     messages: &MessageLog,
     client: &GrpcCaller,
@@ -158,6 +161,7 @@ async fn apply_client_settings(
         return;
     }
 
+    // The session is registered even if a group is rejected. The response has that error.
     let join_error = validate_and_create_groups(messages, &session.groups)
         .await
         .err();

@@ -24,6 +24,8 @@ pub(super) const LOCK_MS: u64 = 60_000;
 /// Maximum number of producer groups, and of consumer groups, in one heartbeat.
 const GROUPS_MAX: usize = 10_000;
 
+/// Registers a client as a member of each producer and consumer group that its heartbeat lists. A
+/// consumer group that does not exist is created.
 pub(super) async fn handle_heartbeat(peer: &ClientConnection, request: &Request) -> HandlerResult {
     let body = request.json_body()?;
     let client = json_text(&body, "clientID");
@@ -55,12 +57,13 @@ pub(super) async fn handle_heartbeat(peer: &ClientConnection, request: &Request)
                 consumer: is_consumer.then(|| parse_consumer(&peer.messages, group)),
             };
 
-            let subscriptions = member
+            // Remember the first invalid filter for the response.
+            let mut subscriptions = member
                 .consumer
                 .iter()
-                .flat_map(|it| it.subscriptions.values());
-            filter_error = subscriptions.fold(filter_error, |first, it| {
-                first.or_else(|| it.filter.as_ref().err().cloned())
+                .flat_map(|consumer| consumer.subscriptions.values());
+            filter_error = filter_error.or_else(|| {
+                subscriptions.find_map(|subscription| subscription.filter.as_ref().err().cloned())
             });
 
             if is_consumer && peer.messages.state().lock().group(&name).is_none() {
@@ -68,6 +71,7 @@ pub(super) async fn handle_heartbeat(peer: &ClientConnection, request: &Request)
                     .submit(Command::NewGroup(name.clone()))
                     .await?;
             }
+            // A new consumer makes the group's members rebalance their queues.
             if peer.messages.clients().join(&name, client, member) && is_consumer {
                 notify_members(&peer.messages, &name);
             }

@@ -95,8 +95,11 @@ async fn dispatch_request(peer: &ClientConnection, request: &Request) -> Handler
     }
 }
 
+/// Dispatches the requests that have no fast path: first to the name server, then to the broker's
+/// handlers, and finally to its admin handlers.
 async fn dispatch_infrequent_request(peer: &ClientConnection, request: &Request) -> HandlerResult {
     let messages = &peer.messages;
+    // A system topic is created when a client first asks for its route.
     if request.command.code == code::GET_ROUTEINFO_BY_TOPIC {
         messages
             .ensure_system_topic(request.text_field("topic")?)
@@ -124,6 +127,7 @@ async fn dispatch_infrequent_request(peer: &ClientConnection, request: &Request)
         code::UNREGISTER_CLIENT => members::unregister_client(peer, request),
         code::GET_CONSUMER_LIST_BY_GROUP => members::list_consumer_ids(messages, request),
         code::LOCK_BATCH_MQ => members::lock_queues(messages, request, members::LOCK_MS).await,
+        // Unlocking is a lock that expires immediately.
         code::UNLOCK_BATCH_MQ => members::lock_queues(messages, request, 0).await,
         code::CHECK_CLIENT_CONFIG => members::check_client_config(messages, request),
         code::QUERY_CONSUMER_OFFSET => offsets::query_consumer_offset(messages, request),

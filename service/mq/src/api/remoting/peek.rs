@@ -71,6 +71,7 @@ impl QueueSelector {
         };
 
         let retries = state.topic(&retry_topic(&self.group));
+        // A group that reads its own retry topic must not get that queue twice.
         let retries = retries.filter(|retry| retry.config.name != self.topic);
         let selected = numbers.map(|number| (topic, number));
         let candidates = retries.map(|retry| (retry, 0)).into_iter().chain(selected);

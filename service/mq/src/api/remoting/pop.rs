@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::request::{HandlerResult, Reply, Request, invalid_parameter};
 use super::session::ClientConnection;
+use crate::api::filter::MessageFilter;
 use crate::api::{DeliveredMessage, MessageLog, long_poll};
 use crate::state::{Command, CommandResult, Pop, Receipt, checksum, retry_topic};
 
@@ -28,39 +29,12 @@ const INVISIBLE_MS_MAX: u64 = 43_200_000;
 const REVIVE_QUEUE: u32 = 0;
 const ORDERED_REVIVE_QUEUE: u32 = 999;
 
+/// Handles `POP_MESSAGE`: waits for messages, and returns them with the header fields from which
+/// the client builds their receipts.
 pub(super) async fn pop_messages(peer: &ClientConnection, request: &Request) -> HandlerResult {
     let messages = &peer.messages;
-    let expression = request.command.fields.get("exp").unwrap_or_default();
-    let kind = request.command.fields.get("expType").unwrap_or_default();
-    let filter = messages.parse_filter(kind, expression)?;
-
-    let hide_ms: u64 = request.parse_field("invisibleTime")?;
-    if hide_ms == 0 || hide_ms > INVISIBLE_MS_MAX {
-        let reason = format!(
-            "invalid invisibleTime {hide_ms}: it must be between 1 and {INVISIBLE_MS_MAX} ms"
-        );
-        return Err(invalid_parameter(reason));
-    }
-
-    let queue: i64 = request.parse_field("queueId")?;
-    let count: u32 = request.parse_field("maxMsgNums")?;
-    let attempt = request.command.fields.get("attemptId").unwrap_or_default();
-
-    let pop = Pop {
-        group: request.group_field("consumerGroup")?,
-        topic: request.name_field("topic")?,
-        queue: u32::try_from(queue).ok(),
-        client: peer.link.id,
-        count: count.clamp(1, COUNT_MAX),
-        tags: filter.tag_checksums().to_vec(),
-        hide_ms,
-        // Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/constant/ConsumeInitMode.java
-        from_first: request.command.fields.get("initMode") == Some("0"),
-        renews: false,
-        attempt: u64::from(checksum(attempt)),
-        is_ordered: request.parse_field_or("order", false)?,
-        id: 0,
-    };
+    let (pop, filter) = parse_pop(peer, request)?;
+    let hide_ms = pop.hide_ms;
     if pop.is_ordered && !messages.wait_for_version_5().await {
         let reason = "ordered pops are available after all members are upgraded";
         return Err(Reply::new(response::SERVICE_NOT_AVAILABLE, reason));
@@ -97,6 +71,44 @@ pub(super) async fn pop_messages(peer: &ClientConnection, request: &Request) -> 
         add_pop_header(reply, popped_ms, hide_ms, pop.is_ordered).with_field("restNum", remaining);
     let popped = received.iter().map(|(_, message)| message);
     Ok(add_offsets(reply, popped, pop.is_ordered))
+}
+
+/// Parses a pop request and its filter.
+fn parse_pop(peer: &ClientConnection, request: &Request) -> Result<(Pop, MessageFilter), Reply> {
+    let expression = request.command.fields.get("exp").unwrap_or_default();
+    let kind = request.command.fields.get("expType").unwrap_or_default();
+    let filter = peer.messages.parse_filter(kind, expression)?;
+
+    let hide_ms: u64 = request.parse_field("invisibleTime")?;
+    if hide_ms == 0 || hide_ms > INVISIBLE_MS_MAX {
+        let reason = format!(
+            "invalid invisibleTime {hide_ms}: it must be between 1 and {INVISIBLE_MS_MAX} ms"
+        );
+        return Err(invalid_parameter(reason));
+    }
+
+    let queue: i64 = request.parse_field("queueId")?;
+    let count: u32 = request.parse_field("maxMsgNums")?;
+    let attempt = request.command.fields.get("attemptId").unwrap_or_default();
+
+    let pop = Pop {
+        group: request.group_field("consumerGroup")?,
+        topic: request.name_field("topic")?,
+        // A negative queue ID selects all queues.
+        queue: u32::try_from(queue).ok(),
+        client: peer.link.id,
+        count: count.clamp(1, COUNT_MAX),
+        tags: filter.tag_checksums().to_vec(),
+        hide_ms,
+        // Mode 0 starts a new group at the oldest message.
+        // Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/constant/ConsumeInitMode.java
+        from_first: request.command.fields.get("initMode") == Some("0"),
+        renews: false,
+        attempt: u64::from(checksum(attempt)),
+        is_ordered: request.parse_field_or("order", false)?,
+        id: 0,
+    };
+    Ok((pop, filter))
 }
 
 fn add_pop_header(reply: Reply, popped_ms: u64, hide_ms: u64, is_ordered: bool) -> Reply {

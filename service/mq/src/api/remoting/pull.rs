@@ -60,11 +60,13 @@ enum ScanResult {
     Reset(u64),
 }
 
+/// Handles `PULL_MESSAGE`: commits the consumer's offset if the request carries one, and returns
+/// the next matching messages of a queue. The request may ask to wait for new ones.
 pub(super) async fn pull_messages(peer: &ClientConnection, request: &Request) -> HandlerResult {
     let messages = &peer.messages;
     let group = request.group_field("consumerGroup")?;
-    if let Some(acknowledgement) = messages.state().lock().group(&group) {
-        acknowledgement.check_enabled().map_err(ChangeError::from)?;
+    if let Some(stored_group) = messages.state().lock().group(&group) {
+        stored_group.check_enabled().map_err(ChangeError::from)?;
     }
 
     let topic = request.name_field("topic")?;
@@ -103,54 +105,76 @@ pub(super) async fn pull_messages(peer: &ClientConnection, request: &Request) ->
     }
 
     if sys_flag & FLAG_COMMIT_OFFSET != 0 {
-        let offset: i64 = request.parse_field_or("commitOffset", -1)?;
-        commit_in_background(messages, &pull, offset);
+        let commit_offset: i64 = request.parse_field_or("commitOffset", -1)?;
+        commit_in_background(messages, &pull, commit_offset);
     }
+
+    poll_queue(messages, &pull, offset, started, wait_deadline).await
+}
+
+/// Scans a queue from `offset` until it has a response for a pull that began at `started`. At the
+/// end of the queue, it waits for new messages until `wait_deadline`.
+async fn poll_queue(
+    messages: &MessageLog,
+    pull: &PullRequest,
+    mut offset: u64,
+    started: Instant,
+    wait_deadline: Instant,
+) -> HandlerResult {
+    // A filter that has matched nothing for too long returns its progress to the client.
+    let retry_at = |next| {
+        let reason = "no message has matched the filter yet";
+        add_offset_fields(
+            messages,
+            pull,
+            next,
+            Reply::new(response::PULL_RETRY_IMMEDIATELY, reason),
+        )
+    };
 
     let mut has_caught_up = false;
     let mut sql_time_left = SQL_TIME_MAX;
     loop {
+        // Subscribe before the scan, so that a message that arrives in between is not missed.
         let arrivals = messages
             .waiters()
             .notifier_for(&pull.topic, Some(pull.queue));
         let arrived = arrivals.notified();
 
-        let mut found = scan_queue(messages, &pull, offset);
-        if matches!(found, ScanResult::Sealed) {
-            found = scan_sealed_records(messages, &pull, offset).await?;
+        let mut scan = scan_queue(messages, pull, offset);
+        if matches!(scan, ScanResult::Sealed) {
+            scan = scan_sealed_records(messages, pull, offset).await?;
         }
 
-        match found {
+        match scan {
             // The messages expired during the lookup, so check the offset again.
             ScanResult::Sealed => tokio::task::yield_now().await,
-            ScanResult::Found(found, next) => {
+            ScanResult::Found(candidates, next) => {
                 let deadline = Instant::now() + sql_time_left;
                 let (body, next) =
-                    read_matching_messages(messages, &pull, found, next, deadline).await?;
+                    read_matching_messages(messages, pull, candidates, next, deadline).await?;
                 if !body.is_empty() || !pull.filter.is_sql() {
                     let reply = Reply::new(response::SUCCESS, "FOUND").with_body(body);
-                    return Ok(add_offset_fields(messages, &pull, next, reply));
+                    return Ok(add_offset_fields(messages, pull, next, reply));
                 }
 
+                // The SQL92 filter has rejected all candidates, so continue after them.
                 sql_time_left = deadline.saturating_duration_since(Instant::now());
                 if sql_time_left.is_zero() {
-                    let reason = "no message has matched the filter yet";
-                    let reply = Reply::new(response::PULL_RETRY_IMMEDIATELY, reason);
-                    return Ok(add_offset_fields(messages, &pull, next, reply));
+                    return Ok(retry_at(next));
                 }
                 offset = next;
             }
             ScanResult::Skipped(next) => {
                 offset = next;
                 if started.elapsed() >= SKIP_TIME_MAX {
-                    let reason = "no message has matched the filter yet";
-                    let reply = Reply::new(response::PULL_RETRY_IMMEDIATELY, reason);
-                    return Ok(add_offset_fields(messages, &pull, next, reply));
+                    return Ok(retry_at(next));
                 }
                 // Yield, so that a long scan does not block other requests on this thread.
                 tokio::task::yield_now().await;
             }
             ScanResult::Reset(next) => {
+                // The consumer is told about a reset once, which the log records.
                 let acknowledgement = Command::ResetKnown {
                     group: pull.group.clone(),
                     topic: pull.topic.clone(),
@@ -159,7 +183,7 @@ pub(super) async fn pull_messages(peer: &ClientConnection, request: &Request) ->
                 messages.submit(acknowledgement).await?;
                 return Err(offset_moved_reply(
                     messages,
-                    &pull,
+                    pull,
                     next,
                     "the offset was reset",
                 ));
@@ -171,19 +195,15 @@ pub(super) async fn pull_messages(peer: &ClientConnection, request: &Request) ->
                 has_caught_up = true;
             }
             ScanResult::Outside(next) => {
-                return Err(offset_moved_reply(
-                    messages,
-                    &pull,
-                    next,
-                    "the offset is outside the queue's range",
-                ));
+                let reason = "the offset is outside the queue's range";
+                return Err(offset_moved_reply(messages, pull, next, reason));
             }
             ScanResult::Nothing(next) => {
                 offset = next;
                 if timeout_at(wait_deadline, arrived).await.is_err() {
                     messages.count_empty_read();
                     let reply = Reply::new(response::PULL_NOT_FOUND, "no new messages");
-                    return Err(add_offset_fields(messages, &pull, next, reply));
+                    return Err(add_offset_fields(messages, pull, next, reply));
                 }
             }
         }
@@ -368,6 +388,7 @@ async fn read_matching_messages(
             }
             // Cached messages are read without waiting, so let other requests run.
             Some(_) => tokio::task::coop::consume_budget().await,
+            // The message has expired since the scan, and is skipped.
             None if messages.is_deleted(&pull.topic, pull.queue, offset) => {}
             // This node has the index but not yet the log entry, as a new member may. Fail the
             // pull, because skipping the message would lose it for this consumer.

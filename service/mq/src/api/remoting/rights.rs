@@ -49,6 +49,8 @@ fn check_key(
         .map_err(|error| Reply::new(response::NO_PERMISSION, error))
 }
 
+/// Checks that an access key may send a request. A request that is not listed needs the admin
+/// right.
 fn authorize_request(key: &QueueKey, request: &Request) -> Result<(), AccessError> {
     let field = |name: &str| request.command.fields.get(name).unwrap_or_default();
     let authorize_if_present = |right, name| {
@@ -60,6 +62,7 @@ fn authorize_request(key: &QueueKey, request: &Request) -> Result<(), AccessErro
         code::SEND_MESSAGE | code::SEND_REPLY_MESSAGE | code::RECALL_MESSAGE => {
             check_permission(key, Right::Send, field("topic"))
         }
+        // These requests abbreviate their field names, and `b` is the topic.
         code::SEND_MESSAGE_V2 | code::SEND_BATCH_MESSAGE | code::SEND_REPLY_MESSAGE_V2 => {
             check_permission(key, Right::Send, field("b"))
         }

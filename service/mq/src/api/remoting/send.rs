@@ -56,6 +56,7 @@ fn encoded_properties(request: &Request) -> &str {
     request.command.fields.get(name).unwrap_or_default()
 }
 
+/// Checks the sizes of a message from a send request, and converts it for storage.
 fn build_message(
     peer: &ClientConnection,
     header: &SendHeader,
@@ -74,6 +75,8 @@ fn build_message(
     }
 
     let properties = Properties::read(properties);
+    // Either the property or the flag marks a half message. A producer cannot set any other
+    // transaction state in the flags.
     let is_half = properties.get(key::TRANSACTION) == Some("true")
         || header.sys_flag & sys_flag::TRANSACTION == sys_flag::PREPARED;
 
@@ -245,23 +248,25 @@ pub(super) async fn send_batch(peer: &ClientConnection, request: &Request) -> Ha
 /// apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/ReplyMessageProcessor.java
 pub(super) fn forward_reply(peer: &ClientConnection, request: &Request) -> HandlerResult {
     let header = SendHeader::from_request(request)?;
-    let text = encoded_properties(request);
-    if text.len() > PROPERTIES_BYTES_MAX {
+    let properties_text = encoded_properties(request);
+    if properties_text.len() > PROPERTIES_BYTES_MAX {
         let reason = format!("the properties exceed the limit of {PROPERTIES_BYTES_MAX} bytes");
         return Err(Reply::new(response::MESSAGE_ILLEGAL, reason));
     }
 
-    let mut properties = Properties::read(text);
+    let mut properties = Properties::read(properties_text);
     let Some(client) = properties.get(key::REPLY_TO_CLIENT).map(str::to_owned) else {
         return Err(invalid_parameter(
             "the reply message has no REPLY_TO_CLIENT property",
         ));
     };
 
-    let now = peer.messages.now_ms();
-    properties.set("PUSH_REPLY_TIME", now.to_string());
+    let now_ms = peer.messages.now_ms();
+    properties.set("PUSH_REPLY_TIME", now_ms.to_string());
     let mut command = diwan_wire_rocketmq::Command::request(code::PUSH_REPLY_MESSAGE_TO_CLIENT, 0);
     let host = peer.messages.store_host();
+    // The client's header type requires all of these fields. Those that a reply does not use have
+    // RocketMQ's defaults.
     for (name, value) in [
         ("producerGroup", String::new()),
         ("topic", header.topic.to_string()),
@@ -276,7 +281,7 @@ pub(super) fn forward_reply(peer: &ClientConnection, request: &Request) -> Handl
         ("unitMode", "false".to_owned()),
         ("bornHost", peer.link.peer.to_string()),
         ("storeHost", host.to_string()),
-        ("storeTimestamp", now.to_string()),
+        ("storeTimestamp", now_ms.to_string()),
     ] {
         command.fields.add(name, value);
     }
@@ -289,6 +294,7 @@ pub(super) fn forward_reply(peer: &ClientConnection, request: &Request) -> Handl
         return Err(Reply::new(response::SYSTEM_ERROR, reason));
     }
 
+    // A reply is not stored, so it has no ID or offset.
     Ok(Reply::ok()
         .with_field("msgId", "")
         .with_field("queueId", header.queue.max(0))

@@ -77,6 +77,9 @@ impl RemotingSession {
         Self { peer, pushes }
     }
 
+    /// Handles one frame: passes a response to the task that awaits it, or runs a request in a new
+    /// task. A request is rejected as busy if the connection's concurrency or memory limit is
+    /// reached.
     fn handle_frame(&self, command: Command, body: &[u8], frame_bytes: usize) {
         let peer = self.peer.clone();
         let body = Bytes::copy_from_slice(body);
@@ -118,8 +121,9 @@ impl RemotingSession {
 
             let reply = outcome.unwrap_or_else(|rejection| {
                 let code = request.command.code;
-                let why = &rejection.remark;
-                tracing::trace!(peer = %peer.link.peer, request = code, answer = rejection.code, why, "refused");
+                tracing::trace!(peer = %peer.link.peer, request = code, answer = rejection.code, why = &rejection.remark, "refused");
+
+// An empty result has an error code, but is not counted as an error.
                 let empty_result_codes = [
                     response::PULL_NOT_FOUND,
                     response::QUERY_NOT_FOUND,

@@ -34,29 +34,38 @@ pub(super) async fn resolve_pull_filter(
     if let Some(expression) = request.optional_field("subscription") {
         // The heartbeat also determines the type of an expression that is sent without one.
         let registered = registered();
-        let kind = kind.or(registered.as_ref().map(|it| &*it.kind));
+        let kind = kind.or(registered.as_ref().map(|subscription| &*subscription.kind));
         return Ok(messages.parse_filter(kind.unwrap_or(TAG), expression)?);
     }
 
+    // The parser reports the error for an unknown type.
     if let Some(unknown_kind) = kind.filter(|kind| ![TAG, SQL92].contains(kind)) {
         return Ok(messages.parse_filter(unknown_kind, "")?);
     }
 
-    let version = request.optional_field("subVersion");
-    let version: i64 = version.and_then(|it| it.parse().ok()).unwrap_or(0);
+    let request_version = request.optional_field("subVersion");
+    let request_version: i64 = request_version
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(0);
     let deadline = Instant::now() + HEARTBEAT_TIMEOUT;
 
+    // A pull can overtake the heartbeat that carries its filter, so wait for that.
     loop {
         let registered = registered();
-        let registered_kind = registered.as_ref().map(|it| &*it.kind);
+        let registered_kind = registered.as_ref().map(|subscription| &*subscription.kind);
         let is_sql = kind.or(registered_kind) == Some(SQL92);
         let code = match &registered {
             None => response::SUBSCRIPTION_NOT_EXIST,
-            Some(it) if it.version.is_some_and(|it| it < version) || is_sql && it.kind != SQL92 => {
+            Some(subscription)
+                if subscription
+                    .version
+                    .is_some_and(|version| version < request_version)
+                    || is_sql && subscription.kind != SQL92 =>
+            {
                 response::SUBSCRIPTION_NOT_LATEST
             }
-            Some(it) => {
-                let filter = it.filter.clone();
+            Some(subscription) => {
+                let filter = subscription.filter.clone();
                 return Ok(filter.inspect_err(|_| messages.count_invalid_filter())?);
             }
         };

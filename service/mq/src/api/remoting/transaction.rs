@@ -138,6 +138,8 @@ pub(super) async fn send_message_back(messages: &MessageLog, request: &Request) 
 
     let requested_retries_max: i64 = request.parse_field_or("maxReconsumeTimes", -1)?;
     let levels = &messages.settings().delay_levels;
+    // A negative level makes the message a dead letter, and level 0 lets the broker choose the
+    // delay.
     let after_ms = match u32::try_from(level) {
         Err(_) => None,
         Ok(0) => Some(levels.retry_after_ms(&config, message.reconsume_times)),

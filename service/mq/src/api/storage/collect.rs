@@ -63,7 +63,8 @@ impl MessageLog {
         }
     }
 
-    /// Runs one pass, and returns the pause before the next.
+    /// Runs one pass, which frees the space of deleted messages and uploads segments to the tier.
+    /// Returns the pause before the next pass.
     async fn run_collection_pass(&self, collector: &mut CollectorState) -> io::Result<Duration> {
         if self.0.store.has_tier() && !collector.has_caught_up {
             collector.has_caught_up = self.catch_up().await;
@@ -88,27 +89,18 @@ impl MessageLog {
 
         let started = Instant::now();
         let store = self.0.store.clone();
-        let scanned = state.clone();
+        let scanned_state = state.clone();
         let (retained, files) = run_blocking(move || {
             Ok((
-                scanned.retained_bytes(),
-                store.delete_forgotten_files(&scanned)?,
+                scanned_state.retained_bytes(),
+                store.delete_forgotten_files(&scanned_state)?,
             ))
         })
         .await?;
         let pause = PASS_INTERVAL
             .max(started.elapsed() * PAUSE_PER_SCAN)
             .min(PASS_TIME_MAX * 6);
-        {
-            let mut usage = self.lock_usage();
-            usage.retained_bytes = retained.values().sum();
-            usage.segment_bytes = files.values().sum();
-            usage.tiered_bytes = state
-                .segments()
-                .filter_map(|it| it.object)
-                .map(|it| it.bytes)
-                .sum();
-        }
+        self.record_usage(&state, &retained, &files);
 
         let pass = CollectionPass {
             messages: self.clone(),
@@ -130,6 +122,7 @@ impl MessageLog {
             }
         }
 
+        // Without a working tier, the space is reclaimed on the local disk.
         if !self.0.store.has_tier() || collector.tier_failed.is_some() {
             let local = pass
                 .unneeded_segments()
@@ -141,6 +134,23 @@ impl MessageLog {
 
         let has_more = Instant::now() >= pass.deadline && collector.tier_failed.is_none();
         Ok(if has_more { Duration::ZERO } else { pause })
+    }
+
+    /// Updates the disk usage that the metrics report. Both maps have bytes by segment number.
+    fn record_usage(
+        &self,
+        state: &Broker,
+        retained: &BTreeMap<u64, u64>,
+        files: &BTreeMap<u64, u64>,
+    ) {
+        let mut usage = self.lock_usage();
+        usage.retained_bytes = retained.values().sum();
+        usage.segment_bytes = files.values().sum();
+        usage.tiered_bytes = state
+            .segments()
+            .filter_map(|segment| segment.object)
+            .map(|object| object.bytes)
+            .sum();
     }
 }
 
@@ -240,9 +250,11 @@ impl CollectionPass {
     async fn release_copies(&self) -> io::Result<()> {
         let messages = &self.messages;
         let mut result = Ok(());
-        let mut budget = messages.settings().tier_local_bytes / messages.all_logs().len() as u64;
+        // The logs share the limit equally. A disk that is short of space keeps no copies.
+        let mut budget_bytes =
+            messages.settings().tier_local_bytes / messages.all_logs().len() as u64;
         if messages.low_disk_status().0 {
-            budget = 0;
+            budget_bytes = 0;
         }
 
         let tiered = self
@@ -254,8 +266,8 @@ impl CollectionPass {
             let Some(&bytes) = self.files.get(&segment.last) else {
                 continue;
             };
-            let is_kept = bytes <= budget;
-            budget = budget.saturating_sub(bytes);
+            let is_kept = bytes <= budget_bytes;
+            budget_bytes = budget_bytes.saturating_sub(bytes);
             let is_corrupt = messages
                 .0
                 .log
@@ -271,6 +283,7 @@ impl CollectionPass {
                 }
             });
             match release.await {
+                // One missing object does not keep the other copies from being released.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => result = Err(error),
                 released => released?,
             }

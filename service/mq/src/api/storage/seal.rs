@@ -41,7 +41,7 @@ impl MessageLog {
     async fn seal_or_snapshot_if_due(&self, progress: &mut SealingProgress) -> Duration {
         self.lock_usage().is_sealing_failing = false;
 
-        let (is_enabled, sealed, newest) = {
+        let (is_enabled, sealed_index, newest_index) = {
             let state = self.state().lock();
             (
                 state.has_version_4(),
@@ -49,45 +49,50 @@ impl MessageLog {
                 state.last_applied_index(),
             )
         };
-        if !is_due(&mut progress.measured, newest, REPEAT_INTERVAL) {
+        if !is_due(&mut progress.measured, newest_index, REPEAT_INTERVAL) {
             return POLL_INTERVAL;
         }
 
         let repair_target = self.0.log.truncation_target().await;
-        let points = self.0.log.truncation_points().await;
+        let truncation_points = self.0.log.truncation_points().await;
         let started = Instant::now();
         // A repeated seal changes nothing, but its entry lets an idle log take another snapshot.
-        let repair_seal =
-            repair_target.filter(|target| *target > sealed || points.last() >= Some(&newest));
+        let repair_seal = repair_target.filter(|target| {
+            *target > sealed_index || truncation_points.last() >= Some(&newest_index)
+        });
 
         let (needs_snapshot, through) = {
             let log = LogExtent {
-                points: &points,
-                sealed,
-                newest,
+                points: &truncation_points,
+                sealed: sealed_index,
+                newest: newest_index,
                 bytes: &|range| self.0.log.disk_bytes(range),
                 // All logs of the queue share the files of the write-ahead log.
                 segment_bytes: self.settings().segment_bytes / self.all_logs().len() as u64,
                 is_leader: self.is_leader(),
                 is_low_on_disk: self.low_disk_status().0,
             };
-            let start = points.first().map_or(newest, |start| *start);
-            self.lock_usage().log_bytes = (log.bytes)(start + 1..newest + 1);
+            let start = truncation_points
+                .first()
+                .map_or(newest_index, |start| *start);
+            self.lock_usage().log_bytes = (log.bytes)(start + 1..newest_index + 1);
             (
                 log.needs_snapshot(),
                 log.seal_through().or(repair_seal).filter(|_| is_enabled),
             )
         };
+        // The more the measurement costs, the less often it is repeated.
         let pause =
             (started.elapsed() * PAUSE_PER_MEASUREMENT).clamp(POLL_INTERVAL, REPEAT_INTERVAL);
 
         // The request is repeated, because a backup prevents the truncation.
-        if needs_snapshot && is_due(&mut progress.snapshot, sealed, REPEAT_INTERVAL) {
+        if needs_snapshot && is_due(&mut progress.snapshot, sealed_index, REPEAT_INTERVAL) {
             self.0.log.shorten();
         }
 
         if let Some(through) = through {
             match self.submit(Command::Seal { through }).await {
+                // The new segment can be written immediately.
                 Ok(_) if self.catch_up().await => return Duration::ZERO,
                 Ok(_) => {}
                 Err(error) => tracing::debug!(%error, "cannot seal the queue's log"),
@@ -132,6 +137,8 @@ impl MessageLog {
         };
 
         run_blocking(move || {
+            // The log may start after the segment's first entry. That is harmless unless a retained
+            // message is in the missing part.
             let first = segment
                 .first
                 .max(points.first().map_or(0, |start| start + 1));
@@ -152,12 +159,12 @@ impl MessageLog {
             });
 
             // The log is truncated meanwhile if the segment is tiered or a snapshot is installed.
-            // The file could then lack messages.
-            let is_truncated = || first <= segment.last && log.disk_bytes(first..first + 1) == 0;
-            let truncated =
-                std::iter::once_with(is_truncated).filter(|is_truncated_now| *is_truncated_now);
-            let entries =
-                entries.chain(truncated.map(|_| Err(io::Error::other("the log was truncated"))));
+            // The file could then lack messages, so this is checked after the last entry is read.
+            let truncation_error = std::iter::once_with(|| {
+                let is_truncated = first <= segment.last && log.disk_bytes(first..first + 1) == 0;
+                is_truncated.then(|| Err(io::Error::other("the log was truncated")))
+            });
+            let entries = entries.chain(truncation_error.flatten());
             store.write_segment(&segment, (&runs, &state.retained_in(segment.last)), entries)
         })
         .await?;

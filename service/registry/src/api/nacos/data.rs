@@ -158,6 +158,7 @@ impl NacosName {
 
         let sofa = self.sofa_interface();
         let parse_number = |text: &str| text.parse().ok().filter(|weight: &f64| weight.is_finite());
+        // Some parameters are fields of the instance, and all others are its metadata.
         for (name, value) in parameters {
             match (name, value) {
                 (DISABLED, None) => instance.enabled = false,

@@ -198,6 +198,8 @@ impl RegistryContext {
         id
     }
 
+    /// Registers or deregisters a connection's ephemeral instances of a service. A registration
+    /// replaces the instances that the connection had registered for the service.
     fn change_instances(
         &self,
         connection: ConnectionId,
@@ -223,6 +225,7 @@ impl RegistryContext {
                 let name = NacosName::new(&batch.namespace, &batch.group_name, &batch.service_name);
                 let name = name.authorize_write(caller)?;
 
+                // A batch of either type lists the instances that the connection has afterwards.
                 if !["batchRegisterInstance", "batchDeregisterInstance"].contains(&&*batch.r#type) {
                     return Err(unsupported_request_error(&batch.r#type));
                 }

@@ -203,17 +203,18 @@ impl RegistryContext {
         let now = self.now().monotonic;
         let is_enabled = self.nacos.switches.borrow().health_check_enabled;
 
-        let mut due = Vec::new();
-        let mut unchecked = Vec::new();
-        let mut running = 0;
+        let mut due_checks = Vec::new();
+        let mut overrides_to_clear = Vec::new();
+        let mut running_count = 0;
         let mut persistent = self.nacos.persistent.borrow_mut();
         let services = self.nacos.services.borrow();
 
         for (service, instances) in &mut persistent.0 {
             for (id, instance) in instances {
                 let health = &mut instance.health;
+                // An instance has no due time while its check is running.
                 let Some(due_at) = health.due else {
-                    running += 1;
+                    running_count += 1;
                     continue;
                 };
                 if due_at > now {
@@ -231,10 +232,12 @@ impl RegistryContext {
                 });
 
                 match cluster.filter(|settings| is_enabled && settings.checker != Checker::None) {
-                    Some(cluster) => due.push((due_at, service, id, cluster, instance)),
+                    Some(cluster) => due_checks.push((due_at, service, id, cluster, instance)),
+                    // Without a check, the instance returns to the health with which it was
+                    // registered.
                     None => {
                         if health.health_override().is_some() {
-                            unchecked.push((service.clone(), instance.endpoint.clone()));
+                            overrides_to_clear.push((service.clone(), instance.endpoint.clone()));
                         }
                         *health = Health::new(
                             health.is_registered_healthy,
@@ -245,10 +248,10 @@ impl RegistryContext {
             }
         }
 
-        due.sort_by_key(|(due_at, ..)| *due_at);
-        due.truncate(CHECKS_MAX.saturating_sub(running));
+        due_checks.sort_by_key(|(due_at, ..)| *due_at);
+        due_checks.truncate(CHECKS_MAX.saturating_sub(running_count));
 
-        for (_, service, id, cluster, instance) in due {
+        for (_, service, id, cluster, instance) in due_checks {
             instance.health.due = None;
             let port = cluster.check_port(instance.endpoint.port);
             tokio::task::spawn_local(self.clone().run_check(DueCheck {
@@ -261,7 +264,7 @@ impl RegistryContext {
         }
 
         drop(persistent);
-        for (service, endpoint) in unchecked {
+        for (service, endpoint) in overrides_to_clear {
             self.apply_edit(&service, &endpoint);
         }
     }

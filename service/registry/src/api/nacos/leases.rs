@@ -116,6 +116,8 @@ impl RegistryContext {
         instance: &Instance,
         data: Option<String>,
     ) -> Result<Timeouts, ApiError> {
+        // Each lease has a virtual connection, so that the registry treats its expiry as a
+        // disconnect.
         let key = lease_key(name, instance);
         let existing_connection = self
             .nacos
@@ -135,6 +137,7 @@ impl RegistryContext {
             published?;
         }
 
+        // The metadata can override the timeouts, and an operator's edit overrides the metadata.
         let endpoint = Endpoint::from_instance(name, instance);
         let mut metadata = instance.metadata.clone();
         if let Some(edit) = self.nacos.edits.borrow().get(&key.0, &endpoint) {

@@ -220,6 +220,8 @@ impl RegistryContext {
     pub(super) fn load_persistent(&self, setting_name: &ServiceName, setting: Option<&Setting>) {
         let Some(setting) = setting else { return };
 
+        // The setting's name holds the service and the instance's ID. The service may have been
+        // stored under another name than it has now.
         let stored_as = ServiceName::parse(&setting_name.data_id);
         let name = NacosName::from_stored_service(&stored_as);
         let service = name.to_service();
@@ -227,6 +229,7 @@ impl RegistryContext {
         let connection = self.local_connection();
         let version = setting.version.0;
 
+        // Update the table from which the health checks are scheduled.
         let mut persistent = self.nacos.persistent.borrow_mut();
         let instances = persistent.0.entry(service.clone()).or_default();
         let replaced = instances.remove(&id);
@@ -259,6 +262,7 @@ impl RegistryContext {
         }
         drop(persistent);
 
+        // Every node publishes the instance itself. A setting without a value removes it.
         let published = self.update_registry(|registry, now| match data {
             Some(data) => registry.publish(
                 connection,

@@ -102,10 +102,12 @@ fn only_members_of_a_group_may_use_its_name() {
 #[test]
 fn a_group_keeps_its_queues_until_its_last_member_is_removed() {
     let mut fixture = Fixture::new();
+    // Only the master, which has ID 0, defines the group's topics.
     fixture.register("c b 0 one 0", &["t"]).unwrap();
     fixture.register("c b 1 two 0", &["stale"]).unwrap();
     assert!(fixture.addresses("stale").is_empty());
 
+    // The master's connection closes. The topic stays routable through the other member.
     fixture.connections.get_mut("one").unwrap().1.close();
     assert_eq!(
         fixture.directory.remove_expired(fixture.now)[0].1,
@@ -113,10 +115,13 @@ fn a_group_keeps_its_queues_until_its_last_member_is_removed() {
     );
     assert_eq!(fixture.addresses("t"), ["1=two"]);
 
+    // That member takes over ID 0, and a registration without topics keeps the queues.
     assert_eq!(fixture.register("c b 0 two 0", &[]), Ok(true));
     assert_eq!(fixture.register("c b 0 two 0", &[]), Ok(false));
     assert_eq!(fixture.addresses("t"), ["0=two"]);
 
+    // Only a broker's own connection can unregister it or renew its registration. When the last
+    // member expires, the queues are removed.
     let own_link = fixture.link("two");
     let other_link = fixture.link("other");
     fixture

@@ -55,6 +55,7 @@ impl ExpressionNode {
         })
     }
 
+    /// Evaluates this node as a condition in SQL's three-valued logic, in which `None` is unknown.
     pub(super) fn evaluate_condition<'a>(
         &'a self,
         property: PropertyLookup<'a, '_>,
@@ -113,6 +114,7 @@ impl ExpressionNode {
                 let results = bounds
                     .into_iter()
                     .map(|(comparison, bound)| comparison.apply(value, bound, property));
+                // `BETWEEN` needs both comparisons to hold, and `NOT BETWEEN` either.
                 combine_truth_values(results, *is_negated)?
             }
             NodeKind::In {

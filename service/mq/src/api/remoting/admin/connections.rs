@@ -218,7 +218,9 @@ pub(super) async fn query_consume_queue(messages: &MessageLog, request: &Request
 
     let group = request.optional_field("consumerGroup");
     let subscription = group.and_then(|group| newest_subscription(messages, group, &topic));
-    let filter = subscription.as_ref().and_then(|it| it.filter.as_ref().ok());
+    let filter = subscription
+        .as_ref()
+        .and_then(|subscription| subscription.filter.as_ref().ok());
 
     let mut queue_data = Vec::new();
     for offset in from..from.saturating_add(count.min(RECORDS_MAX)) {
@@ -243,7 +245,7 @@ pub(super) async fn query_consume_queue(messages: &MessageLog, request: &Request
         max_queue_index: queue.next_offset(),
         subscription_data: subscription
             .as_ref()
-            .map(|it| SubscriptionData::new(&topic, it)),
+            .map(|subscription| SubscriptionData::new(&topic, subscription)),
         queue_data,
     })
 }

@@ -74,6 +74,7 @@ pub(super) async fn get_runtime_info(messages: &MessageLog) -> HandlerResult {
     Reply::json(&table)
 }
 
+/// Adds the message rates, totals and send latencies to `table`, under RocketMQ's keys.
 fn add_traffic(messages: &MessageLog, table: &mut RuntimeTable) {
     // Each value has the rates over ten seconds, one minute and ten minutes.
     for (key, totals) in [
@@ -105,6 +106,7 @@ fn add_traffic(messages: &MessageLog, table: &mut RuntimeTable) {
     let summary = messages.traffic_summary();
     let [bytes_in, messages_out, _] = messages.traffic_totals();
     let stored = messages.state().lock().totals().messages;
+    // The daily totals have the messages stored at index 0, and those delivered at index 1.
     for (key, value) in [
         ("msgPutTotalYesterdayMorning", summary.yesterday[0]),
         ("msgPutTotalTodayMorning", summary.today[0]),

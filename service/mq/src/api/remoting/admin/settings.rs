@@ -25,6 +25,7 @@ fn properties_reply(entries: &[(&str, &dyn Display)]) -> Reply {
     Reply::ok().with_body(text)
 }
 
+/// Reports this node's settings under the names of RocketMQ's broker properties.
 pub(super) fn get_broker_config(messages: &MessageLog) -> Reply {
     let settings = messages.settings();
     let address = &settings.advertised.broker;

@@ -103,26 +103,26 @@ pub(super) async fn list_catalog_services(call: NamingCall) -> HandlerResult {
         .await?;
 
     let page = call.page(PAGE_SIZE)?;
-    let has_instances = call.parse_flag("withInstances")? == Some(true);
+    let includes_instances = call.parse_flag("withInstances")? == Some(true);
     let omits_empty = call
         .parse_flag("hasIpCount")?
         .or(call.parse_flag("ignoreEmptyService")?)
         == Some(true);
 
-    if omits_empty && !has_instances {
-        let used = call.http.query_when_serving(|shared| {
+    if omits_empty && !includes_instances {
+        let published = call.http.query_when_serving(|shared| {
             let registry = shared.registry.borrow();
             Ok(registry
                 .published_services()
                 .cloned()
                 .collect::<BTreeSet<_>>())
         });
-        let used = used.await?;
-        names.retain(|name| used.contains(&name.to_service()));
+        let published = published.await?;
+        names.retain(|name| published.contains(&name.to_service()));
     }
 
     let describe = |service| {
-        if has_instances {
+        if includes_instances {
             describe_with_instances(service, call.api)
         } else {
             service_overview(service)
@@ -133,7 +133,7 @@ pub(super) async fn list_catalog_services(call: NamingCall) -> HandlerResult {
     let items: Vec<Value> = services.iter().map(describe).collect();
 
     match call.api {
-        ApiVersion::V1 if has_instances => data_reply(items),
+        ApiVersion::V1 if includes_instances => data_reply(items),
         ApiVersion::V1 => data_reply(json!({ "count": names.len(), "serviceList": items })),
         _ => data_reply(page.to_v3_json(names.len(), items)),
     }

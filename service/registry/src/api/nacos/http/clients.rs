@@ -206,6 +206,7 @@ pub(super) async fn list_service_subscriptions(call: NamingCall) -> HandlerResul
         );
     }
 
+    // Version 1 has another envelope and a larger default page.
     if call.api == ApiVersion::V1 {
         return data_reply(
             json!({ "subscribers": call.page(1000)?.slice(&subscriptions), "count": subscriptions.len() }),

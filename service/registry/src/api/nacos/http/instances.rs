@@ -281,6 +281,8 @@ pub(super) async fn edit_metadata(call: NamingCall) -> HandlerResult {
         }
     };
 
+    // An empty selection means all instances. The response names them in Nacos' format, in which
+    // `unknown` is the site.
     let mut updated = Vec::new();
     for host in call.hosts(&name).await? {
         let endpoint = Endpoint::from_instance(&name, &host);

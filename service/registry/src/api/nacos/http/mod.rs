@@ -24,32 +24,36 @@ impl RegistryHttp {
     }
 }
 
+/// Returns the routes for instances and their health in versions 1 to 3 of Nacos' naming API.
 fn instance_routes() -> Router<RegistryHttp> {
     use instances::{
         deregister_instance, edit_metadata, get_instance, handle_heartbeat, list_instance_statuses,
         list_instances, patch_instance, register_instance, update_instance,
     };
-    let client =
+    // Version 3 splits the methods of an instance between its client API and its admin API.
+    let client_methods =
         get(versioned_handler(get_instance)).delete(versioned_handler(deregister_instance));
-    let admin = client
+    let admin_methods = client_methods
         .clone()
         .post(versioned_handler(register_instance))
         .put(versioned_handler(update_instance));
-    let instance = admin.clone().patch(versioned_handler(patch_instance));
+    let all_methods = admin_methods
+        .clone()
+        .patch(versioned_handler(patch_instance));
     let metadata = put(versioned_handler(edit_metadata)).delete(versioned_handler(edit_metadata));
     let health = put(versioned_handler(instances::set_health));
 
     Router::new()
-        .route("/nacos/v1/ns/instance", instance.clone())
-        .route("/nacos/v2/ns/instance", instance)
-        .route("/nacos/v3/admin/ns/instance", admin)
+        .route("/nacos/v1/ns/instance", all_methods.clone())
+        .route("/nacos/v2/ns/instance", all_methods)
+        .route("/nacos/v3/admin/ns/instance", admin_methods)
         .route(
             "/nacos/v3/admin/ns/instance/partial",
             put(versioned_handler(patch_instance)),
         )
         .route(
             "/nacos/v3/client/ns/instance",
-            client.merge(post(versioned_handler(instances::register_or_renew))),
+            client_methods.merge(post(versioned_handler(instances::register_or_renew))),
         )
         .route(
             "/nacos/v1/ns/instance/list",
@@ -89,6 +93,7 @@ fn instance_routes() -> Router<RegistryHttp> {
         .route("/nacos/v3/admin/ns/health/instance", health)
 }
 
+/// Returns the routes for services, clusters, the console's catalog and Prometheus' discovery.
 fn service_routes() -> Router<RegistryHttp> {
     use services::{
         change_service, get_service_detail, list_selector_types, list_service_names, set_cluster,
@@ -147,6 +152,7 @@ fn service_routes() -> Router<RegistryHttp> {
         )
 }
 
+/// Returns the routes with which operators inspect clients, switches, metrics and health checkers.
 fn operator_routes() -> Router<RegistryHttp> {
     use clients::{
         get_client_detail, list_client_instances, list_client_subscriptions, list_clients,
