@@ -20,6 +20,14 @@ struct MixedConsumers {
     in_flight: Vec<(String, Receipt)>,
 }
 
+/// A message that the group's committed offset has passed although it was never handled.
+#[derive(Debug, thiserror::Error)]
+#[error("message {body} is lost, the group is at {committed}")]
+struct Violation {
+    body: String,
+    committed: u64,
+}
+
 impl MixedConsumers {
     fn new(seed: u64) -> Self {
         let mut log = TestLog::default();
@@ -181,7 +189,7 @@ impl MixedConsumers {
 
     /// Checks that every message before the committed offset is consumed, scheduled for a retry, or
     /// a dead letter.
-    fn check_no_message_is_lost(&self) -> Result<(), String> {
+    fn check_no_message_is_lost(&self) -> Result<(), Violation> {
         let committed = self.committed_offset("t");
         let state = self.log.state.lock().frozen_view();
         let group = "g".into();
@@ -189,9 +197,7 @@ impl MixedConsumers {
             let body = (offset + 1).to_string();
             let is_retried = state.copies_of(record.place, &group).next().is_some();
             if offset < committed && !self.consumed.contains(&body) && !is_retried {
-                return Err(format!(
-                    "message {body} is lost, the group is at {committed}"
-                ));
+                return Err(Violation { body, committed });
             }
         }
         Ok(())

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::harness::*;
 
-fn eval_cel(text: &str) -> Result<Value, String> {
+fn eval_cel(text: &str) -> Result<Value, TestError> {
     let mut vars = Vars::default();
     vars.extend(json_object(json!({
         "a": 1, "b": 2.5, "text": "abc", "yes": true, "none": null, "list": [1, 2, 3],
@@ -20,9 +20,7 @@ fn eval_cel(text: &str) -> Result<Value, String> {
 
     let expression =
         Expr::parse_in(Dialect::Cel, text).map_err(|reason| format!("not read: {reason}"))?;
-    let value = expression
-        .eval(Root::vars(&vars))
-        .map_err(|reason| reason.to_string())?;
+    let value = expression.eval(Root::vars(&vars))?;
     Ok(value.into_owned())
 }
 
@@ -62,7 +60,7 @@ fn cel_expressions_evaluate_to_the_expected_values() {
         ("missing == 1 && a == 2", json!(false)),
         ("null == none", json!("no such variable: none")),
     ] {
-        let actual = eval_cel(text).unwrap_or_else(Value::from);
+        let actual = eval_cel(text).unwrap_or_else(|error| error.to_string().into());
         assert_eq!(actual, value, "{text}");
     }
 }
@@ -124,7 +122,7 @@ fn invalid_cel_fails_to_parse_or_evaluate_with_a_reason() {
             "not read: at byte 1: in CEL, `#` is valid only in `#root`",
         ),
     ] {
-        assert_eq!(eval_cel(text).unwrap_err(), reason, "{text}");
+        assert_eq!(eval_cel(text).unwrap_err().to_string(), reason, "{text}");
     }
 }
 

@@ -6,6 +6,8 @@ use diwan_service_saga::expr::{Expr, Program, Root, Vars};
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 
+use crate::harness::TestError;
+
 fn vars_from_json(value: Value) -> Vars {
     let Value::Object(map) = value else {
         panic!("an object");
@@ -15,17 +17,15 @@ fn vars_from_json(value: Value) -> Vars {
     vars
 }
 
-fn eval_on_saga_vars(text: &str) -> Result<Value, String> {
+fn eval_on_saga_vars(text: &str) -> Result<Value, TestError> {
     let vars = vars_from_json(json!({
         "a": 1, "b": 2.5, "text": "abc", "yes": true,
         "people": {"name": "lilei", "age": 18, "list": [{"n": 1}, {"n": 2}]},
         "collection": [1, 2, 3, 4, 5, 6, 7, 8], "nrOfCompletedInstances": 4.0, "nrOfInstances": 8.0,
         "loopResult": [{"fooResult": 1}, {"fooResult": 2}, {}],
     }));
-    let expression = Expr::parse(text).map_err(|error| error.to_string())?;
-    let value = expression
-        .eval(Root::vars(&vars))
-        .map_err(|error| error.to_string())?;
+    let expression = Expr::parse(text)?;
+    let value = expression.eval(Root::vars(&vars))?;
     Ok(value.into_owned())
 }
 
@@ -77,7 +77,7 @@ fn corpus_expressions_evaluate_to_the_expected_values() {
             json!(9_223_372_036_854_775_808_u64),
         ),
     ] {
-        let actual = eval_on_saga_vars(text).unwrap_or_else(Value::String);
+        let actual = eval_on_saga_vars(text).unwrap_or_else(|error| error.to_string().into());
         assert_eq!(actual, value, "{text}");
     }
 }
@@ -111,7 +111,7 @@ fn call_results_expose_their_fields_as_properties() {
 
 /// Evaluates an expression on an order as a Java participant returns it. The expected results are
 /// those of Seata's engine.
-fn eval_on_java_order(text: &str) -> Result<Value, String> {
+fn eval_on_java_order(text: &str) -> Result<Value, TestError> {
     let class = "com.shop.facade.Types$Order";
     let line = |sku: &str, count: u32, price: &str| json!({"$class": "com.shop.facade.Types$Line", "sku": sku, "count": count, "price": {"$decimal": price}});
     let vars = vars_from_json(json!({
@@ -128,10 +128,8 @@ fn eval_on_java_order(text: &str) -> Result<Value, String> {
         "uuid": {"$uuid": "123e4567-e89b-12d3-a456-426614174000"},
     }));
 
-    let expression = Expr::parse(text).map_err(|error| error.to_string())?;
-    let value = expression
-        .eval(Root::vars(&vars))
-        .map_err(|error| error.to_string())?;
+    let expression = Expr::parse(text)?;
+    let value = expression.eval(Root::vars(&vars))?;
     Ok(value.into_owned())
 }
 
@@ -214,7 +212,7 @@ fn tagged_java_values_evaluate_as_in_seata() {
         ("0.1 + 0.2 == 0.3 and 1.1 * 3 == 3.3", json!(true)),
         ("1e300 + 1", json!(1e300)),
     ] {
-        let actual = eval_on_java_order(text).unwrap_or_else(Value::String);
+        let actual = eval_on_java_order(text).unwrap_or_else(|error| error.to_string().into());
         assert_eq!(actual, value, "{text}");
     }
 }
@@ -263,7 +261,11 @@ fn missing_object_field_is_an_error_instead_of_null() {
             "a comparison cannot be applied to null",
         ),
     ] {
-        assert_eq!(eval_on_java_order(text).unwrap_err(), reason, "{text}");
+        assert_eq!(
+            eval_on_java_order(text).unwrap_err().to_string(),
+            reason,
+            "{text}"
+        );
     }
 }
 
@@ -281,7 +283,7 @@ fn unsupported_syntax_errors_suggest_an_alternative() {
         ("[a] matches '(?=a)'", "lookaround"),
         ("[a] matches '(a{1000}){1000}'", "unsupported pattern"),
     ] {
-        let error = eval_on_java_order(text).unwrap_err();
+        let error = eval_on_java_order(text).unwrap_err().to_string();
         assert!(error.contains(hint), "{text}: {error}");
     }
 }
@@ -334,7 +336,11 @@ fn invalid_expressions_fail_with_a_specific_message() {
             "at byte 0: expected `.` or `{` after the expression type",
         ),
     ] {
-        assert_eq!(eval_on_saga_vars(text).unwrap_err(), reason, "{text}");
+        assert_eq!(
+            eval_on_saga_vars(text).unwrap_err().to_string(),
+            reason,
+            "{text}"
+        );
     }
 }
 
@@ -353,6 +359,7 @@ fn nesting_length_and_evaluation_steps_are_limited() {
         assert!(
             eval_on_saga_vars(text)
                 .unwrap_err()
+                .to_string()
                 .contains("more than 128 levels deep")
         );
     }
@@ -360,13 +367,14 @@ fn nesting_length_and_evaluation_steps_are_limited() {
     assert!(
         eval_on_saga_vars(&" ".repeat(70_000))
             .unwrap_err()
+            .to_string()
             .contains("the maximum is 65536")
     );
 
     // Nested selections, and operations on a large list, exhaust the steps.
     let quadratic = "[collection].?[#root[collection].?[#root[collection].?[#root[collection].?[#root[collection].?[#root[collection].?[true].size() > 0].size() > 0].size() > 0].size() > 0].size() > 0].size()";
     assert_eq!(
-        eval_on_saga_vars(quadratic).unwrap_err(),
+        eval_on_saga_vars(quadratic).unwrap_err().to_string(),
         "evaluation exceeded the limit of 100000 steps"
     );
 

@@ -20,6 +20,8 @@ use diwan_service_saga::engine::{
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use crate::harness::TestError;
+
 use crate::demo_service::{DemoService, demo_exception};
 
 const TENANT: &str = "000001";
@@ -223,24 +225,23 @@ fn global_status(saga: &Saga) -> &'static str {
 }
 
 /// Runs one operation and checks its assertions.
-fn run_step(harness: &mut SeataHarness, row: &SeataTest, step: &Step) -> Result<(), String> {
-    let id = || "saga-1".to_owned();
+fn run_step(harness: &mut SeataHarness, row: &SeataTest, step: &Step) -> Result<(), TestError> {
     if let Some(id) = &step.unknown {
         return match harness.sagas.get(id) {
             None => Ok(()),
-            Some(_) => Err(format!("{id} is known")),
+            Some(_) => Err(format!("{id} is known").into()),
         };
     }
 
     if let Some(params) = &step.start {
-        let first = 1 + harness
+        let first_number = 1 + harness
             .sagas
             .iter()
-            .filter(|item| item.parent.is_none())
+            .filter(|saga| saga.parent.is_none())
             .count();
         for number in 0..step.times as usize {
             let started = harness.apply(Command::Start {
-                id: format!("saga-{}", first + number).into(),
+                id: format!("saga-{}", first_number + number).into(),
                 machine: row.machine.as_deref().unwrap().into(),
                 tenant: TENANT.into(),
                 business_key: step.business_key.clone(),
@@ -249,25 +250,22 @@ fn run_step(harness: &mut SeataHarness, row: &SeataTest, step: &Step) -> Result<
             match (started, step.refused) {
                 (Ok(()), false) => {}
                 (Err(Refused::BusinessKeyInUse(_)), true) => return Ok(()),
-                (other, _) => return Err(format!("start: {other:?}")),
+                (other, _) => return Err(format!("start: {other:?}").into()),
             }
         }
         harness.run_until_stopped();
     }
 
-    let saga = id();
+    // All later operations concern the first saga.
+    let saga = "saga-1".to_owned();
     if let Some(params) = step.forward.clone() {
         let skip = false;
         let command = Command::Forward { saga, params, skip };
-        harness
-            .apply(command)
-            .map_err(|reason| reason.to_string())?;
+        harness.apply(command)?;
         harness.run_until_stopped();
     } else if let Some(params) = step.compensate.clone() {
         let command = Command::Compensate { saga, params };
-        harness
-            .apply(command)
-            .map_err(|reason| reason.to_string())?;
+        harness.apply(command)?;
         harness.run_until_stopped();
     }
 
@@ -289,23 +287,25 @@ fn run_step(harness: &mut SeataHarness, row: &SeataTest, step: &Step) -> Result<
                 }
         };
         if !harness.run_until(harness.now_ms + WAIT_TIMEOUT_MS, is_reached) {
-            return Err(format!("never {until}"));
+            return Err(format!("never {until}").into());
         }
     }
 
+    // A test that starts many sagas only asserts that the engine has failed in none.
     if step.times > 1 {
         let failed = harness.sagas.iter().find(|saga| {
             saga.exception
                 .as_ref()
                 .is_some_and(|exception| exception.code.is_some())
         });
-        return failed.map_or(Ok(()), |saga| Err(format!("{:?}", saga.exception)));
+        return failed.map_or(Ok(()), |saga| Err(format!("{:?}", saga.exception).into()));
     }
 
     check_assertions(harness, row, step)
 }
 
-fn check_assertions(harness: &SeataHarness, row: &SeataTest, step: &Step) -> Result<(), String> {
+/// Compares the saga with what the Java test asserts after a step, and reports all differences.
+fn check_assertions(harness: &SeataHarness, row: &SeataTest, step: &Step) -> Result<(), TestError> {
     let saga = harness.saga();
     let mut mismatches = Vec::new();
     let mut compare = |label: &str, expected: String, actual: String| {
@@ -362,6 +362,23 @@ fn check_assertions(harness: &SeataHarness, row: &SeataTest, step: &Step) -> Res
         compare("global", expected.clone(), global_status(saga).into());
     }
 
+    compare_variables(harness, step, &mut compare);
+
+    if mismatches.is_empty() {
+        Ok(())
+    } else {
+        Err(mismatches.join("; ").into())
+    }
+}
+
+/// Calls `compare` with a label, the expected and the actual value for each assertion about the
+/// saga's variables and business keys.
+fn compare_variables(
+    harness: &SeataHarness,
+    step: &Step,
+    compare: &mut impl FnMut(&str, String, String),
+) {
+    let saga = harness.saga();
     let vars = Value::Object(saga.vars.to_map());
     for name in &step.present {
         let is_present = vars.get(name).is_some_and(|value| !value.is_null());
@@ -398,12 +415,6 @@ fn check_assertions(harness: &SeataHarness, row: &SeataTest, step: &Step) -> Res
             found.unwrap().id.to_string(),
         );
     }
-
-    if mismatches.is_empty() {
-        Ok(())
-    } else {
-        Err(mismatches.join("; "))
-    }
 }
 
 #[test]
@@ -424,13 +435,14 @@ fn seata_engine_tests_pass() {
             continue;
         }
 
-        let coordinated = row.class == "db.StateMachineDBTests";
+        // Seata's `db` tests run with a coordinator, whose recovery the engine does here.
+        let has_coordinator = row.class == "db.StateMachineDBTests";
         let mut has_passed = true;
         for (number, case) in row.cases.iter().enumerate() {
             for seed in 0..if row.random { SEEDS } else { 1 } {
                 let default = Config::default();
                 let config = Config {
-                    recovers: coordinated,
+                    recovers: has_coordinator,
                     retention_ms: u64::MAX / 2,
                     transaction_timeout_ms: row
                         .timeout_ms

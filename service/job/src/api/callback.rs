@@ -19,8 +19,19 @@ pub(super) enum CallbackError {
     Json(#[from] serde_json::Error),
     #[error("the callback body is not a list of results")]
     NotAList,
-    #[error("{0}")]
-    InvalidResult(String),
+    #[error("result {index}: {source}")]
+    InvalidResult { index: usize, source: ResultError },
+}
+
+/// Reason why one result of a callback is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ResultError {
+    #[error(transparent)]
+    TooManyElements(#[from] diwan_wire_limits::TooManyElements),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("{0} is not a number")]
+    NotANumber(&'static str),
 }
 
 /// The ID of a run and its outcome.
@@ -48,12 +59,11 @@ pub(super) fn parse_callback(body: &[u8]) -> Result<Vec<RunResult>, CallbackErro
 
     let mut invalid = None;
     let results = list.deserialize_seq(ResultsVisitor(&mut invalid));
-    results
-        .map_err(|error| invalid.map_or(CallbackError::Json(error), CallbackError::InvalidResult))
+    results.map_err(|error| invalid.unwrap_or(CallbackError::Json(error)))
 }
 
 /// Stops at the first invalid result, and stores the reason without serde's position.
-struct ResultsVisitor<'a>(&'a mut Option<String>);
+struct ResultsVisitor<'a>(&'a mut Option<CallbackError>);
 
 impl<'de> Visitor<'de> for ResultsVisitor<'_> {
     type Value = Vec<RunResult>;
@@ -65,9 +75,12 @@ impl<'de> Visitor<'de> for ResultsVisitor<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
         let mut results = Vec::new();
         while let Some(element) = list.next_element::<&RawValue>()? {
-            results.push(parse_result(element.get()).map_err(|reason| {
-                let reason = self.0.insert(format!("result {}: {reason}", results.len()));
-                A::Error::custom(reason)
+            results.push(parse_result(element.get()).map_err(|source| {
+                let index = results.len();
+                A::Error::custom(
+                    self.0
+                        .insert(CallbackError::InvalidResult { index, source }),
+                )
             })?);
         }
         Ok(results)
@@ -84,7 +97,8 @@ struct CommonResult {
     execute_result: Option<IgnoredAny>,
 }
 
-fn parse_result(json: &str) -> Result<RunResult, String> {
+/// Parses one result, in the current form or in the older one with `executeResult`.
+fn parse_result(json: &str) -> Result<RunResult, ResultError> {
     if let Ok(common) = serde_json::from_str::<CommonResult>(json)
         && json.starts_with('{')
         && (common.handle_msg.is_some() || common.execute_result.is_none())
@@ -95,10 +109,12 @@ fn parse_result(json: &str) -> Result<RunResult, String> {
         ));
     }
 
-    diwan_wire_limits::check_json(json.as_bytes()).map_err(|error| error.to_string())?;
-    let entry: Value = serde_json::from_str(json).map_err(|error| error.to_string())?;
+    diwan_wire_limits::check_json(json.as_bytes())?;
+    let entry: Value = serde_json::from_str(json)?;
 
-    let run = entry["logId"].as_u64().ok_or("logId is not a number")?;
+    let run = entry["logId"]
+        .as_u64()
+        .ok_or(ResultError::NotANumber("logId"))?;
     let legacy = &entry["executeResult"];
     let code = entry["handleCode"]
         .as_i64()
@@ -107,7 +123,7 @@ fn parse_result(json: &str) -> Result<RunResult, String> {
     let message = [&entry["handleMsg"], &legacy["msg"]]
         .into_iter()
         .find(|text| !text.is_null());
-    let code = code.ok_or("handleCode is not a number")?;
+    let code = code.ok_or(ResultError::NotANumber("handleCode"))?;
 
     Ok((
         run,

@@ -17,7 +17,7 @@ use diwan_wire_xxl::rpc;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::http::Endpoint;
+use super::http::{Endpoint, InvalidAddress};
 use super::{Jobs, XxlRelease, callback};
 use crate::state::{Command, Scheduler};
 
@@ -122,7 +122,7 @@ async fn execute_executor_request(
     let submitted = match method {
         "registry" | "registryRemove" => match parse_registration(body, method == "registry") {
             Ok(command) => Ok(submit_in_batches(jobs, [command].into_iter()).await),
-            Err(reason) => Err(reason),
+            Err(error) => Err(error.to_string()),
         },
         "callback" => match callback::parse_callback(body) {
             Ok(results) => {
@@ -171,22 +171,32 @@ struct Registration {
     registry_value: String,
 }
 
-fn parse_registration(body: &[u8], is_registering: bool) -> Result<Command, String> {
-    let request: Registration = serde_json::from_slice(body).map_err(|error| error.to_string())?;
+/// Reason why an executor's registration is invalid.
+#[derive(Debug, thiserror::Error)]
+enum RegistrationError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("registryGroup: {0:?} is not EXECUTOR")]
+    Group(String),
+    #[error("registryKey and registryValue must have 1 to 255 bytes")]
+    Length,
+    #[error("registryValue: {0}")]
+    Address(#[from] InvalidAddress),
+}
+
+fn parse_registration(body: &[u8], is_registering: bool) -> Result<Command, RegistrationError> {
+    let request: Registration = serde_json::from_slice(body)?;
     let app = request.registry_key;
     let address = request.registry_value;
 
     if request.registry_group != "EXECUTOR" {
-        return Err(format!(
-            "registryGroup: {:?} is not EXECUTOR",
-            request.registry_group
-        ));
+        return Err(RegistrationError::Group(request.registry_group));
     }
     if app.is_empty() || app.len().max(address.len()) > NAME_BYTES_MAX {
-        return Err("registryKey and registryValue must have 1 to 255 bytes".into());
+        return Err(RegistrationError::Length);
     }
 
-    Endpoint::new(&address).map_err(|reason| format!("registryValue: {reason}"))?;
+    Endpoint::new(&address)?;
     Ok(if is_registering {
         Command::Register { app, address }
     } else {

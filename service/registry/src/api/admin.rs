@@ -20,6 +20,7 @@ use super::http::RegistryHttp;
 use super::nacos::{NacosName, catalog, method_call, proxies};
 use super::operate::{AdminRequest, NodeResponses};
 use super::switches::SettingChangeError;
+use super::switches::ValueChangeError;
 use crate::state::{InstanceSum, ServiceName};
 
 /// Default page size for lists of services and differences.
@@ -389,9 +390,7 @@ async fn list_access_keys(http: RegistryHttp, call: ApiRequest) -> Reply<Registr
 
 async fn add_access_key(http: RegistryHttp, call: ApiRequest) -> Reply<KeyAdded> {
     let AddKey { key, secret } = call.json()?;
-    let add = |secrets: &mut Secrets| {
-        access::add_access_key(secrets, &key, &secret).map_err(|error| error.to_string())
-    };
+    let add = |secrets: &mut Secrets| Ok(access::add_access_key(secrets, &key, &secret)?);
     http.change_json_setting(access::access_keys_setting(), add)
         .await?;
     Ok(Json(KeyAdded { added: key }))
@@ -401,7 +400,7 @@ async fn remove_access_key(http: RegistryHttp, call: ApiRequest) -> Reply<KeyRem
     let KeyQuery { key } = call.query()?;
     let remove = |secrets: &mut Secrets| match secrets.remove(&key) {
         Some(_) => Ok(()),
-        None => Err(format!("access key {key} does not exist")),
+        None => Err(ValueChangeError::NoAccessKey(key.clone())),
     };
     http.change_json_setting(access::access_keys_setting(), remove)
         .await?;

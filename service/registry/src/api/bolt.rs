@@ -6,18 +6,32 @@ use std::rc::Rc;
 use diwan_core_net::bolt::{Handler, Incoming, Responder};
 use diwan_wire_bolt::{Frame, Status};
 use diwan_wire_registry::{
-    Answer, BaseRegister, Codec, DecodeError, EventType, RegisterResponse, Request, Scope,
+    Answer, BaseRegister, Codec, DataBox, DecodeError, EventType, RegisterResponse, Request, Scope,
     SyncConfigResponse, SyncResult,
 };
 
+use super::access::AuthenticationError;
 use super::compress::AcceptedFormats;
 use super::{Client, RegistryContext};
-use crate::state::{ConnectionId, Publication, RegistId, ServiceName, Subscription};
+use crate::state::{ConnectionId, Publication, RegistId, Rejection, ServiceName, Subscription};
 
 /// Interval at which clients refresh the list of available data centres, in milliseconds.
 const SYNC_INTERVAL_MS: i32 = 30_000;
 /// Cell (zone) of clients that do not report one.
 pub(super) const DEFAULT_CELL: &str = "DEFAULT_ZONE";
+
+/// Reason why a registration fails. The response carries its message.
+#[derive(Debug, thiserror::Error)]
+enum RegistrationError {
+    #[error("{0} is missing")]
+    MissingField(&'static str),
+    #[error("invalid scope {0:?}: it must be zone, dataCenter or global")]
+    InvalidScope(Option<String>),
+    #[error(transparent)]
+    Authentication(#[from] AuthenticationError),
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
+}
 
 /// Bolt handler that creates a separate handler for each connection.
 pub(super) struct ConnectionFactory {
@@ -97,6 +111,7 @@ impl Handler for ClientConnection {
             }
         };
 
+        // A connection becomes a client with its first valid request, whose codec its pushes use.
         if !self.is_registered.replace(true) {
             let connection = incoming.responder.connection().clone();
             let address = connection.remote();
@@ -152,85 +167,27 @@ fn send_response(responder: &mut Responder, response: &Answer, codec: Codec) {
 }
 
 impl ClientConnection {
+    /// Executes a decoded request, and returns its response.
     fn execute_request(&self, request: Request) -> Answer {
         match request {
             Request::PublisherRegister(publisher) => {
-                self.handle_registration(publisher.base, |base, service, id| match base.event() {
-                    EventType::Register => {
-                        let publication = Publication {
-                            service,
-                            id,
-                            data: publisher.data_list.unwrap_or_default(),
-                            cell: client_cell(base),
-                            version: base.version.unwrap_or_default(),
-                            timestamp: base.timestamp.unwrap_or_default(),
-                        };
-
-                        let result = self.shared.update_registry(|registry, now| {
-                            registry.publish(self.id, publication, now)
-                        });
-                        result.map_err(|rejection| rejection.to_string())
-                    }
-                    EventType::Unregister => {
-                        let edition = (
-                            base.version.unwrap_or_default(),
-                            base.timestamp.unwrap_or_default(),
-                        );
-                        self.shared.update_registry(|registry, now| {
-                            registry.unpublish(self.id, &service, &id, edition, now);
-                        });
-                        Ok(())
-                    }
+                self.handle_registration(publisher.base, |base, service, id| {
+                    self.change_publication(
+                        base,
+                        service,
+                        id,
+                        publisher.data_list.unwrap_or_default(),
+                    )
                 })
             }
-            Request::SubscriberRegister(subscriber) => {
-                self.handle_registration(subscriber.base, |base, service, id| {
-                    let scope = subscriber.scope.as_deref();
-                    let scope = scope.and_then(Scope::from_name).ok_or_else(|| {
-                        format!("invalid scope {scope:?}: it must be zone, dataCenter or global")
-                    })?;
-
-                    match base.event() {
-                        EventType::Register => {
-                            let subscription = Subscription {
-                                service,
-                                id,
-                                scope,
-                                cell: client_cell(base),
-                            };
-
-                            let result = self.shared.update_registry(|registry, now| {
-                                registry.subscribe(self.id, subscription, now)
-                            });
-                            result.map_err(|rejection| rejection.to_string())
-                        }
-                        EventType::Unregister => {
-                            self.shared.update_registry(|registry, _| {
-                                registry.unsubscribe(self.id, &service, &id)
-                            });
-                            Ok(())
-                        }
-                    }
-                })
-            }
-            Request::ConfiguratorRegister(configurator) => {
-                self.handle_registration(configurator.base, |base, service, id| {
-                    match base.event() {
-                        EventType::Register => {
-                            let result = self.shared.update_registry(|registry, now| {
-                                registry.watch_setting(self.id, service, id, now)
-                            });
-                            result.map_err(|rejection| rejection.to_string())
-                        }
-                        EventType::Unregister => {
-                            self.shared.update_registry(|registry, _| {
-                                registry.unsubscribe(self.id, &service, &id)
-                            });
-                            Ok(())
-                        }
-                    }
-                })
-            }
+            Request::SubscriberRegister(subscriber) => self
+                .handle_registration(subscriber.base, |base, service, id| {
+                    self.change_subscription(base, service, id, subscriber.scope)
+                }),
+            Request::ConfiguratorRegister(configurator) => self
+                .handle_registration(configurator.base, |base, service, id| {
+                    self.change_setting_watch(base, service, id)
+                }),
             Request::SyncConfigRequest(_) => Answer::SyncConfigResponse(SyncConfigResponse {
                 retry_interval: SYNC_INTERVAL_MS,
                 // An empty list makes the client accept data from all data centres.
@@ -242,6 +199,94 @@ impl ClientConnection {
             }),
         }
     }
+
+    /// Registers or unregisters an instance of a service.
+    fn change_publication(
+        &self,
+        base: &BaseRegister,
+        service: ServiceName,
+        id: RegistId,
+        data: Vec<DataBox>,
+    ) -> Result<(), RegistrationError> {
+        match base.event() {
+            EventType::Register => {
+                let publication = Publication {
+                    service,
+                    id,
+                    data,
+                    cell: client_cell(base),
+                    version: base.version.unwrap_or_default(),
+                    timestamp: base.timestamp.unwrap_or_default(),
+                };
+
+                Ok(self
+                    .shared
+                    .update_registry(|registry, now| registry.publish(self.id, publication, now))?)
+            }
+            EventType::Unregister => {
+                let edition = (
+                    base.version.unwrap_or_default(),
+                    base.timestamp.unwrap_or_default(),
+                );
+                self.shared.update_registry(|registry, now| {
+                    registry.unpublish(self.id, &service, &id, edition, now);
+                });
+                Ok(())
+            }
+        }
+    }
+
+    /// Registers or unregisters a subscription to a service's instances.
+    fn change_subscription(
+        &self,
+        base: &BaseRegister,
+        service: ServiceName,
+        id: RegistId,
+        scope_name: Option<String>,
+    ) -> Result<(), RegistrationError> {
+        let Some(scope) = scope_name.as_deref().and_then(Scope::from_name) else {
+            return Err(RegistrationError::InvalidScope(scope_name));
+        };
+
+        match base.event() {
+            EventType::Register => {
+                let subscription = Subscription {
+                    service,
+                    id,
+                    scope,
+                    cell: client_cell(base),
+                };
+
+                Ok(self.shared.update_registry(|registry, now| {
+                    registry.subscribe(self.id, subscription, now)
+                })?)
+            }
+            EventType::Unregister => {
+                self.shared
+                    .update_registry(|registry, _| registry.unsubscribe(self.id, &service, &id));
+                Ok(())
+            }
+        }
+    }
+
+    /// Registers or unregisters a watch of a setting.
+    fn change_setting_watch(
+        &self,
+        base: &BaseRegister,
+        service: ServiceName,
+        id: RegistId,
+    ) -> Result<(), RegistrationError> {
+        match base.event() {
+            EventType::Register => Ok(self.shared.update_registry(|registry, now| {
+                registry.watch_setting(self.id, service, id, now)
+            })?),
+            EventType::Unregister => {
+                self.shared
+                    .update_registry(|registry, _| registry.unsubscribe(self.id, &service, &id));
+                Ok(())
+            }
+        }
+    }
 }
 
 impl ClientConnection {
@@ -250,11 +295,11 @@ impl ClientConnection {
     fn handle_registration(
         &self,
         base: BaseRegister,
-        apply: impl FnOnce(&BaseRegister, ServiceName, RegistId) -> Result<(), String>,
+        apply: impl FnOnce(&BaseRegister, ServiceName, RegistId) -> Result<(), RegistrationError>,
     ) -> Answer {
         let result = match (base.data_id.as_deref(), base.regist_id.as_deref()) {
-            (None | Some(""), _) => Err("dataId is missing".to_owned()),
-            (_, None | Some("")) => Err("registId is missing".to_owned()),
+            (None | Some(""), _) => Err(RegistrationError::MissingField("dataId")),
+            (_, None | Some("")) => Err(RegistrationError::MissingField("registId")),
             (Some(data_id), Some(id)) => {
                 let service =
                     ServiceName::new(data_id, base.instance_id.as_deref(), base.group.as_deref());
@@ -271,15 +316,18 @@ impl ClientConnection {
             regist_id: base.regist_id,
             version: base.version.unwrap_or_default(),
             refused: result.is_err(),
-            message: result.err(),
+            message: result.err().map(|error| error.to_string()),
         })
     }
 
     /// Verifies the registration's signature if access keys are configured.
-    fn authenticate(&self, base: &BaseRegister, service: &ServiceName) -> Result<(), String> {
+    fn authenticate(
+        &self,
+        base: &BaseRegister,
+        service: &ServiceName,
+    ) -> Result<(), RegistrationError> {
         let access = self.shared.access.borrow();
-        let result = access.verify_registration(base, service, super::unix_ms());
-        result.map_err(|error| error.to_string())
+        Ok(access.verify_registration(base, service, super::unix_ms())?)
     }
 }
 

@@ -25,7 +25,7 @@ use serde_json::json;
 use super::bolt::DEFAULT_CELL;
 use super::{Handle, RegistryContext};
 use crate::state::edit::is_available;
-use crate::state::{ConnectionId, Publication, RegistId, ServiceName, Subscription};
+use crate::state::{ConnectionId, Publication, RegistId, Rejection, ServiceName, Subscription};
 
 /// The virtual connection that represents all applications on this host.
 #[derive(Debug, Default)]
@@ -344,7 +344,7 @@ impl NodeBackend {
 
     async fn run_with_local_connection(
         &self,
-        task: impl FnOnce(&Rc<RegistryContext>, ConnectionId) -> Result<(), String> + Send + 'static,
+        task: impl FnOnce(&Rc<RegistryContext>, ConnectionId) -> Result<(), Rejection> + Send + 'static,
     ) -> Result<(), LocalError> {
         let outcome = self.registry.run_on_registry_thread(move |context| {
             let connection = context.local_connection();
@@ -353,7 +353,7 @@ impl NodeBackend {
         outcome
             .await
             .ok_or(LocalError::Stopped)?
-            .map_err(LocalError::Rejected)
+            .map_err(|rejection| LocalError::Rejected(rejection.to_string()))
     }
 }
 
@@ -370,10 +370,9 @@ impl LocalServices for NodeBackend {
             };
 
             let subscribed = node.run_with_local_connection(|context, connection| {
-                let result = context.update_registry(|registry, now| {
+                context.update_registry(|registry, now| {
                     registry.subscribe(connection, subscription, now)
-                });
-                result.map_err(|error| error.to_string())
+                })
             });
             subscribed.await?;
 
@@ -416,10 +415,8 @@ impl LocalServices for NodeBackend {
 
         Box::pin(async move {
             let outcome = node.run_with_local_connection(|context, connection| {
-                let result = context.update_registry(|registry, now| {
-                    registry.publish(connection, publication, now)
-                });
-                result.map_err(|error| error.to_string())
+                context
+                    .update_registry(|registry, now| registry.publish(connection, publication, now))
             });
             outcome.await
         })

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use super::access::AccessKeysError;
 use super::http::{OperatorAuth, RegistryHttp};
 use crate::settings::{SettingChange, VERSION_CONFLICT, ValueTooLarge};
 use crate::state::{BlackList, ClientsOff, Control, GrayOpen, ServiceName, Setting};
@@ -126,6 +127,17 @@ impl From<ValueTooLarge> for SettingChangeError {
     }
 }
 
+/// Reason why no new value can be computed from a setting's current one.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ValueChangeError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    InvalidAccessKey(#[from] AccessKeysError),
+    #[error("access key {0} does not exist")]
+    NoAccessKey(String),
+}
+
 /// Maximum number of attempts to change a setting that is being changed concurrently.
 const ATTEMPTS_MAX: usize = 10;
 
@@ -157,12 +169,13 @@ impl RegistryHttp {
     async fn compare_and_set(
         &self,
         name: ServiceName,
-        compute_value: impl Fn(Option<&Setting>) -> Result<String, String>,
+        compute_value: impl Fn(Option<&Setting>) -> Result<String, ValueChangeError>,
     ) -> Result<(), SettingChangeError> {
         let conflict = |reason: String| SettingChangeError::new(StatusCode::CONFLICT, reason);
         for _ in 0..ATTEMPTS_MAX {
             let current = self.registry.settings().get(&name);
-            let value = compute_value(current.as_ref()).map_err(conflict)?;
+            let value =
+                compute_value(current.as_ref()).map_err(|error| conflict(error.to_string()))?;
             let change = SettingChange::new(name.clone(), Some(value))?;
             let change = change.if_version(current.map(|current| current.version));
 
@@ -257,13 +270,12 @@ impl RegistryHttp {
     pub(super) async fn change_json_setting<T: Default + Serialize + DeserializeOwned>(
         &self,
         name: ServiceName,
-        change: impl Fn(&mut T) -> Result<(), String>,
+        change: impl Fn(&mut T) -> Result<(), ValueChangeError>,
     ) -> Result<(), SettingChangeError> {
         self.compare_and_set(name, |current| {
-            let value = current.map_or_else(|| Ok(T::default()), Setting::json);
-            let mut value = value.map_err(|error| error.to_string())?;
+            let mut value = current.map_or_else(|| Ok(T::default()), Setting::json)?;
             change(&mut value)?;
-            serde_json::to_string(&value).map_err(|error| error.to_string())
+            Ok(serde_json::to_string(&value)?)
         })
         .await
     }
@@ -352,22 +364,31 @@ impl<S: Send + Sync> FromRequest<S> for IpList {
     }
 }
 
+/// Reason why a list of IP addresses is invalid.
+#[derive(Debug, thiserror::Error)]
+enum IpListError {
+    #[error("{0:?} is not a valid IP address")]
+    InvalidAddress(String),
+    #[error("ips is empty")]
+    Empty,
+}
+
 /// Parses IP addresses separated by semicolons or commas.
 ///
 /// # Errors
 ///
 /// The list is empty or contains an invalid address.
-fn parse_ips(text: &str) -> Result<BTreeSet<IpAddr>, String> {
+fn parse_ips(text: &str) -> Result<BTreeSet<IpAddr>, IpListError> {
     let ips = text.split([';', ',']).map(str::trim);
     let ips = ips.filter(|ip| !ip.is_empty());
     let parsed = ips.map(|ip| {
         let address = ip.parse::<IpAddr>();
-        address.map_err(|_| format!("{ip:?} is not a valid IP address"))
+        address.map_err(|_| IpListError::InvalidAddress(ip.to_owned()))
     });
 
     let parsed: BTreeSet<IpAddr> = parsed.collect::<Result<_, _>>()?;
     if parsed.is_empty() {
-        Err("ips is empty".into())
+        Err(IpListError::Empty)
     } else {
         Ok(parsed)
     }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use diwan_service_registry::state::{
-    Config, ConnectionId, Now, Publication, PushContent, PushId, RegistId, Registry, ServiceName,
-    StartState, Subscription,
+    Config, ConnectionId, Now, OutgoingPush, Publication, PushContent, PushId, RegistId, Registry,
+    ServiceName, StartState, Subscription,
 };
 use diwan_sim_cluster::Random;
 use diwan_wire_registry::nodes::{Instance, NodesMessage, NodesResponse};
@@ -17,6 +17,9 @@ const STEP_MS: u64 = 10;
 /// Timeout of a call between nodes, in milliseconds.
 const CALL_TIMEOUT_MS: u64 = 2_000;
 const CELL: &str = "cell";
+
+/// Description of a violated invariant.
+pub type SimulationError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The kinds of faults to inject.
 #[derive(Clone, Copy, Debug)]
@@ -62,11 +65,12 @@ struct SimulatedClient {
 }
 
 enum PacketKind {
-    Ask(NodesMessage),
+    Request(NodesMessage),
     /// A request that has timed out, but that TCP delivers once the link is restored.
     Late(NodesMessage),
-    Answer(NodesResponse),
-    Silence,
+    Response(NodesResponse),
+    /// Tells the sender of a request that it has failed or timed out.
+    Failure,
 }
 
 struct Packet {
@@ -132,9 +136,11 @@ fn node_name(node: usize) -> String {
 }
 
 impl Simulation {
+    /// Creates a cluster whose nodes have not started yet, and clients that each have up to three
+    /// instances and subscribe to about half of the services.
     pub fn new(seed: u64, nodes: usize, clients: usize, services: usize, faults: Faults) -> Self {
         let mut random = Random::new(seed);
-        let clock = |random: &mut Random| {
+        let clock_offset_ms = |random: &mut Random| {
             if faults.clocks {
                 random.below(10_000) as i64 - 5_000
             } else {
@@ -157,7 +163,7 @@ impl Simulation {
                     serving: false,
                     version: Version::NO_DATUM,
                     disk: BTreeMap::new(),
-                    clock_ms: clock(&mut random),
+                    clock_ms: clock_offset_ms(&mut random),
                     connections: BTreeMap::new(),
                     starts_at: 0,
                 })
@@ -170,6 +176,7 @@ impl Simulation {
                     publishes: BTreeMap::new(),
                     subscribes: (0..services).filter(|_| random.chance(1, 2)).collect(),
                     views: BTreeMap::new(),
+                    // One client in eight is slow to acknowledge.
                     slow_ms: if random.chance(1, 8) {
                         2_500
                     } else {
@@ -215,7 +222,7 @@ impl Simulation {
     }
 
     /// Runs the simulation for `millis`, injecting faults if `with_faults` is true.
-    pub fn run(&mut self, millis: u64, with_faults: bool) -> Result<(), String> {
+    pub fn run(&mut self, millis: u64, with_faults: bool) -> Result<(), SimulationError> {
         if !with_faults {
             self.cut_links.clear();
         }
@@ -247,6 +254,8 @@ impl Simulation {
         }
     }
 
+    /// Injects the faults of one step. Disconnects and clock jumps can happen at any time. After a
+    /// partition or a crash, the cluster first gets a quiet period to recover.
     fn inject_faults(&mut self) {
         let faults = self.faults;
         if faults.cuts && self.random.chance(1, 100) {
@@ -289,36 +298,7 @@ impl Simulation {
         match self.random.below(600) {
             0 if faults.partitions => {
                 self.counts.partitions += 1;
-                let count = self.nodes.len();
-                match self.random.below(3) {
-                    // Isolate one node in one or both directions.
-                    0 => {
-                        let first = self.random.below(count as u64) as usize;
-                        let directions = self.random.between(1, 3);
-                        for second in 0..count {
-                            if directions & 1 > 0 {
-                                self.cut_links.insert((first, second));
-                            }
-                            if directions & 2 > 0 {
-                                self.cut_links.insert((second, first));
-                            }
-                        }
-                    }
-                    // Cut the link between two nodes.
-                    1 => {
-                        let first = self.random.below(count as u64) as usize;
-                        let second = (first + 1) % count;
-                        self.cut_links.extend([(first, second), (second, first)]);
-                    }
-                    // Cut all links.
-                    _ => {
-                        for first in 0..count {
-                            for second in 0..count {
-                                self.cut_links.insert((first, second));
-                            }
-                        }
-                    }
-                }
+                self.cut_random_links();
 
                 self.quiet_until = self.now_ms + 500 + self.random.below(18_000);
                 self.trace_event(None, &format!("cut: {:?}", self.cut_links));
@@ -337,6 +317,40 @@ impl Simulation {
                 self.quiet_until = self.now_ms + 20_000;
             }
             _ => {}
+        }
+    }
+
+    /// Cuts the links of one node, the link between two nodes, or all links.
+    fn cut_random_links(&mut self) {
+        let count = self.nodes.len();
+        match self.random.below(3) {
+            // Isolate one node in one or both directions.
+            0 => {
+                let first = self.random.below(count as u64) as usize;
+                let directions = self.random.between(1, 3);
+                for second in 0..count {
+                    if directions & 1 > 0 {
+                        self.cut_links.insert((first, second));
+                    }
+                    if directions & 2 > 0 {
+                        self.cut_links.insert((second, first));
+                    }
+                }
+            }
+            // Cut the link between two nodes.
+            1 => {
+                let first = self.random.below(count as u64) as usize;
+                let second = (first + 1) % count;
+                self.cut_links.extend([(first, second), (second, first)]);
+            }
+            // Cut all links.
+            _ => {
+                for first in 0..count {
+                    for second in 0..count {
+                        self.cut_links.insert((first, second));
+                    }
+                }
+            }
         }
     }
 
@@ -360,7 +374,7 @@ impl Simulation {
 
     /// Performs a rolling restart, giving each node time to serve again before the next one
     /// restarts.
-    pub fn rolling_restart(&mut self) -> Result<(), String> {
+    pub fn rolling_restart(&mut self) -> Result<(), SimulationError> {
         for node in 0..self.nodes.len() {
             self.crash(node);
             self.run(12_000, false)?;
@@ -414,6 +428,8 @@ impl Simulation {
         }
     }
 
+    /// Lets a client do one thing: connect, send its next publication or subscription, or
+    /// occasionally change its instances.
     fn step_client(&mut self, client: usize, with_faults: bool) {
         let Some((node, connection)) = self.clients[client].connected else {
             return self.connect(client);
@@ -509,95 +525,15 @@ impl Simulation {
         self.clients[client].registered = 0;
     }
 
+    /// Delivers the packets between nodes and the clients' acknowledgements that are due.
     fn deliver_due_packets(&mut self) {
         let now = self.now_ms;
-        let due = |packets: &mut Vec<Packet>| {
-            let (due, rest) = std::mem::take(packets)
-                .into_iter()
-                .partition::<Vec<_>, _>(|packet| packet.due_ms <= now);
-            *packets = rest;
-            due
-        };
-
-        for packet in due(&mut self.packets) {
-            let Packet {
-                from,
-                to,
-                epoch,
-                kind,
-                ..
-            } = packet;
-            let node_now = self.now(to);
-            match kind {
-                PacketKind::Late(_) if self.cut_links.contains(&(from, to)) => {
-                    self.packets.push(Packet {
-                        due_ms: now + 1 + self.random.below(300),
-                        from,
-                        to,
-                        epoch,
-                        kind,
-                    })
-                }
-                PacketKind::Late(message) => {
-                    if let Some(registry) = &mut self.nodes[to].registry {
-                        registry.handle_node_message(message, node_now);
-                    }
-                }
-                PacketKind::Ask(message) => {
-                    let cut = self.cut_links.contains(&(from, to));
-                    if cut && self.random.chance(1, 2) {
-                        self.packets.push(Packet {
-                            due_ms: now,
-                            from,
-                            to,
-                            epoch,
-                            kind: PacketKind::Late(message.clone()),
-                        });
-                    }
-
-                    let response = match &mut self.nodes[to].registry {
-                        Some(registry) if !cut => {
-                            Some(registry.handle_node_message(message, node_now))
-                        }
-                        _ => None,
-                    };
-
-                    // A cut link is detected only by timeout, whereas a stopped node fails the call
-                    // almost immediately.
-                    let (kind, wait) = match response {
-                        Some(response) => (PacketKind::Answer(response), 1 + self.random.below(10)),
-                        None if cut => (PacketKind::Silence, CALL_TIMEOUT_MS),
-                        None => (PacketKind::Silence, 10),
-                    };
-                    self.packets.push(Packet {
-                        due_ms: now + wait,
-                        from: to,
-                        to: from,
-                        epoch,
-                        kind,
-                    });
-                }
-                PacketKind::Answer(_) | PacketKind::Silence if epoch != self.nodes[to].epoch => {}
-                PacketKind::Answer(response) => {
-                    if self.cut_links.contains(&(from, to)) {
-                        let kind = PacketKind::Silence;
-                        self.packets.push(Packet {
-                            due_ms: now + CALL_TIMEOUT_MS,
-                            from,
-                            to,
-                            epoch,
-                            kind,
-                        });
-                    } else if let Some(registry) = &mut self.nodes[to].registry {
-                        registry.handle_node_response(&node_name(from), response, node_now);
-                    }
-                }
-                PacketKind::Silence => {
-                    if let Some(registry) = &mut self.nodes[to].registry {
-                        registry.handle_request_failure(&node_name(from), node_now);
-                    }
-                }
-            }
+        let (due, rest) = std::mem::take(&mut self.packets)
+            .into_iter()
+            .partition::<Vec<_>, _>(|packet| packet.due_ms <= now);
+        self.packets = rest;
+        for packet in due {
+            self.deliver_packet(packet);
         }
 
         let (due, rest) = std::mem::take(&mut self.acknowledgements)
@@ -620,7 +556,93 @@ impl Simulation {
         }
     }
 
-    fn step_node(&mut self, node: usize) -> Result<(), String> {
+    /// Delivers a packet to its node, unless the link is cut or the node is down.
+    fn deliver_packet(&mut self, packet: Packet) {
+        let now = self.now_ms;
+        let Packet {
+            from,
+            to,
+            epoch,
+            kind,
+            ..
+        } = packet;
+        let node_now = self.now(to);
+        let is_cut = self.cut_links.contains(&(from, to));
+
+        match kind {
+            // TCP retransmits until the link is restored.
+            PacketKind::Late(_) if is_cut => self.packets.push(Packet {
+                due_ms: now + 1 + self.random.below(300),
+                from,
+                to,
+                epoch,
+                kind,
+            }),
+            PacketKind::Late(message) => {
+                if let Some(registry) = &mut self.nodes[to].registry {
+                    registry.handle_node_message(message, node_now);
+                }
+            }
+            PacketKind::Request(message) => {
+                // Half of the requests on a cut link arrive later.
+                if is_cut && self.random.chance(1, 2) {
+                    self.packets.push(Packet {
+                        due_ms: now,
+                        from,
+                        to,
+                        epoch,
+                        kind: PacketKind::Late(message.clone()),
+                    });
+                }
+
+                let response = match &mut self.nodes[to].registry {
+                    Some(registry) if !is_cut => {
+                        Some(registry.handle_node_message(message, node_now))
+                    }
+                    _ => None,
+                };
+
+                // A cut link is detected only by timeout, whereas a stopped node fails the call
+                // almost immediately.
+                let (kind, wait) = match response {
+                    Some(response) => (PacketKind::Response(response), 1 + self.random.below(10)),
+                    None if is_cut => (PacketKind::Failure, CALL_TIMEOUT_MS),
+                    None => (PacketKind::Failure, 10),
+                };
+                self.packets.push(Packet {
+                    due_ms: now + wait,
+                    from: to,
+                    to: from,
+                    epoch,
+                    kind,
+                });
+            }
+            // The node has restarted since it sent the request.
+            PacketKind::Response(_) | PacketKind::Failure if epoch != self.nodes[to].epoch => {}
+            PacketKind::Response(response) => {
+                if is_cut {
+                    let kind = PacketKind::Failure;
+                    self.packets.push(Packet {
+                        due_ms: now + CALL_TIMEOUT_MS,
+                        from,
+                        to,
+                        epoch,
+                        kind,
+                    });
+                } else if let Some(registry) = &mut self.nodes[to].registry {
+                    registry.handle_node_response(&node_name(from), response, node_now);
+                }
+            }
+            PacketKind::Failure => {
+                if let Some(registry) = &mut self.nodes[to].registry {
+                    registry.handle_request_failure(&node_name(from), node_now);
+                }
+            }
+        }
+    }
+
+    /// Advances a node's registry, writes its journal, and sends its messages and pushes.
+    fn step_node(&mut self, node: usize) -> Result<(), SimulationError> {
         let now = self.now(node);
         let SimulatedNode {
             registry,
@@ -639,9 +661,9 @@ impl Simulation {
             // The recovered instances have been adopted or are no longer needed, so rewrite the
             // journal.
             let snapshots = (0..).map_while(|service| registry.service_snapshot(service));
-            let instances = snapshots.flatten().filter_map(|written| {
-                let key = ((*written.service).clone(), written.id);
-                Some((key, written.instance?))
+            let instances = snapshots.flatten().filter_map(|change| {
+                let key = ((*change.service).clone(), change.id);
+                Some((key, change.instance?))
             });
             *disk = instances.collect();
             if self.trace.is_some() {
@@ -653,30 +675,31 @@ impl Simulation {
         *version = registry.version();
         let messages = registry.due_node_messages(now);
 
-        for written in registry.take_journal_changes() {
-            let key = ((*written.service).clone(), written.id);
+        for change in registry.take_journal_changes() {
+            let key = ((*change.service).clone(), change.id);
             if self
                 .trace
                 .as_ref()
                 .is_some_and(|trace| key.1.to_string() == *trace)
             {
-                let verb = if written.instance.is_some() {
+                let verb = if change.instance.is_some() {
                     "shows"
                 } else {
                     "hides"
                 };
                 eprintln!("{} node {node} {verb} it", self.now_ms);
             }
-            match written.instance {
+            match change.instance {
                 Some(instance) => drop(disk.insert(key, instance)),
                 None => drop(disk.remove(&key)),
             }
         }
 
         for (to, message) in messages {
+            // Nodes are named `n0`, `n1` and so on.
             let to = to[1..].parse().unwrap_or(0);
             let due_ms = self.now_ms + 1 + self.random.below(10);
-            let kind = PacketKind::Ask(message);
+            let kind = PacketKind::Request(message);
             self.packets.push(Packet {
                 due_ms,
                 from: node,
@@ -686,7 +709,17 @@ impl Simulation {
             });
         }
 
-        for push in outgoing {
+        self.send_pushes(node, epoch, outgoing)
+    }
+
+    /// Passes a node's pushes to their clients, which acknowledge them after their own delay.
+    fn send_pushes(
+        &mut self,
+        node: usize,
+        epoch: u64,
+        pushes: Vec<OutgoingPush>,
+    ) -> Result<(), SimulationError> {
+        for push in pushes {
             let Some(&client) = self.nodes[node].connections.get(&push.connection) else {
                 continue;
             };
@@ -721,7 +754,7 @@ impl Simulation {
         service: usize,
         version: Version,
         list: BTreeSet<String>,
-    ) -> Result<(), String> {
+    ) -> Result<(), SimulationError> {
         let missing = self.established.iter().filter(|(instance_service, id)| {
             *instance_service == service && !list.contains(&id.to_string())
         });
@@ -729,7 +762,7 @@ impl Simulation {
             return Err(format!(
                 "at {} node {node} tells client {client} of service {service} without {id}, which lives: {list:?}",
                 self.now_ms
-            ));
+).into());
         }
 
         let view = self.clients[client].views.entry(service).or_default();
@@ -769,7 +802,7 @@ impl Simulation {
     }
 
     /// Checks that, after a quiet period, all nodes and clients have exactly the live instances.
-    pub fn check_converged(&self) -> Result<(), String> {
+    pub fn check_converged(&self) -> Result<(), SimulationError> {
         let live: BTreeSet<InstanceKey> = self
             .clients
             .iter()
@@ -778,15 +811,15 @@ impl Simulation {
 
         for node in 0..self.nodes.len() {
             let Some(registry) = &self.nodes[node].registry else {
-                return Err(format!("node {node} is down"));
+                return Err(format!("node {node} is down").into());
             };
             if !registry.is_serving() {
-                return Err(format!("node {node} does not serve"));
+                return Err(format!("node {node} does not serve").into());
             }
 
             let states = registry.nodes();
             if states.iter().any(|state| !state.synced || state.behind > 0) {
-                return Err(format!("node {node}: {states:?}"));
+                return Err(format!("node {node}: {states:?}").into());
             }
 
             // No state of departed clients may remain, and each node may hold at most one copy per
@@ -799,18 +832,18 @@ impl Simulation {
                 || counts.withdrawn > self.counts.withdrawn
                 || counts.connections > self.clients.len() as u64
             {
-                return Err(format!(
-                    "node {node} keeps too much of {live_count}: {counts:?}"
-                ));
+                return Err(
+                    format!("node {node} keeps too much of {live_count}: {counts:?}").into(),
+                );
             }
 
             let listed = self.listed_instances(node);
             if listed != live {
                 let missing: Vec<_> = live.difference(&listed).collect();
                 let dead: Vec<_> = listed.difference(&live).collect();
-                return Err(format!(
-                    "node {node} misses {missing:?} and shows the dead {dead:?}"
-                ));
+                return Err(
+                    format!("node {node} misses {missing:?} and shows the dead {dead:?}").into(),
+                );
             }
         }
 
@@ -826,7 +859,7 @@ impl Simulation {
                     return Err(format!(
                         "client {number} at {:?} sees {view:?} of service {service} instead of {expected_list:?}",
                         client.connected
-                    ));
+).into());
                 }
             }
         }

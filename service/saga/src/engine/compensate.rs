@@ -8,6 +8,18 @@ use super::status::Status;
 use super::step::{Flow, Step};
 use crate::lang::{Recover, StateId, Work};
 
+/// A state that has changed data and has no compensation. The message is Seata's.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "StateMachineInstance[{saga}:{machine}] have a state [{state}] is a service for update data, \
+     but no compensateState found."
+)]
+struct MissingCompensation {
+    saga: String,
+    machine: String,
+    state: String,
+}
+
 impl Step<'_> {
     /// Starts compensation. The saga continues at `next` afterwards.
     pub fn trigger_compensation(&mut self, next: Option<StateId>) -> Flow {
@@ -26,7 +38,7 @@ impl Step<'_> {
 
         let stack = match self.records_to_compensate() {
             Ok(stack) => stack,
-            Err(message) => return self.throw(Code::CompensationNotFound, message),
+            Err(error) => return self.throw(Code::CompensationNotFound, error.to_string()),
         };
 
         if stack.is_empty() {
@@ -61,7 +73,7 @@ impl Step<'_> {
     }
 
     /// Returns the records that need compensation, in execution order.
-    fn records_to_compensate(&self) -> Result<Vec<u32>, String> {
+    fn records_to_compensate(&self) -> Result<Vec<u32>, MissingCompensation> {
         let mut records = Vec::new();
         for (number, record) in (0_u32..).zip(&self.saga.records) {
             if !self.needs_compensation(record) {
@@ -74,13 +86,11 @@ impl Step<'_> {
             match task.compensate {
                 Some(_) => records.push(number),
                 None if task.is_for_update => {
-                    return Err(format!(
-                        "StateMachineInstance[{}:{}] have a state [{}] is a service for update data, but no \
-                         compensateState found.",
-                        self.saga.id,
-                        self.machine.name,
-                        record.name(self.machine)
-                    ));
+                    return Err(MissingCompensation {
+                        saga: self.saga.id.to_string(),
+                        machine: self.machine.name.to_string(),
+                        state: record.name(self.machine),
+                    });
                 }
                 None => {}
             }

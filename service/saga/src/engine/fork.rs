@@ -14,7 +14,17 @@ use super::saga::{ActiveFork, Operation, Record, approximate_json_size};
 use super::status::Status;
 use super::step::{Flow, Step};
 use super::task::evaluate_outputs;
+use crate::expr::EvalError;
 use crate::lang::{Fork, StateId, StateKind};
+
+/// Reason why the results of a `Parallel` cannot be assigned to its output variables.
+#[derive(Debug, thiserror::Error)]
+enum AssignResultsError {
+    #[error("the branch results exceed the size or nesting limit")]
+    TooLarge,
+    #[error(transparent)]
+    Eval(#[from] EvalError),
+}
 
 impl Step<'_> {
     /// Returns the open fork whose branch contains the current state.
@@ -241,20 +251,20 @@ impl Step<'_> {
     }
 
     /// Assigns the branch results of a `Parallel` to its output variables.
-    fn assign_results(&mut self, fork: &Fork) -> Result<(), String> {
+    fn assign_results(&mut self, fork: &Fork) -> Result<(), AssignResultsError> {
         if fork.output.is_empty() {
             return Ok(());
         }
 
         let results = self.branch_results(fork);
         if approximate_json_size(&results) > self.shared.config.value_bytes_max {
-            return Err("the branch results exceed the size or nesting limit".into());
+            return Err(AssignResultsError::TooLarge);
         }
 
         let saga = &mut *self.saga;
         let assignments =
             evaluate_outputs(&fork.output, &results.into(), &saga.id, &mut saga.sequence);
-        for (name, value) in assignments.map_err(|error| error.to_string())? {
+        for (name, value) in assignments? {
             saga.vars.set(&name, value);
         }
         Ok(())

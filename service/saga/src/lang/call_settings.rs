@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use super::Fault;
 use super::attributes::{JsonObject, parse_template};
 use crate::expr::{Language, Template};
 
@@ -52,25 +53,36 @@ impl CallSettings {
     }
 }
 
+/// Reason why a header is invalid.
+#[derive(Debug, thiserror::Error)]
+enum InvalidHeader {
+    #[error("the node sets this header itself")]
+    Reserved,
+    #[error("expected a string")]
+    NotAString,
+    #[error("`$Sequence` is only supported in `Input` and `Output`")]
+    Sequence,
+    #[error("{0}")]
+    Template(Fault),
+}
+
 fn read_header(
     name: &str,
     value: &Value,
     state: &JsonObject<'_>,
     language: Language,
-) -> Result<Template, String> {
+) -> Result<Template, InvalidHeader> {
     if RESERVED_HEADERS.contains(&name.to_ascii_lowercase().as_str()) {
-        return Err("the node sets this header itself".to_owned());
+        return Err(InvalidHeader::Reserved);
     }
     if value.is_object() || value.is_array() {
-        return Err("expected a string".to_owned());
+        return Err(InvalidHeader::NotAString);
     }
 
     match parse_template(language, value, &state.path) {
         // A header is evaluated for each attempt and is not logged, so it cannot advance a sequence.
-        Ok(Template::Sequence { .. }) => {
-            Err("`$Sequence` is only supported in `Input` and `Output`".to_owned())
-        }
+        Ok(Template::Sequence { .. }) => Err(InvalidHeader::Sequence),
         Ok(template) => Ok(template),
-        Err((_, fault)) => Err(fault.to_string()),
+        Err((_, fault)) => Err(InvalidHeader::Template(fault)),
     }
 }

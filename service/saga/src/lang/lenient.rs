@@ -218,10 +218,12 @@ impl LenientReader<'_> {
 mod tests {
     use super::*;
 
-    fn parse_lenient(text: &str) -> Result<serde_json::Value, String> {
+    fn parse_lenient(
+        text: &str,
+    ) -> Result<serde_json::Value, Box<dyn std::error::Error + Send + Sync>> {
         let strict = StrictJson::from_lenient(text)
             .map_err(|(offset, message)| format!("{offset}: {message}"))?;
-        serde_json::from_str(&strict.json).map_err(|error| error.to_string())
+        Ok(serde_json::from_str(&strict.json)?)
     }
 
     #[test]
@@ -266,7 +268,7 @@ mod tests {
             ("{ / }", "2: unexpected `/` that does not start a comment"),
             ("{\"a\\", "1: unterminated string"),
         ] {
-            assert_eq!(parse_lenient(text).unwrap_err(), message);
+            assert_eq!(parse_lenient(text).unwrap_err().to_string(), message);
         }
     }
 

@@ -24,13 +24,29 @@ const MAPPING_HINT: &str = "map the bean to a service in saga.services or in the
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BeanError {
     #[error("cannot resolve bean `{bean}`: {reason}; {MAPPING_HINT}")]
-    Registry { bean: String, reason: String },
+    Registry {
+        bean: String,
+        reason: ServiceListError,
+    },
     #[error(
         "cannot resolve bean `{bean}`: no service ends with that name (registered: {registered}); {MAPPING_HINT}"
     )]
     NotFound { bean: String, registered: String },
     #[error("bean `{bean}` is ambiguous, matching {matches}; {MAPPING_HINT}")]
     Ambiguous { bean: String, matches: String },
+}
+
+/// The reason why this node's registry does not list its services.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ServiceListError {
+    #[error("the registry on this node is disabled or has not started yet")]
+    NoRegistry,
+    #[error(transparent)]
+    Request(#[from] axum::http::Error),
+    #[error(transparent)]
+    Body(axum::BoxError),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
 }
 
 /// Resolver for bean names.
@@ -56,9 +72,9 @@ impl BeanResolver {
     pub(crate) async fn find_service(&self, name: &str) -> Result<String, BeanError> {
         let bean = || name.to_owned();
         let services = self.registered_services().await;
-        let services = services.map_err(|error| BeanError::Registry {
+        let services = services.map_err(|reason| BeanError::Registry {
             bean: bean(),
-            reason: error.to_string(),
+            reason,
         })?;
 
         match services_matching_bean(name, &services).as_slice() {
@@ -75,18 +91,17 @@ impl BeanResolver {
     }
 
     /// Returns `interface:version` of each service that has instances.
-    async fn registered_services(&self) -> Result<Vec<String>, String> {
+    async fn registered_services(&self) -> Result<Vec<String>, ServiceListError> {
         let http = self
             .registry
             .service
             .get()
-            .ok_or("the registry on this node is disabled or has not started yet")?;
+            .ok_or(ServiceListError::NoRegistry)?;
 
         let path = format!("/registry/v1/services?limit={SERVICES_MAX}");
         let request = Request::get(path)
             .extension(diwan_core_auth::Principal::unrestricted())
-            .body(Body::empty());
-        let request = request.map_err(|error| error.to_string())?;
+            .body(Body::empty())?;
         let response = match http.admin_routes().oneshot(request).await {
             Ok(response) => response,
             Err(never) => match never {},
@@ -95,8 +110,8 @@ impl BeanResolver {
         let body = Limited::new(response.into_body(), LIST_BYTES_MAX)
             .collect()
             .await;
-        let body = body.map_err(|error| error.to_string())?.to_bytes();
-        let list: Value = serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+        let body = body.map_err(ServiceListError::Body)?.to_bytes();
+        let list: Value = serde_json::from_slice(&body)?;
 
         let services = list["services"].as_array().into_iter().flatten();
         let mut names: Vec<String> = services

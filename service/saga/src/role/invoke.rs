@@ -16,10 +16,10 @@ use parking_lot::Mutex;
 use serde_json::Value as Json;
 use tokio::time::Instant;
 
-use super::beans::BeanResolver;
+use super::beans::{BeanError, BeanResolver};
 use super::concurrency::ConcurrencyLimit;
-use super::http::{SecretHeaders, call_headers, http_route};
-use super::locate::{LocatedService, Locator, binding_of, exception_binding};
+use super::http::{HeaderError, SecretHeaders, call_headers, http_route};
+use super::locate::{LocateError, LocatedService, Locator, binding_of, exception_binding};
 use crate::engine::{Call, CallContext, Kind, Outcome};
 use crate::failure::{Failure, Superclasses};
 use crate::host::{Invoker, Promise, Shared, TRACE};
@@ -31,6 +31,24 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Error message for a call that timed out in the queue and was never sent.
 const QUEUE_TIMEOUT_MESSAGE: &str =
     "the call was not sent: it timed out waiting for the participant's concurrency limit";
+
+/// The reason why a call cannot be prepared. The participant has not been called.
+#[derive(Debug, thiserror::Error)]
+enum PrepareError {
+    #[error("unsupported ServiceType `{0}`")]
+    UnsupportedServiceType(String),
+    #[error("the saga no longer waits for the call")]
+    NotAwaited,
+    /// The state's timeout or headers were found invalid when its definition was loaded.
+    #[error("{0}")]
+    InvalidSettings(String),
+    #[error(transparent)]
+    Header(#[from] HeaderError),
+    #[error(transparent)]
+    Bean(#[from] BeanError),
+    #[error(transparent)]
+    Locate(#[from] LocateError),
+}
 
 /// The services that sagas call. Cheap to clone.
 #[derive(Clone)]
@@ -95,10 +113,13 @@ impl Participants {
 
     /// Returns the name of a call's service after its mapping, and its binding. The name has a scheme
     /// unless the binding is Bolt.
-    fn resolve_target<'a>(&'a self, call: &'a Call) -> Result<(Cow<'a, str>, Binding), String> {
+    fn resolve_target<'a>(
+        &'a self,
+        call: &'a Call,
+    ) -> Result<(Cow<'a, str>, Binding), PrepareError> {
         let kind = &call.service.kind;
-        let binding =
-            binding_of(kind).ok_or_else(|| format!("unsupported ServiceType `{kind}`"))?;
+        let binding = binding_of(kind)
+            .ok_or_else(|| PrepareError::UnsupportedServiceType(kind.to_string()))?;
         let name = &*call.service.name;
         let name = self.beans.configured_service(name).unwrap_or(name);
 
@@ -116,16 +137,15 @@ impl Participants {
     fn read_call_context<T>(
         &self,
         call: &Call,
-        read: impl Fn(&CallContext<'_>) -> Result<T, String>,
+        read: impl Fn(&CallContext<'_>) -> Result<T, PrepareError>,
     ) -> Result<T, CallFailure> {
         let mut logs = self.sagas.iter();
-        let found = logs.find_map(|sagas| sagas.lock().call_context(call).as_ref().map(&read));
-        let found = found.unwrap_or_else(|| Err("the saga no longer waits for the call".into()));
-        found.map_err(not_called)
+        let result = logs.find_map(|sagas| sagas.lock().call_context(call).as_ref().map(&read));
+        Ok(result.unwrap_or(Err(PrepareError::NotAwaited))?)
     }
 
     /// Returns the participant for a service name or bean name.
-    async fn find_participant(&self, name: &str) -> Result<Arc<Participant>, String> {
+    async fn find_participant(&self, name: &str) -> Result<Arc<Participant>, PrepareError> {
         if !BeanResolver::is_bean(name) || self.locator.registry.is_none() {
             return self.get_or_locate(name);
         }
@@ -135,30 +155,23 @@ impl Participants {
         let service = match cached {
             Some(cached) => cached,
             None => {
-                let found = self
-                    .beans
-                    .find_service(name)
-                    .await
-                    .map_err(|error| error.to_string())?;
-                resolved_beans().insert(name.to_owned(), found.clone());
-                found
+                let service = self.beans.find_service(name).await?;
+                resolved_beans().insert(name.to_owned(), service.clone());
+                service
             }
         };
 
         self.get_or_locate(&service)
     }
 
-    fn get_or_locate(&self, name: &str) -> Result<Arc<Participant>, String> {
+    fn get_or_locate(&self, name: &str) -> Result<Arc<Participant>, PrepareError> {
         let mut services = self.services.lock();
         if let Some(cached) = services.get(name) {
             return Ok(cached.clone());
         }
 
         let participant = Arc::new(Participant {
-            service: self
-                .locator
-                .locate(name)
-                .map_err(|error| error.to_string())?,
+            service: self.locator.locate(name)?,
             signatures: SignatureCache::default(),
             limit: ConcurrencyLimit::default(),
         });
@@ -222,6 +235,12 @@ enum CallFailure {
     Thrown(Box<Throwable>),
 }
 
+impl From<PrepareError> for CallFailure {
+    fn from(error: PrepareError) -> Self {
+        not_called(error.to_string())
+    }
+}
+
 fn not_called(reason: String) -> CallFailure {
     CallFailure::Call(Failure::NotCalled, reason)
 }
@@ -263,7 +282,7 @@ impl Participants {
     async fn call_outcome(&self, call: &Call) -> Outcome {
         let (result, binding) = match self.resolve_target(call) {
             Ok((name, binding)) => (self.call_participant(call, &name).await, binding),
-            Err(reason) => (Err(not_called(reason)), Binding::Bolt),
+            Err(error) => (Err(error.into()), Binding::Bolt),
         };
 
         match result {
@@ -291,7 +310,7 @@ impl Participants {
     async fn call_participant(&self, call: &Call, name: &str) -> Result<Json, CallFailure> {
         let timeout_ms =
             self.read_call_context(call, |context| match &context.task.call.error {
-                Some(error) => Err(error.clone()),
+                Some(error) => Err(PrepareError::InvalidSettings(error.clone())),
                 None => Ok(context.task.call.timeout_ms),
             })?;
         let mut deadline = Deadline {
@@ -300,7 +319,7 @@ impl Participants {
             attempt_timeout: timeout_ms.map_or(DEFAULT_TIMEOUT, Duration::from_millis),
         };
 
-        let participant = self.find_participant(name).await.map_err(not_called)?;
+        let participant = self.find_participant(name).await?;
         if timeout_ms.is_none() && participant.service.is_dubbo {
             // A shorter timeout is not adopted, because it would only make more outcomes unknown.
             let published = participant
@@ -324,9 +343,8 @@ impl Participants {
         prefix: &str,
         deadline: Deadline,
     ) -> Result<Json, CallFailure> {
-        let mut headers = self.read_call_context(call, |context| {
-            call_headers(call, context).map_err(|error| error.to_string())
-        })?;
+        let mut headers =
+            self.read_call_context(call, |context| Ok(call_headers(call, context)?))?;
         headers.extend(self.secret_headers.for_service(&call.service.name));
         let arguments: Vec<Json> = call
             .args

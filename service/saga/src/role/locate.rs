@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
+use axum::BoxError;
 use diwan_app_generic::parse_service;
 use diwan_app_nacos::{NacosClient, NacosOptions};
 use diwan_app_rpc::registry::{
@@ -28,8 +29,17 @@ pub(super) enum LocateError {
     UnsupportedScheme(String),
     #[error(transparent)]
     Tls(#[from] super::http::HostTlsError),
-    #[error("{0}")]
-    Registry(String),
+    #[error(
+        "cannot locate service `{0}`: it has no address, and this node does not run the registry"
+    )]
+    NoRegistry(String),
+    #[error(
+        "cannot locate service `{0}`: it has no address, this node has no Nacos port, and saga.discovery is not set"
+    )]
+    NoDiscovery(String),
+    /// The client of a registry cannot be started.
+    #[error(transparent)]
+    RegistryClient(BoxError),
     #[error("{0}")]
     Consumer(String),
 }
@@ -116,10 +126,13 @@ pub(super) struct Locator {
 
 fn get_or_start_client<T: Clone>(
     slot: &Mutex<Option<T>>,
-    start: impl FnOnce() -> Result<T, String>,
-) -> Result<T, String> {
+    start: impl FnOnce() -> Result<T, BoxError>,
+) -> Result<T, LocateError> {
     let mut slot = slot.lock();
-    let client = slot.take().map_or_else(start, Ok)?;
+    let client = slot
+        .take()
+        .map_or_else(start, Ok)
+        .map_err(LocateError::RegistryClient)?;
     Ok(slot.insert(client).clone())
 }
 
@@ -203,26 +216,16 @@ impl Locator {
                 &format!("{binding}://{authority}?{query}"),
                 options,
             ),
-            Binding::Bolt => Consumer::discovered(
-                interface,
-                &self.bolt_registry(name).map_err(LocateError::Registry)?,
-                options,
-            ),
+            Binding::Bolt => Consumer::discovered(interface, &self.bolt_registry(name)?, options),
             Binding::Rest => Consumer::discovered(
                 interface,
-                &self
-                    .dubbo_registry(name)
-                    .map_err(LocateError::Registry)?
-                    .http_applications(),
+                &self.dubbo_registry(name)?.http_applications(),
                 options,
             ),
             _ => {
                 let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
                 let parameters = pairs.map(|(key, value)| (key.to_owned(), value.to_owned()));
-                let registry = self
-                    .dubbo_registry(name)
-                    .map_err(LocateError::Registry)?
-                    .with_parameters(parameters);
+                let registry = self.dubbo_registry(name)?.with_parameters(parameters);
                 Consumer::discovered(interface, &registry, options)
             }
         };
@@ -235,33 +238,27 @@ impl Locator {
         })
     }
 
-    fn bolt_registry(&self, name: &str) -> Result<RegistryClient, String> {
-        let missing = || {
-            format!(
-                "cannot locate service `{name}`: it has no address, and this node does not run the registry"
-            )
-        };
-
-        let registry = self.registry.ok_or_else(missing)?;
+    fn bolt_registry(&self, name: &str) -> Result<RegistryClient, LocateError> {
+        let registry = self
+            .registry
+            .ok_or_else(|| LocateError::NoRegistry(name.to_owned()))?;
         get_or_start_client(&self.bolt, || {
             let options = RegistryOptions {
                 app: Some(APPLICATION.to_owned()),
                 ..RegistryOptions::new(Servers::Fixed(vec![registry.to_string()]))
             };
-            RegistryClient::start(options).map_err(|error| error.to_string())
+            Ok(RegistryClient::start(options)?)
         })
     }
 
-    fn dubbo_registry(&self, name: &str) -> Result<DubboRegistry, String> {
+    fn dubbo_registry(&self, name: &str) -> Result<DubboRegistry, LocateError> {
         let url = &self.discovery.url;
         let options = DubboOptions::new(APPLICATION);
         if url.is_empty() {
-            return Err(format!(
-                "cannot locate service `{name}`: it has no address, this node has no Nacos port, and saga.discovery is not set"
-            ));
+            return Err(LocateError::NoDiscovery(name.to_owned()));
         }
 
-        let start = || -> Result<DubboRegistry, Box<dyn std::error::Error>> {
+        get_or_start_client(&self.dubbo, || {
             if url.starts_with("zookeeper:") {
                 return Ok(DubboRegistry::zookeeper(url.parse()?, options)?);
             }
@@ -269,8 +266,6 @@ impl Locator {
             (nacos.login, nacos.application) =
                 (self.discovery.login.clone(), APPLICATION.to_owned());
             Ok(DubboRegistry::nacos(&NacosClient::start(nacos)?, options)?)
-        };
-
-        get_or_start_client(&self.dubbo, || start().map_err(|error| error.to_string()))
+        })
     }
 }

@@ -9,6 +9,9 @@ use diwan_service_saga::engine::{
 };
 use serde_json::{Map, Value, json};
 
+/// An error whose message a test prints or compares.
+pub type TestError = Box<dyn std::error::Error + Send + Sync>;
+
 pub const TENANT: &str = "t";
 
 /// Handler for participant calls. `None` means no response.

@@ -280,6 +280,7 @@ async fn apply_decision(handle: Handle, call: ApiRequest) -> Reply<DecisionResul
     Ok(Json(DecisionResult { status }))
 }
 
+/// Lists one page of the row locks that match the filter, each with the transaction that holds it.
 async fn list_locks(handle: Handle, call: ApiRequest) -> Reply<LockList> {
     let query = call
         .list_query()?
@@ -293,6 +294,7 @@ async fn list_locks(handle: Handle, call: ApiRequest) -> Reply<LockList> {
         })
         .transpose()?;
 
+    // The scan works on a frozen copy, so that it does not block the coordinator.
     let (state, locked, now_us) = {
         let state = handle.state().lock();
         (state.freeze(), state.locked_rows(), now_us(&handle, &state))
@@ -338,6 +340,18 @@ async fn list_locks(handle: Handle, call: ApiRequest) -> Reply<LockList> {
     }))
 }
 
+/// Reason why an operation that was submitted on this node has no result.
+#[derive(Debug, thiserror::Error)]
+enum OperationError {
+    #[error("the coordinator has stopped")]
+    Stopped,
+    #[error(transparent)]
+    Malformed(#[from] prost::DecodeError),
+    /// The queue or the leader gave up on the operation, and its response has this reason.
+    #[error("{reason}")]
+    NoResult { reason: String },
+}
+
 impl Handle {
     /// Returns the admin API.
     pub fn admin_router(self) -> Router {
@@ -367,15 +381,16 @@ impl Handle {
     }
 
     /// Submits an operation to the leader and returns its result.
-    async fn submit_to_leader(&self, kind: Kind) -> Result<CommandResult, String> {
+    async fn submit_to_leader(&self, kind: Kind) -> Result<CommandResult, OperationError> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let _ = self.tasks.send(Box::new(move |queue| {
             let reply = Box::new(move |content| drop(sender.send(content)));
             queue.submit(kind.into(), ReplyTo::Here(reply));
         }));
-        let content = receiver.await.map_err(|_| "the coordinator has stopped")?;
-        let response = PeerResponse::decode(&content[..]).map_err(|error| error.to_string())?;
-        let reason = || response.why.unwrap_or_default();
-        response.answer.ok_or_else(reason)
+        let content = receiver.await.map_err(|_| OperationError::Stopped)?;
+        let response = PeerResponse::decode(&content[..])?;
+        response.answer.ok_or_else(|| OperationError::NoResult {
+            reason: response.why.unwrap_or_default(),
+        })
     }
 }

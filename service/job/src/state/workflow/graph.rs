@@ -43,6 +43,31 @@ pub enum GraphError {
     Cycle(Vec<String>),
 }
 
+/// The reason why one step is invalid.
+#[derive(Debug, thiserror::Error)]
+enum StepError {
+    #[error(
+        "name: must have 1 to 64 bytes without `}}` or control characters, and not be `input` or `due`"
+    )]
+    InvalidName,
+    #[error("name: a later step has the same name")]
+    DuplicateName,
+    #[error("set exactly one of `job` and `approval`")]
+    JobOrApproval,
+    #[error("an approval has no retries")]
+    ApprovalWithRetries,
+    #[error("after: there is no step {0:.64}")]
+    UnknownPredecessor(String),
+    #[error("after: a step is listed twice")]
+    DuplicatePredecessor,
+    #[error("when.step: must be one of the steps in `after`")]
+    ConditionOnOtherStep,
+    #[error(
+        "params: {0:.64} is not an earlier step, `input` or `due`; write `$${{` for a literal `${{`"
+    )]
+    UnknownVariable(String),
+}
+
 /// One version of a workflow's steps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GraphVersion {
@@ -114,10 +139,10 @@ pub fn check_graph(steps: &[WorkflowStep]) -> Result<(), GraphError> {
     }
 
     let positions = step_positions(steps);
-    let error = |index: usize, reason| GraphError::Step {
+    let error = |index: usize, reason: StepError| GraphError::Step {
         index,
         name: steps[index].name.clone(),
-        why: reason,
+        why: reason.to_string(),
     };
     for (index, step) in steps.iter().enumerate() {
         check_step(step, index, &positions).map_err(|reason| error(index, reason))?;
@@ -132,9 +157,7 @@ pub fn check_graph(steps: &[WorkflowStep]) -> Result<(), GraphError> {
                     .get(name)
                     .is_some_and(|other| earlier[index].contains(other))
             {
-                let reason = format!(
-                    "params: {name:.64} is not an earlier step, `input` or `due`; write `$${{` for a literal `${{`"
-                );
+                let reason = StepError::UnknownVariable(name.to_owned());
                 return Err(error(index, reason));
             }
         }
@@ -142,43 +165,43 @@ pub fn check_graph(steps: &[WorkflowStep]) -> Result<(), GraphError> {
     Ok(())
 }
 
+/// Checks one step by itself, and that the steps which it names exist.
 fn check_step(
     step: &WorkflowStep,
     index: usize,
     positions: &BTreeMap<&str, usize>,
-) -> Result<(), String> {
+) -> Result<(), StepError> {
     let name = &*step.name;
     let is_reserved = ["", ".", "..", INPUT, DUE].contains(&name);
 
-    let reason = if is_reserved
+    if is_reserved
         || name.len() > NAME_BYTES_MAX
         || name.contains(|character: char| character.is_control() || character == '}')
     {
-        "name: must have 1 to 64 bytes without `}` or control characters, and not be `input` or `due`"
+        Err(StepError::InvalidName)
     } else if positions[name] != index {
-        "name: a later step has the same name"
+        Err(StepError::DuplicateName)
     } else if step.job.is_some() == step.approval {
-        "set exactly one of `job` and `approval`"
+        Err(StepError::JobOrApproval)
     } else if step.approval && (step.retries.is_some() || step.retry_ms.is_some()) {
-        "an approval has no retries"
+        Err(StepError::ApprovalWithRetries)
     } else if let Some(unknown) = step
         .after
         .iter()
         .find(|other| !positions.contains_key(&***other))
     {
-        &format!("after: there is no step {unknown:.64}")
+        Err(StepError::UnknownPredecessor(unknown.clone()))
     } else if BTreeSet::from_iter(&step.after).len() < step.after.len() {
-        "after: a step is listed twice"
+        Err(StepError::DuplicatePredecessor)
     } else if step
         .when
         .as_ref()
         .is_some_and(|when| !step.after.contains(&when.step))
     {
-        "when.step: must be one of the steps in `after`"
+        Err(StepError::ConditionOnOtherStep)
     } else {
-        return Ok(());
-    };
-    Err(reason.to_owned())
+        Ok(())
+    }
 }
 
 /// Returns the direct and indirect predecessors of each step.
