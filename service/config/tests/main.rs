@@ -13,6 +13,6 @@ mod reads;
 mod rejections;
 mod releases;
 mod roaming_clients;
+mod simulation;
 mod transfer;
 mod upstream_issues;
-mod worlds;

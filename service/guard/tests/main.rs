@@ -1,4 +1,4 @@
 //! Integration tests of the token server.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-mod worlds;
+mod simulation;

@@ -17,7 +17,7 @@ fn with_two_retries() -> Spec {
     }
 }
 
-/// Returns a world with the job `settle` from XXL-JOB, and the same job `poll` from Diwan's API.
+/// Returns a harness with the job `settle` from XXL-JOB, and the same job `poll` from Diwan's API.
 fn harness_with_jobs(version: u32) -> SchedulerHarness {
     let mut harness = SchedulerHarness::new(Misfire::DoNothing);
     harness.version = version;

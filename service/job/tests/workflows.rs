@@ -15,7 +15,7 @@ pub fn parse_steps(steps: Value) -> Vec<WorkflowStep> {
     serde_json::from_value(steps).unwrap()
 }
 
-/// A world with the jobs `work` and `sharded`, and a run of a workflow.
+/// A scheduler with the jobs `work` and `sharded`, and a run of a workflow.
 pub struct WorkflowHarness {
     pub harness: SchedulerHarness,
     pub run: u64,

@@ -12,7 +12,7 @@ mod release;
 mod retention;
 mod sealing;
 mod segments;
+mod simulation;
 mod tier_ownership;
 mod tier_prefetch;
 mod topic_retention;
-mod worlds;

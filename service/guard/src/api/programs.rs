@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::java;
-use super::nodes::NodeRequest as NodeMessage;
+use super::nodes::NodeRequest;
 use super::recordings::ReportedCalls;
 use super::report_totals::ReportTotals;
 use super::{Quota, now_ms};
@@ -140,7 +140,7 @@ impl Quota {
     /// applications that use Sentinel are queried directly.
     pub(super) async fn guarded_resources(&self, app: Option<&str>) -> Vec<Json> {
         let local = self.local_resource_metrics();
-        let mut reports = self.gather_from_nodes(local, &NodeMessage::Programs).await;
+        let mut reports = self.gather_from_nodes(local, &NodeRequest::Programs).await;
         reports.retain(|report| app.is_none_or(|app| report["app"] == app));
 
         // Every node has all registered applications, so query them from this node only.

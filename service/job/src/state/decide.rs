@@ -132,7 +132,7 @@ impl Scheduler {
             // A catch-up run makes up for a past due time, after a resume or an outage.
             let is_catch_up = due_ms <= job.rare_state().start.catch_up_until_ms
                 || first_late_ms.is_some() && job.template.misfire == Misfire::FireAll;
-            if !self.is_decided(id, due_ms, output) {
+            if !self.adopt_existing_runs(id, due_ms, output) {
                 let new_run = NewRun {
                     is_catch_up: is_catch_up && self.has_version_4(),
                     ..NewRun::due_at(due_ms)
@@ -155,7 +155,7 @@ impl Scheduler {
 
     /// Returns whether a due time already has runs from before a change of the job. Runs that were
     /// withdrawn are reinstated.
-    fn is_decided(&mut self, id: i32, due_ms: u64, output: &mut Output<Self>) -> bool {
+    fn adopt_existing_runs(&mut self, id: i32, due_ms: u64, output: &mut Output<Self>) -> bool {
         let epoch = self.head.epoch;
         let Some(job) = self.jobs.get_mut(id) else {
             return true;
@@ -448,7 +448,7 @@ impl Scheduler {
         // decided ahead was changed.
         let has_run = self.head.version >= CLOCK_MIN_VERSION
             && self.jobs.get(id).is_some_and(fires_once)
-            && missed_ms.is_some_and(|due_ms| self.is_decided(id, due_ms, output));
+            && missed_ms.is_some_and(|due_ms| self.adopt_existing_runs(id, due_ms, output));
 
         let Some(job) = self.jobs.get_mut(id) else {
             return;

@@ -195,7 +195,7 @@ enum WriterCommand {
     /// Starts a rewrite by creating the replacement file.
     Begin(Vec<u8>),
     /// Appends part of the full state to the replacement file only.
-    Picture(Vec<u8>),
+    WriteState(Vec<u8>),
     /// Finishes the rewrite by renaming the replacement over the journal.
     Replace,
 }
@@ -378,7 +378,7 @@ impl Journal {
         }
 
         self.rewritten_bytes += out.len();
-        self.send(WriterCommand::Picture(out));
+        self.send(WriterCommand::WriteState(out));
         if self.next_service.is_none() {
             self.send(WriterCommand::Replace);
         }
@@ -470,7 +470,7 @@ impl JournalWriter {
                 self.replacement = Some(replacement);
                 Ok(())
             }
-            WriterCommand::Picture(bytes) => match &mut self.replacement {
+            WriterCommand::WriteState(bytes) => match &mut self.replacement {
                 Some(replacement) => replacement.write_all(&bytes),
                 None => Ok(()),
             },

@@ -14,7 +14,7 @@ use super::exception::Exception;
 use super::saga::{PendingCall, Saga, WaitState, approximate_json_size};
 use super::settle::TaskResult;
 use super::status::Status;
-use super::step::{QueuedWork as Errand, Step};
+use super::step::{QueuedWork, Step};
 use crate::lang::{Machine, Retry, StateId, Task, Work};
 
 /// Returns the call for a pending entry, or `None` if the entry is not waiting for a participant's
@@ -194,7 +194,9 @@ impl Step<'_> {
             record.exception = result.exception;
             if !self.saga.is_running {
                 // This asynchronous call may have been the last reason to keep the saga.
-                self.shared.work.push_back(Errand::Stopped(self.saga.key));
+                self.shared
+                    .work
+                    .push_back(QueuedWork::Stopped(self.saga.key));
             }
             return;
         }
@@ -246,7 +248,7 @@ impl Step<'_> {
                 && record.compensates.is_none()
                 && let Some(child) = record.child
             {
-                self.shared.work.push_back(Errand::Abandon(child));
+                self.shared.work.push_back(QueuedWork::Abandon(child));
             }
 
             let exception = Exception::no_answer();

@@ -11,7 +11,7 @@ use super::operate;
 use super::recover::is_past_pivot;
 use super::saga::{Operation, Saga, approximate_json_size};
 use super::sagas::{RegisteredDefinition, Sagas};
-use super::settle::TaskResult as Came;
+use super::settle::TaskResult;
 use super::slots::Slots;
 use super::status::Status;
 use super::step::{Flow, QueuedWork};
@@ -112,7 +112,7 @@ impl Sagas {
             Err(rejection) => {
                 let exception = Exception::from_engine(Code::SubMachine, rejection.to_string());
                 self.with_step(parent, |step| {
-                    step.apply_child_result(record, Came::from_exception(exception))
+                    step.apply_child_result(record, TaskResult::from_exception(exception))
                 });
             }
         }
@@ -195,7 +195,7 @@ impl Sagas {
             Some(Err(rejection)) => {
                 let exception = operate::rejection_exception(&rejection);
                 self.with_step(parent, |step| {
-                    step.apply_child_result(record, Came::from_exception(exception))
+                    step.apply_child_result(record, TaskResult::from_exception(exception))
                 });
             }
         }
@@ -208,9 +208,9 @@ impl Sagas {
         exception: Exception,
         status: Option<Status>,
     ) {
-        let result = Came {
+        let result = TaskResult {
             status,
-            ..Came::from_exception(exception)
+            ..TaskResult::from_exception(exception)
         };
         self.with_step(parent, |step| step.apply_child_result(record, result));
     }
@@ -233,7 +233,7 @@ impl Sagas {
         let result = if child.thrown {
             let unknown =
                 || Exception::from_engine(Code::SubMachine, "the child saga failed").into();
-            Came::from_exception(child.exception.clone().unwrap_or_else(unknown))
+            TaskResult::from_exception(child.exception.clone().unwrap_or_else(unknown))
         } else {
             let status = if is_compensation {
                 child.compensation
@@ -270,10 +270,10 @@ impl Sagas {
                 );
             }
 
-            Came {
+            TaskResult {
                 output: (!is_too_large).then(|| output.into()),
                 status,
-                ..Came::default()
+                ..TaskResult::default()
             }
         };
 

@@ -10,7 +10,7 @@ use super::command::Args;
 use super::exception::{Code, Exception};
 use super::saga::{Operation, PendingCall, Saga, WaitState, approximate_json_size};
 use super::settle::TaskResult;
-use super::step::{Flow, QueuedWork as Errand, Step};
+use super::step::{Flow, QueuedWork, Step};
 use crate::expr::{EvalError, Sequence, Template, Variable};
 use crate::lang::{Machine, StateId, Task, Work};
 
@@ -148,13 +148,13 @@ impl Step<'_> {
                 let parent = self.saga.key;
                 // A retried state resumes the child that it has already started.
                 let queued = match record.child {
-                    Some(child) => Errand::Forward {
+                    Some(child) => QueuedWork::Forward {
                         parent,
                         record: number,
                         child,
                         params,
                     },
-                    None => Errand::Start {
+                    None => QueuedWork::Start {
                         parent,
                         record: number,
                         machine: Arc::clone(machine),
@@ -170,7 +170,7 @@ impl Step<'_> {
                     .and_then(|compensated| self.saga.records[compensated as usize].child);
                 match child {
                     Some(child) => {
-                        let queued = Errand::Compensate {
+                        let queued = QueuedWork::Compensate {
                             parent: self.saga.key,
                             record: number,
                             child,
@@ -188,7 +188,7 @@ impl Step<'_> {
         }
     }
 
-    fn wait_for_child(&mut self, record: u32, queued: Errand) -> Flow {
+    fn wait_for_child(&mut self, record: u32, queued: QueuedWork) -> Flow {
         let number = self.saga.calls;
         self.saga.calls += 1;
         self.saga.pending.push(PendingCall {

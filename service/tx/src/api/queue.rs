@@ -11,10 +11,8 @@ use bytes::Bytes;
 use diwan_storage_service_host::{
     AttemptError, Barrier, Batch, Batcher, CallError, Leader, Proposer, Service as _,
 };
-use diwan_wire_seata::{
-    BranchEndRequest, BranchType, ExceptionCode, GlobalStatus, Message as Spoken,
-};
-use prost::Message;
+use diwan_wire_seata::{BranchEndRequest, BranchType, ExceptionCode, GlobalStatus, Message};
+use prost::Message as _;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
@@ -180,7 +178,7 @@ impl RequestQueue {
     /// databases ignore the message.
     fn delete_undo_logs(&self) {
         for (resource, channel) in self.resources.one_channel_per_resource() {
-            let message = Spoken::UndoLogDelete {
+            let message = Message::UndoLogDelete {
                 branch_type: BranchType::At,
                 resource_id: resource.to_string(),
                 save_days: UNDO_LOG_DAYS,

@@ -5,9 +5,7 @@ use std::rc::Rc;
 
 use diwan_wire_seata::body::BodyEncoding;
 use diwan_wire_seata::frame::Kind as FrameKind;
-use diwan_wire_seata::{
-    BranchRegister, BranchType, ExceptionCode, GlobalStatus, Message as Spoken, Outcome,
-};
+use diwan_wire_seata::{BranchRegister, BranchType, ExceptionCode, GlobalStatus, Message, Outcome};
 
 use super::call::{Client, PendingRequestGuard};
 use super::peers::{LockRows, ReadQuery};
@@ -33,7 +31,7 @@ pub(super) enum Responder {
 
 /// Requests that arrived in one merged frame. Their responses are also sent in one frame.
 pub(super) struct MergedResponses {
-    responses: RefCell<Vec<Option<Spoken>>>,
+    responses: RefCell<Vec<Option<Message>>>,
     remaining: Cell<usize>,
     parent: RefCell<Option<Responder>>,
 }
@@ -51,7 +49,7 @@ impl Responder {
         }
     }
 
-    pub(super) fn send(self, message: Spoken) {
+    pub(super) fn send(self, message: Message) {
         match self {
             Self::Here {
                 channel,
@@ -68,7 +66,7 @@ impl Responder {
                     && let Some(parent) = merged.parent.take()
                 {
                     let responses = merged.responses.take().into_iter().flatten().collect();
-                    parent.send(Spoken::MergeResult(responses));
+                    parent.send(Message::MergeResult(responses));
                 }
             }
         }
@@ -132,12 +130,12 @@ impl RequestQueue {
     pub(super) fn handle_client_request(
         self: &Rc<Self>,
         client: &Client,
-        message: Spoken,
+        message: Message,
         responder: Responder,
     ) {
         let transaction_id = |xid: &str| transaction_id_from_xid(xid);
         let (operation, response_kind): (Kind, ResponseKind) = match message {
-            Spoken::GlobalBegin { timeout_ms, name } => (
+            Message::GlobalBegin { timeout_ms, name } => (
                 Kind::Begin(Begin {
                     label: self.label.clone(),
                     application: client.application.clone(),
@@ -147,23 +145,23 @@ impl RequestQueue {
                 }),
                 ResponseKind::Begin,
             ),
-            Spoken::GlobalCommit(request) => (
+            Message::GlobalCommit(request) => (
                 Kind::Commit(transaction_id(&request.xid)),
                 ResponseKind::Commit,
             ),
-            Spoken::GlobalRollback(request) => (
+            Message::GlobalRollback(request) => (
                 Kind::Rollback(transaction_id(&request.xid)),
                 ResponseKind::Rollback,
             ),
-            Spoken::GlobalStatus(request) => {
+            Message::GlobalStatus(request) => {
                 let read = ReadQuery {
                     transaction: transaction_id(&request.xid),
                     rows: None,
                 };
                 return self.submit_read(read, ReplyTo::Client(responder, ResponseKind::Status));
             }
-            Spoken::GlobalLockQuery(request) => return self.query_locks(request, responder),
-            Spoken::GlobalReport {
+            Message::GlobalLockQuery(request) => return self.query_locks(request, responder),
+            Message::GlobalReport {
                 xid: request,
                 status,
             } => (
@@ -173,7 +171,7 @@ impl RequestQueue {
                 }),
                 ResponseKind::GlobalReport,
             ),
-            Spoken::BranchRegister(mut request) => {
+            Message::BranchRegister(mut request) => {
                 if request.branch_type == BranchType::At {
                     request.lock_key = match normalize_lock_key(&request.lock_key) {
                         Ok(lock_key) => lock_key,
@@ -192,7 +190,7 @@ impl RequestQueue {
                     ResponseKind::Register,
                 )
             }
-            Spoken::BranchReport(request) => (
+            Message::BranchReport(request) => (
                 Kind::Report(Report {
                     transaction: transaction_id(&request.xid),
                     branch: request.branch_id,
@@ -201,7 +199,7 @@ impl RequestQueue {
                 }),
                 ResponseKind::Report,
             ),
-            Spoken::Merge { messages, .. } => {
+            Message::Merge { messages, .. } => {
                 return self.handle_merged_requests(client, messages, responder);
             }
             other => {
@@ -241,11 +239,11 @@ impl RequestQueue {
     fn handle_merged_requests(
         self: &Rc<Self>,
         client: &Client,
-        messages: Vec<Spoken>,
+        messages: Vec<Message>,
         responder: Responder,
     ) {
         if messages.is_empty() {
-            return responder.send(Spoken::MergeResult(messages));
+            return responder.send(Message::MergeResult(messages));
         }
 
         let merged = Rc::new(MergedResponses {
@@ -318,7 +316,7 @@ pub(super) fn to_seata_response(
     response_kind: &ResponseKind,
     result: &CommandResult,
     label: &str,
-) -> Spoken {
+) -> Message {
     let code = u8::try_from(result.code).ok();
     let outcome = Outcome {
         failure: result.refused.clone(),
@@ -331,7 +329,7 @@ pub(super) fn to_seata_response(
     let succeeded = outcome.failure.is_none();
 
     match response_kind {
-        ResponseKind::Begin => Spoken::GlobalBeginResult {
+        ResponseKind::Begin => Message::GlobalBeginResult {
             xid: if succeeded {
                 format!("{label}{}", result.id)
             } else {
@@ -340,16 +338,18 @@ pub(super) fn to_seata_response(
             outcome,
             extra_data: String::new(),
         },
-        ResponseKind::Commit => Spoken::GlobalCommitResult(outcome, commit_response_status(status)),
-        ResponseKind::Rollback => Spoken::GlobalRollbackResult(outcome, status),
-        ResponseKind::Status => Spoken::GlobalStatusResult(outcome, status),
-        ResponseKind::GlobalReport => Spoken::GlobalReportResult(outcome, status),
-        ResponseKind::Register => Spoken::BranchRegisterResult {
+        ResponseKind::Commit => {
+            Message::GlobalCommitResult(outcome, commit_response_status(status))
+        }
+        ResponseKind::Rollback => Message::GlobalRollbackResult(outcome, status),
+        ResponseKind::Status => Message::GlobalStatusResult(outcome, status),
+        ResponseKind::GlobalReport => Message::GlobalReportResult(outcome, status),
+        ResponseKind::Register => Message::BranchRegisterResult {
             branch_id: result.id,
             outcome,
         },
-        ResponseKind::Report => Spoken::BranchReportResult(outcome),
-        ResponseKind::LockQuery => Spoken::GlobalLockQueryResult {
+        ResponseKind::Report => Message::BranchReportResult(outcome),
+        ResponseKind::LockQuery => Message::GlobalLockQueryResult {
             // A lock query reports its result in the ID: 1 if the rows can be locked.
             lockable: result.id == 1,
             outcome,

@@ -18,54 +18,54 @@ use harness::{COMMITTED, Harness, ROLLBACKED, SECOND, exception_code, global_sta
 
 #[test]
 fn empty_transactions_end_immediately_and_ids_grow_with_time() {
-    let mut world = Harness::new();
-    let first = world.begin("a");
-    let second = world.begin("b");
+    let mut harness = Harness::new();
+    let first = harness.begin("a");
+    let second = harness.begin("b");
     assert!(first < second);
 
     assert_eq!(
-        global_status(&world.apply(Kind::Commit(first))),
+        global_status(&harness.apply(Kind::Commit(first))),
         GlobalStatus::Committed
     );
     assert_eq!(
-        global_status(&world.apply(Kind::Rollback(second))),
+        global_status(&harness.apply(Kind::Rollback(second))),
         GlobalStatus::Rollbacked
     );
     assert_eq!(
-        global_status(&world.apply(Kind::Commit(first))),
+        global_status(&harness.apply(Kind::Commit(first))),
         GlobalStatus::Finished
     );
-    assert!(world.state.is_empty() && world.state.next_due_us().is_none());
+    assert!(harness.state.is_empty() && harness.state.next_due_us().is_none());
 
-    world.advance_time(SECOND);
+    harness.advance_time(SECOND);
     // A coordinator that has lost its data does not reuse these IDs.
     let mut restarted = Harness::new();
-    restarted.now_us = world.now_us;
+    restarted.now_us = harness.now_us;
     assert!(restarted.begin("c") > second);
 }
 
 #[test]
 fn branches_commit_in_order_and_roll_back_in_reverse() {
     for commit in [true, false] {
-        let mut world = Harness::new();
-        let id = world.begin("t");
-        world.register_tcc(id, "a");
-        world.register_tcc(id, "b");
+        let mut harness = Harness::new();
+        let id = harness.begin("t");
+        harness.register_tcc(id, "a");
+        harness.register_tcc(id, "b");
 
         let decision = if commit {
             Kind::Commit(id)
         } else {
             Kind::Rollback(id)
         };
-        let result = world.apply(decision);
+        let result = harness.apply(decision);
         assert!(result.waiting);
 
         let mut called_resources = Vec::new();
-        while let Some(call) = world.calls.pop() {
-            assert!(world.calls.is_empty(), "one after the other");
+        while let Some(call) = harness.calls.pop() {
+            assert!(harness.calls.is_empty(), "one after the other");
             assert_eq!(call.data, format!("data of {}", call.resource));
             called_resources.push(call.resource.clone());
-            world.finish_call(&call, if commit { COMMITTED } else { ROLLBACKED });
+            harness.finish_call(&call, if commit { COMMITTED } else { ROLLBACKED });
         }
 
         let (order, end) = if commit {
@@ -75,48 +75,48 @@ fn branches_commit_in_order_and_roll_back_in_reverse() {
         };
         assert_eq!(called_resources, order);
         assert_eq!(
-            (world.settled, world.ended),
+            (harness.settled, harness.ended),
             (vec![(id, end)], vec![(id, end)])
         );
-        assert!(world.state.is_empty());
+        assert!(harness.state.is_empty());
     }
 }
 
 #[test]
 fn failed_calls_are_retried_with_exponential_backoff() {
-    let mut world = Harness::new();
-    let id = world.begin("t");
-    world.register_tcc(id, "a");
-    world.register_tcc(id, "b");
-    world.apply(Kind::Commit(id));
+    let mut harness = Harness::new();
+    let id = harness.begin("t");
+    harness.register_tcc(id, "a");
+    harness.register_tcc(id, "b");
+    harness.apply(Kind::Commit(id));
 
     let mut delays = Vec::new();
     for attempt in 0..8 {
-        let call = world.take_calls().remove(0);
+        let call = harness.take_calls().remove(0);
         assert_eq!(call.resource, "a");
-        world.finish_call(&call, None);
+        harness.finish_call(&call, None);
         if attempt == 0 {
             // The other branch is still called.
-            let second_call = world.take_calls().remove(0);
-            world.finish_call(&second_call, COMMITTED);
-            assert_eq!(world.settled, [(id, GlobalStatus::CommitRetrying)]);
+            let second_call = harness.take_calls().remove(0);
+            harness.finish_call(&second_call, COMMITTED);
+            assert_eq!(harness.settled, [(id, GlobalStatus::CommitRetrying)]);
         }
-        assert!(world.calls.is_empty());
-        let due = world.state.next_due_us().unwrap();
-        delays.push((due - world.now_us) / SECOND);
-        world.advance_time(due - world.now_us);
+        assert!(harness.calls.is_empty());
+        let due = harness.state.next_due_us().unwrap();
+        delays.push((due - harness.now_us) / SECOND);
+        harness.advance_time(due - harness.now_us);
     }
 
     assert_eq!(delays, [1, 2, 4, 8, 16, 30, 30, 30]);
-    assert_eq!(&*world.state.global(id).unwrap().last_error, "nobody");
+    assert_eq!(&*harness.state.global(id).unwrap().last_error, "nobody");
 
     // A late response to the first call is also accepted.
-    let call = world.take_calls().remove(0);
-    world.finish_call(&call, COMMITTED);
-    world.finish_call(&call, COMMITTED);
-    assert_eq!(world.ended, [(id, GlobalStatus::Committed)]);
+    let call = harness.take_calls().remove(0);
+    harness.finish_call(&call, COMMITTED);
+    harness.finish_call(&call, COMMITTED);
+    assert_eq!(harness.ended, [(id, GlobalStatus::Committed)]);
     assert_eq!(
-        world.settled.len(),
+        harness.settled.len(),
         1,
         "the client must get exactly one response"
     );
@@ -124,130 +124,130 @@ fn failed_calls_are_retried_with_exponential_backoff() {
 
 #[test]
 fn failed_branch_rollback_blocks_earlier_branches() {
-    let mut world = Harness::new();
-    let id = world.begin("t");
-    world.register_tcc(id, "a");
-    world.register_tcc(id, "b");
-    world.apply(Kind::Rollback(id));
+    let mut harness = Harness::new();
+    let id = harness.begin("t");
+    harness.register_tcc(id, "a");
+    harness.register_tcc(id, "b");
+    harness.apply(Kind::Rollback(id));
 
-    let call = world.take_calls().remove(0);
-    world.finish_call(&call, Some(BranchStatus::PhaseTwoRollbackFailedRetryable));
-    assert!(world.calls.is_empty());
-    assert_eq!(world.status(id), GlobalStatus::RollbackRetrying);
+    let call = harness.take_calls().remove(0);
+    harness.finish_call(&call, Some(BranchStatus::PhaseTwoRollbackFailedRetryable));
+    assert!(harness.calls.is_empty());
+    assert_eq!(harness.status(id), GlobalStatus::RollbackRetrying);
 
-    world.advance_time(SECOND);
-    assert_eq!(world.called_resources(), ["b"]);
-    let call = world.take_calls().remove(0);
-    world.finish_call(&call, ROLLBACKED);
-    assert_eq!(world.called_resources(), ["a"]);
+    harness.advance_time(SECOND);
+    assert_eq!(harness.called_resources(), ["b"]);
+    let call = harness.take_calls().remove(0);
+    harness.finish_call(&call, ROLLBACKED);
+    assert_eq!(harness.called_resources(), ["a"]);
 }
 
 #[test]
 fn reconnected_resource_is_retried_immediately() {
-    let mut world = Harness::new();
-    let id = world.begin("t");
-    world.register_tcc(id, "a");
-    world.apply(Kind::Commit(id));
-    let call = world.take_calls().remove(0);
-    world.finish_call(&call, None);
+    let mut harness = Harness::new();
+    let id = harness.begin("t");
+    harness.register_tcc(id, "a");
+    harness.apply(Kind::Commit(id));
+    let call = harness.take_calls().remove(0);
+    harness.finish_call(&call, None);
 
     assert!(
-        world
+        harness
             .state
             .freeze()
             .waiting_for_resource(|resource| resource == "b")
             .is_empty()
     );
     assert_eq!(
-        world
+        harness
             .state
             .freeze()
             .waiting_for_resource(|resource| resource == "a"),
         [id]
     );
 
-    world.apply(Kind::TryNow(id));
-    assert_eq!(world.take_calls().len(), 1);
-    world.apply(Kind::TryNow(id));
-    assert_eq!(world.take_calls().len(), 0, "it is being told already");
+    harness.apply(Kind::TryNow(id));
+    assert_eq!(harness.take_calls().len(), 1);
+    harness.apply(Kind::TryNow(id));
+    assert_eq!(harness.take_calls().len(), 0, "it is being told already");
 }
 
 #[test]
 fn timeout_rolls_back_and_is_reported_to_a_late_commit() {
-    let mut world = Harness::new();
-    let first = world.begin("a");
-    let second = world.begin("b");
-    world.register_tcc(first, "x");
+    let mut harness = Harness::new();
+    let first = harness.begin("a");
+    let second = harness.begin("b");
+    harness.register_tcc(first, "x");
 
-    world.now_us += 61 * SECOND;
-    let result = world.apply(Kind::Commit(first));
+    harness.now_us += 61 * SECOND;
+    let result = harness.apply(Kind::Commit(first));
     assert_eq!(global_status(&result), GlobalStatus::TimeoutRollbacking);
 
-    world.advance_time(0);
-    assert_eq!(world.ended, [(second, GlobalStatus::TimeoutRollbacked)]);
-    let call = world.take_calls().remove(0);
+    harness.advance_time(0);
+    assert_eq!(harness.ended, [(second, GlobalStatus::TimeoutRollbacked)]);
+    let call = harness.take_calls().remove(0);
     assert!(!call.commit);
-    world.finish_call(&call, None);
-    assert_eq!(world.status(first), GlobalStatus::TimeoutRollbackRetrying);
+    harness.finish_call(&call, None);
+    assert_eq!(harness.status(first), GlobalStatus::TimeoutRollbackRetrying);
 
-    world.advance_time(SECOND);
-    let call = world.take_calls().remove(0);
-    world.finish_call(&call, ROLLBACKED);
-    assert_eq!(world.ended[1], (first, GlobalStatus::TimeoutRollbacked));
+    harness.advance_time(SECOND);
+    let call = harness.take_calls().remove(0);
+    harness.finish_call(&call, ROLLBACKED);
+    assert_eq!(harness.ended[1], (first, GlobalStatus::TimeoutRollbacked));
 }
 
 #[test]
 fn rows_are_locked_until_the_commit_or_until_they_are_rolled_back() {
-    let mut world = Harness::new();
-    let first = world.begin("a");
-    let second = world.begin("b");
-    world.register(first, BranchType::At, "db", "t:1,2;u:1");
+    let mut harness = Harness::new();
+    let first = harness.begin("a");
+    let second = harness.begin("b");
+    harness.register(first, BranchType::At, "db", "t:1,2;u:1");
     // A second branch of the same transaction locks overlapping rows.
-    world.register(first, BranchType::At, "db", "t:2,3");
-    assert_eq!(world.state.locked_rows(), 4);
+    harness.register(first, BranchType::At, "db", "t:2,3");
+    assert_eq!(harness.state.locked_rows(), 4);
 
-    let rejected = world.register(second, BranchType::At, "db", "t:4,3");
+    let rejected = harness.register(second, BranchType::At, "db", "t:4,3");
     assert_eq!(exception_code(&rejected), ExceptionCode::LockKeyConflict);
     assert!(
-        world.state.is_lockable("db", "t:4", second),
+        harness.state.is_lockable("db", "t:4", second),
         "all or nothing"
     );
-    assert!(world.state.is_lockable("db", "t:1", first));
-    assert!(world.state.is_lockable("other", "t:1", second));
+    assert!(harness.state.is_lockable("db", "t:1", first));
+    assert!(harness.state.is_lockable("other", "t:1", second));
 
     // Rolling back the second branch releases its own rows. A row that both branches locked stays
     // with the first.
-    world.apply(Kind::Rollback(first));
-    let call = world.take_calls().remove(0);
-    world.finish_call(&call, ROLLBACKED);
-    assert!(world.state.is_lockable("db", "t:3", second));
-    assert!(!world.state.is_lockable("db", "t:2", second));
-    let call = world.take_calls().remove(0);
-    world.finish_call(&call, ROLLBACKED);
-    assert_eq!(world.state.locked_rows(), 0);
+    harness.apply(Kind::Rollback(first));
+    let call = harness.take_calls().remove(0);
+    harness.finish_call(&call, ROLLBACKED);
+    assert!(harness.state.is_lockable("db", "t:3", second));
+    assert!(!harness.state.is_lockable("db", "t:2", second));
+    let call = harness.take_calls().remove(0);
+    harness.finish_call(&call, ROLLBACKED);
+    assert_eq!(harness.state.locked_rows(), 0);
 
     // A commit releases the locks immediately, before any branch is called.
-    world.register(second, BranchType::At, "db", "t:1");
-    let result = world.apply(Kind::Commit(second));
+    harness.register(second, BranchType::At, "db", "t:1");
+    let result = harness.apply(Kind::Commit(second));
     assert_eq!(
         (global_status(&result), result.waiting),
         (GlobalStatus::Committed, false)
     );
-    assert_eq!(world.status(second), GlobalStatus::AsyncCommitting);
-    assert_eq!(world.state.locked_rows(), 0);
-    assert_eq!(world.take_calls().len(), 1);
+    assert_eq!(harness.status(second), GlobalStatus::AsyncCommitting);
+    assert_eq!(harness.state.locked_rows(), 0);
+    assert_eq!(harness.take_calls().len(), 1);
 }
 
 #[test]
 fn conflict_with_a_rollback_fails_fast_without_auto_commit() {
-    let mut world = Harness::new();
-    let first = world.begin("a");
-    let second = world.begin("b");
-    world.register(first, BranchType::At, "db", "t:1");
-    world.apply(Kind::Rollback(first));
+    let mut harness = Harness::new();
+    let first = harness.begin("a");
+    let second = harness.begin("b");
+    harness.register(first, BranchType::At, "db", "t:1");
+    harness.apply(Kind::Rollback(first));
 
     let mut register = |application_data: &str| {
-        world.apply(Kind::Register(Register {
+        harness.apply(Kind::Register(Register {
             transaction: second,
             resource: "db".into(),
             lock_key: "t:1".into(),
@@ -276,11 +276,11 @@ fn conflict_with_a_rollback_fails_fast_without_auto_commit() {
 
 #[test]
 fn failed_and_read_only_branches_skip_phase_two() {
-    let mut world = Harness::new();
-    let id = world.begin("t");
-    let failed = world.register_tcc(id, "a");
-    world.register_tcc(id, "b");
-    let read = world.register(id, BranchType::Xa, "c", "").id;
+    let mut harness = Harness::new();
+    let id = harness.begin("t");
+    let failed = harness.register_tcc(id, "a");
+    harness.register_tcc(id, "b");
+    let read = harness.register(id, BranchType::Xa, "c", "").id;
 
     let report = |branch, status: BranchStatus| {
         Kind::Report(Report {
@@ -290,41 +290,41 @@ fn failed_and_read_only_branches_skip_phase_two() {
             application_data: String::new(),
         })
     };
-    world.apply(report(failed, BranchStatus::PhaseOneFailed));
-    world.apply(report(read, BranchStatus::PhaseOneReadOnly));
-    let unknown = world.apply(report(99, BranchStatus::PhaseOneDone));
+    harness.apply(report(failed, BranchStatus::PhaseOneFailed));
+    harness.apply(report(read, BranchStatus::PhaseOneReadOnly));
+    let unknown = harness.apply(report(99, BranchStatus::PhaseOneDone));
     assert_eq!(
         exception_code(&unknown),
         ExceptionCode::BranchTransactionNotExist
     );
 
-    world.apply(Kind::Commit(id));
-    let call = world.take_calls().remove(0);
+    harness.apply(Kind::Commit(id));
+    let call = harness.take_calls().remove(0);
     assert_eq!(call.resource, "b");
-    world.finish_call(&call, COMMITTED);
-    assert_eq!(world.ended, [(id, GlobalStatus::Committed)]);
+    harness.finish_call(&call, COMMITTED);
+    assert_eq!(harness.ended, [(id, GlobalStatus::Committed)]);
 }
 
 #[test]
 fn late_and_unknown_requests_are_rejected() {
-    let mut world = Harness::new();
-    let id = world.begin("t");
-    world.register_tcc(id, "a");
-    world.apply(Kind::Rollback(id));
+    let mut harness = Harness::new();
+    let id = harness.begin("t");
+    harness.register_tcc(id, "a");
+    harness.apply(Kind::Rollback(id));
 
-    let late = world.register(id, BranchType::Tcc, "b", "");
+    let late = harness.register(id, BranchType::Tcc, "b", "");
     assert_eq!(
         exception_code(&late),
         ExceptionCode::GlobalTransactionNotActive
     );
-    let unknown = world.register(1, BranchType::Tcc, "b", "");
+    let unknown = harness.register(1, BranchType::Tcc, "b", "");
     assert_eq!(
         exception_code(&unknown),
         ExceptionCode::GlobalTransactionNotExist
     );
 
-    let open = world.begin("open");
-    let invalid_type = world.apply(Kind::Register(Register {
+    let open = harness.begin("open");
+    let invalid_type = harness.apply(Kind::Register(Register {
         transaction: open,
         branch_type: 9,
         ..Register::default()
@@ -335,19 +335,19 @@ fn late_and_unknown_requests_are_rejected() {
     );
 
     assert_eq!(
-        global_status(&world.apply(Kind::Commit(1))),
+        global_status(&harness.apply(Kind::Commit(1))),
         GlobalStatus::Finished
     );
     assert_eq!(
-        global_status(&world.apply(Kind::Commit(id))),
+        global_status(&harness.apply(Kind::Commit(id))),
         GlobalStatus::Rollbacking
     );
 }
 
 #[test]
 fn configured_limits_are_enforced() {
-    let mut world = Harness::new();
-    world.state = Coordinator::new(
+    let mut harness = Harness::new();
+    harness.state = Coordinator::new(
         Config {
             transactions_max: 1,
             branches_max: 1,
@@ -358,42 +358,42 @@ fn configured_limits_are_enforced() {
         1,
     );
 
-    let id = world.begin("t");
-    let rejected = world.apply(Kind::Begin(Begin::default()));
+    let id = harness.begin("t");
+    let rejected = harness.apply(Kind::Begin(Begin::default()));
     assert_eq!(exception_code(&rejected), ExceptionCode::BeginFailed);
 
-    let rows = world.register(id, BranchType::At, "db", "t:1,2,3");
+    let rows = harness.register(id, BranchType::At, "db", "t:1,2,3");
     assert_eq!(exception_code(&rows), ExceptionCode::FailedToAddBranch);
-    let data = world.register(id, BranchType::At, "a database with a long name", "");
+    let data = harness.register(id, BranchType::At, "a database with a long name", "");
     assert_eq!(exception_code(&data), ExceptionCode::FailedToAddBranch);
-    assert_eq!(world.state.locked_rows(), 0);
+    assert_eq!(harness.state.locked_rows(), 0);
 
-    world.register(id, BranchType::At, "db", "t:1,2,2");
-    let second = world.register(id, BranchType::At, "db", "t:4");
+    harness.register(id, BranchType::At, "db", "t:1,2,2");
+    let second = harness.register(id, BranchType::At, "db", "t:4");
     assert_eq!(exception_code(&second), ExceptionCode::FailedToAddBranch);
 }
 
 #[test]
 fn saga_is_called_as_a_whole_and_may_change_direction() {
-    let mut world = Harness::new();
-    let id = world.begin("$Saga_transfer");
-    world.register(id, BranchType::Saga, "app#group", "");
-    world.apply(Kind::Rollback(id));
+    let mut harness = Harness::new();
+    let id = harness.begin("$Saga_transfer");
+    harness.register(id, BranchType::Saga, "app#group", "");
+    harness.apply(Kind::Rollback(id));
 
     // The coordinator asks for a rollback, but the saga's engine wants to continue forward.
-    let call = world.take_calls().remove(0);
+    let call = harness.take_calls().remove(0);
     assert_eq!(
         (call.branch, &*call.resource, &*call.data),
         (SAGA, "app#group", "Rollbacking")
     );
-    world.finish_call(&call, Some(BranchStatus::PhaseTwoCommitFailedRetryable));
-    assert_eq!(world.status(id), GlobalStatus::CommitRetrying);
+    harness.finish_call(&call, Some(BranchStatus::PhaseTwoCommitFailedRetryable));
+    assert_eq!(harness.status(id), GlobalStatus::CommitRetrying);
 
-    world.advance_time(SECOND);
-    let call = world.take_calls().remove(0);
+    harness.advance_time(SECOND);
+    let call = harness.take_calls().remove(0);
     assert_eq!((call.commit, &*call.data), (true, "CommitRetrying"));
-    world.finish_call(&call, COMMITTED);
-    assert_eq!(world.ended, [(id, GlobalStatus::Committed)]);
+    harness.finish_call(&call, COMMITTED);
+    assert_eq!(harness.ended, [(id, GlobalStatus::Committed)]);
 
     // A saga can also report its status itself. A final status ends the transaction, and any other
     // makes the coordinator call the saga.
@@ -410,14 +410,17 @@ fn saga_is_called_as_a_whole_and_may_change_direction() {
         (GlobalStatus::RollbackRetrying, false),
         (GlobalStatus::CommitRetrying, false),
     ] {
-        let mut world = Harness::new();
-        let id = world.begin("$Saga_transfer");
-        assert_eq!(global_status(&world.apply(report(id, reported))), reported);
-        assert_eq!(world.state.is_empty(), ends);
-        world.advance_time(SECOND);
-        assert_eq!(world.take_calls().len(), usize::from(!ends));
+        let mut harness = Harness::new();
+        let id = harness.begin("$Saga_transfer");
+        assert_eq!(
+            global_status(&harness.apply(report(id, reported))),
+            reported
+        );
+        assert_eq!(harness.state.is_empty(), ends);
+        harness.advance_time(SECOND);
+        assert_eq!(harness.take_calls().len(), usize::from(!ends));
         // A report for an unknown transaction is echoed.
-        assert_eq!(global_status(&world.apply(report(7, reported))), reported);
+        assert_eq!(global_status(&harness.apply(report(7, reported))), reported);
     }
 }
 
@@ -425,13 +428,13 @@ fn saga_is_called_as_a_whole_and_may_change_direction() {
 /// are rejected and hold nothing, and the next gets them when it ends.
 #[test]
 fn contended_rows_are_granted_to_one_transaction_at_a_time() {
-    let mut world = Harness::new();
-    let ids: Vec<i64> = (0..10_000).map(|_| world.begin("t")).collect();
+    let mut harness = Harness::new();
+    let ids: Vec<i64> = (0..10_000).map(|_| harness.begin("t")).collect();
 
     for round in 0..3 {
         let mut winner = None;
         for id in &ids[round..] {
-            let result = world.register(*id, BranchType::At, "db", "account:1,2,3");
+            let result = harness.register(*id, BranchType::At, "db", "account:1,2,3");
             match (&result.refused, winner) {
                 (None, None) => winner = Some(*id),
                 (rejected, _) => {
@@ -439,14 +442,14 @@ fn contended_rows_are_granted_to_one_transaction_at_a_time() {
                     assert_eq!(exception_code(&result), ExceptionCode::LockKeyConflict);
                 }
             }
-            assert_eq!(world.state.locked_rows(), 3);
+            assert_eq!(harness.state.locked_rows(), 3);
         }
         assert_eq!(winner, Some(ids[round]));
-        world.apply(Kind::Commit(ids[round]));
-        assert_eq!(world.state.locked_rows(), 0);
+        harness.apply(Kind::Commit(ids[round]));
+        assert_eq!(harness.state.locked_rows(), 0);
     }
 
-    let open = world.state.globals();
+    let open = harness.state.globals();
     let holding = open.filter(|global| {
         global
             .branches

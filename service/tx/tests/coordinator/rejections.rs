@@ -14,7 +14,7 @@ use diwan_wire_seata::frame::{
     Decoded, EncodingCodes, FRAME_BYTES_MAX, Kind as FrameKind, decode, write,
 };
 use diwan_wire_seata::{
-    BranchRegister, BranchType, GlobalStatus, IdentifyRequest, Message as Spoken, Xid, binary,
+    BranchRegister, BranchType, GlobalStatus, IdentifyRequest, Message, Xid, binary,
 };
 use parking_lot::Mutex;
 
@@ -28,7 +28,7 @@ impl Client {
         Self(stream)
     }
 
-    fn send(&mut self, message: &Spoken) {
+    fn send(&mut self, message: &Message) {
         let mut frame = Vec::new();
         write(
             &mut frame,
@@ -55,7 +55,7 @@ impl Client {
     }
 
     /// Returns the next message other than a pong, if one arrives within `timeout`.
-    fn receive_within(&mut self, timeout: Duration) -> Option<Spoken> {
+    fn receive_within(&mut self, timeout: Duration) -> Option<Message> {
         self.0.set_read_timeout(Some(timeout)).unwrap();
         let mut buffer = [0; 4096];
         let count = self.0.read(&mut buffer).unwrap_or(0);
@@ -70,7 +70,7 @@ impl Client {
     }
 
     /// Sends a request and returns the response, or `None` if the connection is closed instead.
-    fn request(&mut self, message: &Spoken) -> Option<Spoken> {
+    fn request(&mut self, message: &Message) -> Option<Message> {
         self.send(message);
 
         let mut input = Vec::new();
@@ -98,24 +98,24 @@ fn call_to_a_hanging_resource_manager_moves_to_another() {
             transaction_group: "group".into(),
             extra_data: String::new(),
         };
-        let accepted = client.request(&Spoken::RegisterRm {
+        let accepted = client.request(&Message::RegisterRm {
             identify,
             resource_ids: "stock".into(),
         });
-        assert!(matches!(accepted, Some(Spoken::RegisterRmResult(_))));
+        assert!(matches!(accepted, Some(Message::RegisterRmResult(_))));
         client
     };
 
     let mut hanging_rm = register_rm();
-    let begin_response = hanging_rm.request(&Spoken::GlobalBegin {
+    let begin_response = hanging_rm.request(&Message::GlobalBegin {
         timeout_ms: 60_000,
         name: "t".into(),
     });
-    let Some(Spoken::GlobalBeginResult { xid, .. }) = begin_response else {
+    let Some(Message::GlobalBeginResult { xid, .. }) = begin_response else {
         panic!("{begin_response:?}");
     };
 
-    hanging_rm.request(&Spoken::BranchRegister(BranchRegister {
+    hanging_rm.request(&Message::BranchRegister(BranchRegister {
         xid: xid.clone(),
         branch_type: BranchType::Tcc,
         resource_id: "stock".into(),
@@ -127,7 +127,7 @@ fn call_to_a_hanging_resource_manager_moves_to_another() {
     // open.
     let mut second_rm = register_rm();
     let mut tm = Client::connect(&coordinator);
-    tm.send(&Spoken::GlobalCommit(Xid {
+    tm.send(&Message::GlobalCommit(Xid {
         xid,
         extra_data: String::new(),
     }));
@@ -139,7 +139,7 @@ fn call_to_a_hanging_resource_manager_moves_to_another() {
             break received;
         }
     };
-    assert!(matches!(received, Spoken::BranchCommit(end) if end.resource_id == "stock"));
+    assert!(matches!(received, Message::BranchCommit(end) if end.resource_id == "stock"));
 }
 
 fn sample_xid() -> Xid {
@@ -202,16 +202,16 @@ fn start_with_log(log: impl FnOnce(Box<dyn StateMachine>) -> Arc<dyn Proposer>) 
 fn commit_rejected_by_the_log_gets_no_response() {
     let coordinator = start_with_rejecting_log();
     for request in [
-        Spoken::GlobalCommit(sample_xid()),
-        Spoken::GlobalReport {
+        Message::GlobalCommit(sample_xid()),
+        Message::GlobalReport {
             xid: sample_xid(),
             status: Some(GlobalStatus::Committed),
         },
         // The same applies within a merged request.
-        Spoken::Merge {
+        Message::Merge {
             messages: vec![
-                Spoken::GlobalStatus(sample_xid()),
-                Spoken::GlobalCommit(sample_xid()),
+                Message::GlobalStatus(sample_xid()),
+                Message::GlobalCommit(sample_xid()),
             ],
             ids: vec![8, 9],
         },
@@ -227,16 +227,16 @@ fn commit_after_rollback_returns_a_status_clients_treat_as_failure() {
     let coordinator = start_with_local_log();
     let mut client = Client::connect(&coordinator);
 
-    let begin_response = client.request(&Spoken::GlobalBegin {
+    let begin_response = client.request(&Message::GlobalBegin {
         timeout_ms: 60_000,
         name: "t".into(),
     });
-    let Some(Spoken::GlobalBeginResult { xid, .. }) = begin_response else {
+    let Some(Message::GlobalBeginResult { xid, .. }) = begin_response else {
         panic!("{begin_response:?}");
     };
 
     // No resource manager serves this branch, so the rollback stays in progress.
-    client.request(&Spoken::BranchRegister(BranchRegister {
+    client.request(&Message::BranchRegister(BranchRegister {
         xid: xid.clone(),
         branch_type: BranchType::Tcc,
         resource_id: "nobody's".into(),
@@ -248,19 +248,19 @@ fn commit_after_rollback_returns_a_status_clients_treat_as_failure() {
         xid,
         extra_data: String::new(),
     };
-    let rolled_back = client.request(&Spoken::GlobalRollback(xid.clone()));
+    let rolled_back = client.request(&Message::GlobalRollback(xid.clone()));
     assert!(matches!(
         rolled_back,
-        Some(Spoken::GlobalRollbackResult(
+        Some(Message::GlobalRollbackResult(
             _,
             GlobalStatus::RollbackRetrying
         ))
     ));
 
-    let committed = client.request(&Spoken::GlobalCommit(xid));
+    let committed = client.request(&Message::GlobalCommit(xid));
     assert!(matches!(
         committed,
-        Some(Spoken::GlobalCommitResult(
+        Some(Message::GlobalCommitResult(
             _,
             GlobalStatus::TimeoutRollbackRetrying
         ))
@@ -271,7 +271,7 @@ fn commit_after_rollback_returns_a_status_clients_treat_as_failure() {
 fn lock_key_without_a_table_is_rejected() {
     let coordinator = start_with_rejecting_log();
     let register = |branch_type, lock_key: &str| {
-        Spoken::BranchRegister(BranchRegister {
+        Message::BranchRegister(BranchRegister {
             xid: sample_xid().xid,
             branch_type,
             resource_id: "jdbc:mysql://db/erp".into(),
@@ -281,7 +281,7 @@ fn lock_key_without_a_table_is_rejected() {
     };
 
     let response = Client::connect(&coordinator).request(&register(BranchType::At, "5;t:6"));
-    let Some(Spoken::BranchRegisterResult { outcome, .. }) = response else {
+    let Some(Message::BranchRegisterResult { outcome, .. }) = response else {
         panic!("{response:?}");
     };
     let reason = outcome.failure.unwrap();

@@ -267,24 +267,24 @@ proptest! {
 /// and was written before transactions shared their names.
 #[test]
 fn snapshot_format_matches_the_golden_bytes() {
-    let mut world = Harness::new();
-    let id = world.begin("transfer");
-    world.register_tcc(id, "debit");
-    world.register(id, BranchType::At, "jdbc:bank", "account:1,2;log:3");
-    world.register_tcc(id, "credit");
+    let mut harness = Harness::new();
+    let id = harness.begin("transfer");
+    harness.register_tcc(id, "debit");
+    harness.register(id, BranchType::At, "jdbc:bank", "account:1,2;log:3");
+    harness.register_tcc(id, "credit");
 
-    world.apply(Kind::Rollback(id));
-    let call = world.take_calls().remove(0);
-    world.finish_call(&call, ROLLBACKED);
-    let call = world.take_calls().remove(0);
-    world.finish_call(&call, None);
+    harness.apply(Kind::Rollback(id));
+    let call = harness.take_calls().remove(0);
+    harness.finish_call(&call, ROLLBACKED);
+    let call = harness.take_calls().remove(0);
+    harness.finish_call(&call, None);
 
     let mut bytes = Vec::new();
-    world.state.snapshot()(&mut bytes).unwrap();
+    harness.state.snapshot()(&mut bytes).unwrap();
     let written: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(written, include_str!("snapshot.hex").trim_end());
 
-    restore_from_snapshot(&world.state).snapshot()(&mut bytes).unwrap();
+    restore_from_snapshot(&harness.state).snapshot()(&mut bytes).unwrap();
     assert_eq!(bytes[..bytes.len() / 2], bytes[bytes.len() / 2..]);
 }
 

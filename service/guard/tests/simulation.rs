@@ -415,7 +415,8 @@ impl Simulation {
         }
     }
 
-    /// Records when the granted tokens are used. A grant that arrives after its lifetime is ignored.
+    /// Records when the granted tokens are used. A grant that arrives after its lifetime is
+    /// ignored.
     fn use_grant(&mut self, to: usize, started_ms: u64, grant: Grant) {
         let now = self.now;
         let remaining_ms =
