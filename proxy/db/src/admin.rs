@@ -182,7 +182,7 @@ fn add_database_metrics(proxy: &Proxy, readings: &Readings) {
 /// Adds the metrics that exist only with pooling or sharding.
 fn add_cluster_metrics(cluster: &Cluster, readings: &Readings) {
     let counters = &cluster.counters;
-    let unfinished: usize = cluster
+    let unfinished_ddl_count: usize = cluster
         .databases
         .iter()
         .map(|database| database.unfinished_ddl_count())
@@ -229,7 +229,7 @@ fn add_cluster_metrics(cluster: &Cluster, readings: &Readings) {
             (
                 "unfinished_ddl",
                 "Number of DDL statements that have changed only some of their shards",
-                unfinished as u64,
+                unfinished_ddl_count as u64,
             ),
         ],
     );

@@ -70,19 +70,23 @@ impl PacketStream {
     /// and the next one can be read. After any other error the connection is unusable.
     pub(crate) async fn read(&mut self) -> io::Result<Bytes> {
         'more: loop {
+            // Discard the buffered part of an oversized payload.
             if let Some(excess) = &mut self.excess {
-                let arrived = excess.bytes.min(self.input.len());
-                self.input.advance(arrived);
-                excess.bytes -= arrived;
+                let discarded_bytes = excess.bytes.min(self.input.len());
+                self.input.advance(discarded_bytes);
+                excess.bytes -= discarded_bytes;
                 if excess.bytes == 0 && excess.is_last {
                     self.excess = None;
                     return Err(payload_too_long());
                 }
             }
 
+            // Consume the complete packets in the buffer.
             while self.excess.as_ref().is_none_or(|excess| excess.bytes == 0)
                 && let Some(header) = self.input.get(..HEADER_BYTES)
             {
+                // A header is a 3-byte little-endian length and a sequence number. A packet of the
+                // maximum length is continued by the next one.
                 let length = usize::from(header[0])
                     | usize::from(header[1]) << 8
                     | usize::from(header[2]) << 16;
@@ -99,15 +103,17 @@ impl PacketStream {
                     continue 'more;
                 }
 
-                let missing = (HEADER_BYTES + length).saturating_sub(self.input.len());
-                if missing > 0 {
-                    self.input.reserve(missing.min(READ_BYTES * 16));
+                let missing_bytes = (HEADER_BYTES + length).saturating_sub(self.input.len());
+                if missing_bytes > 0 {
+                    // The length comes from the peer, so the buffer grows only in bounded steps.
+                    self.input.reserve(missing_bytes.min(READ_BYTES * 16));
                     break;
                 }
 
                 self.sequence = header[3].wrapping_add(1);
                 self.input.advance(HEADER_BYTES);
                 let payload = self.input.split_to(length);
+                // A payload of one packet is returned without copying it.
                 if is_last && self.partial_payload.is_empty() {
                     return Ok(payload.freeze());
                 }
@@ -118,8 +124,8 @@ impl PacketStream {
             }
 
             // While earlier payloads are in use, fill the rest of the buffer before allocating one.
-            let free = self.input.capacity() - self.input.len();
-            if !self.input.try_reclaim(READ_BYTES) && free < READ_BYTES / 4 {
+            let free_bytes = self.input.capacity() - self.input.len();
+            if !self.input.try_reclaim(READ_BYTES) && free_bytes < READ_BYTES / 4 {
                 self.input.reserve(READ_BYTES);
             }
             if self.stream.read_buf(&mut self.input).await? == 0 {

@@ -55,6 +55,8 @@ pub(crate) async fn relay_plain(
     // Bytes held back from the previous read: at most a packet header.
     let mut held_back = Vec::new();
     loop {
+        // The buffer is shared by the thread's connections, so it is used only within one poll.
+        // Bytes that cannot be written immediately are copied out of it.
         let step = poll_fn(|context| {
             BUFFER.with_borrow_mut(|buffer| {
                 buffer[..held_back.len()].copy_from_slice(&held_back);
@@ -62,34 +64,34 @@ pub(crate) async fn relay_plain(
                 // saves a system call.
                 let mut read_buf = ReadBuf::new(&mut buffer[held_back.len()..]);
                 ready!(Pin::new(&mut *from).poll_read(context, &mut read_buf))?;
-                let count = read_buf.filled().len();
-                if count == 0 {
+                let read_bytes = read_buf.filled().len();
+                if read_bytes == 0 {
                     return Poll::Ready(Ok(RelayStep::End));
                 }
 
-                let bytes = &buffer[..held_back.len() + count];
-                let passage = inspect(bytes);
-                let (forwarded, remainder) = bytes.split_at(passage.bytes);
-                let rest = forwarded[write_now(to, forwarded)?..].to_vec();
-                if passage.changes_user {
-                    return Poll::Ready(Ok(RelayStep::Stop(rest, remainder.to_vec())));
+                let bytes = &buffer[..held_back.len() + read_bytes];
+                let scan = inspect(bytes);
+                let (forwarded, remainder) = bytes.split_at(scan.bytes);
+                let unwritten = forwarded[write_now(to, forwarded)?..].to_vec();
+                if scan.changes_user {
+                    return Poll::Ready(Ok(RelayStep::Stop(unwritten, remainder.to_vec())));
                 }
 
                 held_back.clear();
                 held_back.extend_from_slice(remainder);
-                Poll::Ready(io::Result::Ok(RelayStep::Rest(rest)))
+                Poll::Ready(io::Result::Ok(RelayStep::Rest(unwritten)))
             })
         });
 
         match step.await? {
             RelayStep::End => return Ok(RelayOutcome::All),
-            RelayStep::Rest(rest) if rest.is_empty() => {}
-            RelayStep::Rest(rest) => {
+            RelayStep::Rest(unwritten) if unwritten.is_empty() => {}
+            RelayStep::Rest(unwritten) => {
                 let _writing = traffic.begin_write();
-                to.write_all(&rest).await?;
+                to.write_all(&unwritten).await?;
             }
-            RelayStep::Stop(rest, command_start) => {
-                to.write_all(&rest).await?;
+            RelayStep::Stop(unwritten, command_start) => {
+                to.write_all(&unwritten).await?;
                 return Ok(RelayOutcome::ChangeOfUser(command_start));
             }
         }

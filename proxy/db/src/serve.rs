@@ -325,6 +325,8 @@ impl Proxy {
         Ok(())
     }
 
+    /// Runs the handshake with a new client, authenticates it and selects its initial database.
+    /// Returns its session, which has no database connection yet.
     async fn log_in_session(
         &self,
         live: Arc<LiveConfig>,
@@ -349,16 +351,16 @@ impl Proxy {
         let mut channel = LoginChannel::new(&mut connection, sequence);
         let user =
             authenticate_client(settings, &mut channel, peer.ip(), &greeting, &login).await?;
-        let selected = match cluster.initial_database(&user, &login.database) {
-            Ok(selected) => selected,
+        let selected_database = match cluster.initial_database(&user, &login.database) {
+            Ok(selected_database) => selected_database,
             Err(error) => return channel.reject(error).await,
         };
 
-        let done = OkPacket {
+        let ok_packet = OkPacket {
             status: cluster.greeting.status,
             ..OkPacket::default()
         };
-        channel.write(&done.write(false, false)).await?;
+        channel.write(&ok_packet.write(false, false)).await?;
         self.counters.logins.fetch_add(1, Relaxed);
         tracing::debug!(session = id, %peer, user = user.name, "client logged in");
 
@@ -369,7 +371,7 @@ impl Proxy {
             packets,
             (id, peer),
             core,
-            (user, selected),
+            (user, selected_database),
             &login,
         ))
     }

@@ -41,8 +41,9 @@ pub(crate) async fn log_in_relayed(
     peer: IpAddr,
 ) -> Result<RelayedConnection, LoginError> {
     let source = &settings.sources[0];
+    // Connect to the database first, because the client's handshake is derived from its one.
     let (stream, first_packet) = match connect_and_read_handshake(source).await {
-        Ok(greeted) => greeted,
+        Ok(connected) => connected,
         Err(error) => {
             let error = unreachable_error(source, &error);
             return LoginChannel::new(&mut client, 0).reject(error).await;
@@ -78,10 +79,10 @@ pub(crate) async fn log_in_relayed(
                 // This happens once after the server has started, because it then caches the
                 // password.
                 Err(LoginError::NeedsTls) => {
-                    let secure = source.with_tls().ok_or(LoginError::NeedsTls)?;
-                    let (stream, first_packet) = connect_and_read_handshake(&secure).await?;
+                    let tls_source = source.with_tls().ok_or(LoginError::NeedsTls)?;
+                    let (stream, first_packet) = connect_and_read_handshake(&tls_source).await?;
                     greeting = ServerHandshake::read(&first_packet)?;
-                    log_in_to_server(&secure, stream, &greeting, login).await?
+                    log_in_to_server(&tls_source, stream, &greeting, login).await?
                 }
                 logged_in => logged_in?,
             };
@@ -128,6 +129,7 @@ impl RelayedConnection {
     ) -> Result<(), LoginError> {
         let greeting = self.greeting;
         let traffic = RelayTraffic::default();
+        // Start in the state after a response, because the login has ended with one.
         traffic.record_server_data(&[]);
 
         let mut inspect_client = |bytes: &[u8]| {
@@ -139,6 +141,7 @@ impl RelayedConnection {
             forward_all(bytes)
         };
 
+        // The two arms differ only in the relay function. Plain sockets have a faster one.
         match (self.client, self.server) {
             (Connection::Plain(client), Connection::Plain(server)) => {
                 let (mut client_half, mut to_client) = client.into_split();
@@ -147,6 +150,8 @@ impl RelayedConnection {
                     let outcome = tokio::select! {
                                             outcome = relay_plain(&mut client_half, &mut to_server, &mut inspect_client, &traffic) => outcome?,
                                             outcome = relay_plain(&mut server_half, &mut to_client, inspect_server, &traffic) => outcome?,
+                                            // During a shutdown, an idle connection stays open only
+                                            // to finish its transaction.
                                             () = traffic.wait_for_idle_shutdown(&mut shutdown) => {
                                                 let mut server = join(&mut server_half, &mut to_server);
                                                 if has_transaction(&mut server, &mut to_client).await? {

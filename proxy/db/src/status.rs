@@ -187,9 +187,10 @@ impl Cluster {
             return Vec::new();
         };
 
-        let mut collected: Vec<OpenTransaction> = Vec::new();
+        let mut transactions: Vec<OpenTransaction> = Vec::new();
         for (id, databases) in logs.open_transactions() {
-            collected.push(OpenTransaction {
+            // The log lists databases only for a transaction that has been decided.
+            transactions.push(OpenTransaction {
                 id: id.to_string(),
                 state: if databases.is_empty() {
                     "open"
@@ -200,15 +201,16 @@ impl Cluster {
             });
         }
 
+        // Add each prepared branch to its transaction, which the logs may not know.
         for (source, branches) in prepared {
             for branch in branches {
                 let resolution = logs.resolution_for(&branch);
                 let id = displayed_transaction_id(&branch, resolution);
                 let name = self.settings.sources[source].name.clone();
-                match collected.iter_mut().find(|existing| existing.id == id) {
+                match transactions.iter_mut().find(|existing| existing.id == id) {
                     Some(existing) if existing.databases.contains(&name) => {}
                     Some(existing) => existing.databases.push(name),
-                    None => collected.push(OpenTransaction {
+                    None => transactions.push(OpenTransaction {
                         id,
                         state: match resolution {
                             None if logs.belongs_to_peer(&branch) => "elsewhere",
@@ -220,7 +222,7 @@ impl Cluster {
                 }
             }
         }
-        collected
+        transactions
     }
 
     /// Returns the prepared branches of all reachable primaries, each with a connection.
@@ -321,6 +323,8 @@ impl Proxy {
                     continue;
                 }
 
+                // Reject a transaction that is still managed, and an action that contradicts the
+                // log.
                 let managed_error = |reason| Err(ResolveError::Own(id.to_owned(), reason));
                 match resolution {
                     None if logs.belongs_to_peer(&branch) => {

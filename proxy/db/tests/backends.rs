@@ -113,6 +113,7 @@ fn old_or_unresponsive_database_fails_only_its_own_statements() {
         | Capabilities::PROTOCOL_41
         | Capabilities::SECURE_CONNECTION
         | Capabilities::PLUGIN_AUTH;
+    // The second data source is a mock that is too old, or that never completes the login.
     for (name, expected_cause, capabilities) in [
         ("old", "5.7 or later is required", OLD),
         ("silent", "timed out during login", u32::MAX),
@@ -132,10 +133,12 @@ fn old_or_unresponsive_database_fails_only_its_own_statements() {
             None,
         );
         let mut client = running.client();
+        // Even IDs are on the real server, and odd ones on the mock.
         let balance = "SELECT balance FROM account WHERE id = ";
         assert_eq!(client.query_text(&format!("{balance}0")), "100");
 
         let error = client.query(&format!("{balance}1")).unwrap_err();
+        // 1429 is `ER_CONNECT_TO_FOREIGN_DATA_SOURCE`.
         assert_eq!(error.number, 1429, "{error}");
         // The circuit breaker replaces the cause after ten seconds of silence.
         let causes = [expected_cause, "stopped responding"];
@@ -184,11 +187,13 @@ fn transactions_stay_atomic_when_a_server_becomes_read_only() {
     root.query_ok("SET GLOBAL read_only = ON");
     assert_eq!(&client.query("COMMIT").unwrap_err().state, b"40001");
     assert_eq!(client.query_text(BALANCES), "100, 100");
+    // 1290 is `ER_OPTION_PREVENTS_STATEMENT`, the error of a read-only server.
     assert_eq!(
         client.query_error("INSERT INTO account VALUES (3, 100)"),
         1290
     );
 
+    // Transfers succeed again once the server is writable.
     root.query_ok("SET GLOBAL read_only = OFF");
     begin_transfer(&mut client);
     client.query_ok("COMMIT");

@@ -180,10 +180,12 @@ fn invalid_statements_fail_without_ending_the_session() {
         root.query_ok("INSERT INTO transfer VALUES (1), (2)");
     }
 
+    // Unusual but valid statements: a very long list, quotes in comments, and keys that match no
+    // row.
     let ids: Vec<String> = (3..100_003).map(|id| id.to_string()).collect();
-    let long = format!("SELECT COUNT(*) FROM item WHERE id IN ({})", ids.join(","));
+    let long_query = format!("SELECT COUNT(*) FROM item WHERE id IN ({})", ids.join(","));
     for (sql, expected) in [
-        (&*long, "1"),
+        (&*long_query, "1"),
         (
             "SELECT /* ' */ name FROM item -- '\n WHERE # \"\n id = 1 /* ; */",
             "a'b",
@@ -203,36 +205,41 @@ fn invalid_statements_fail_without_ending_the_session() {
         );
     }
 
+    // The proxy must tokenize statements according to the session's SQL mode.
     client.query_ok("SET sql_mode = 'ANSI_QUOTES,NO_BACKSLASH_ESCAPES'");
     assert_eq!(
         client.query_text("SELECT \"name\" FROM item WHERE name = 'c\\d'"),
         "c\\d"
     );
 
+    // A MEMORY table this small cannot hold the 1000 rows.
     client.query_ok("SET sql_mode = DEFAULT, max_heap_table_size = 16384");
     client.query_ok("CREATE TABLE account (id BIGINT PRIMARY KEY, name CHAR(250)) ENGINE = MEMORY");
     let rows: Vec<String> = (0..1000).map(|id| format!("({id}, 'x')")).collect();
-    let full = format!("INSERT INTO account VALUES {}", rows.join(","));
+    let oversized_insert = format!("INSERT INTO account VALUES {}", rows.join(","));
     let mut mismatches = Vec::new();
     for (sql, number) in [
+        // Syntax errors and invalid UTF-8.
         (&b"SELECT name FROM item WHERE"[..], 1064),
         (b"SELECT 'a", 1064),
         (b"SELECT \xff\xfe FROM item", 1064),
         (b"INSERT INTO item VALUES (4, '\xff', 1)", 1366),
+        // The proxy cannot route these sharding keys, or move a row to another shard.
         (b"INSERT INTO item VALUES (NULL, 'x', 1)", 1235),
         (b"INSERT INTO item VALUES ('x', 'x', 1)", 1235),
         (b"UPDATE item SET id = 5 WHERE id = 1", 1235),
+        // Errors from the servers: a wrong value, a missing column and a full table.
         (b"UPDATE item SET price = 'x' WHERE id = 1", 1366),
         (b"SELECT amount FROM transfer", 1054),
         (b"SELECT * FROM transfer", 1054),
-        (full.as_bytes(), 1114),
+        (oversized_insert.as_bytes(), 1114),
     ] {
         let payload = [&[Command::QUERY][..], sql].concat();
         client.send_command(&payload);
-        let found = client.next_result().map_err(|error| error.number);
-        if found.as_ref().err() != Some(&number) {
+        let result = client.next_result().map_err(|error| error.number);
+        if result.as_ref().err() != Some(&number) {
             let sql = String::from_utf8_lossy(&sql[..sql.len().min(80)]).into_owned();
-            mismatches.push(format!("{sql}: {found:?}, not {number}"));
+            mismatches.push(format!("{sql}: {result:?}, not {number}"));
         }
     }
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
@@ -241,14 +248,14 @@ fn invalid_statements_fail_without_ending_the_session() {
     let statement = client
         .prepare("SELECT name FROM item WHERE id = ?")
         .unwrap();
-    let day = Parameter {
+    let date = Parameter {
         kind: ColumnType::DATE,
         is_unsigned: false,
         value: Some(vec![4, 0xea, 7, 1, 1]),
     };
     assert_eq!(
         client
-            .execute(statement.statement, &[day])
+            .execute(statement.statement, &[date])
             .unwrap()
             .rows
             .len(),
@@ -259,6 +266,7 @@ fn invalid_statements_fail_without_ending_the_session() {
         1210
     );
 
+    // The session still works, and no failed statement has changed a price.
     assert_eq!(client.query_text("SELECT SUM(price) FROM item"), "4.00");
     assert!(running.proxy.totals().errors >= 11);
 }

@@ -177,25 +177,35 @@ fn a_dead_first_shard_fails_only_the_statements_that_need_it() {
     create_item(shared_servers()[0], "dead_first", 1);
     let addresses = [first.address(), shared_servers()[0].address()];
 
-    let earlier = RunningProxy::start_with(&addresses, "dead_first", |text| text, None);
-    earlier.client().query_ok("CREATE TABLE rate (percent INT)");
-    earlier.client().query_ok("CREATE TABLE single (id INT)");
+    let first_proxy = RunningProxy::start_with(&addresses, "dead_first", |text| text, None);
+    first_proxy
+        .client()
+        .query_ok("CREATE TABLE rate (percent INT)");
+    first_proxy
+        .client()
+        .query_ok("CREATE TABLE single (id INT)");
 
-    let mut lock_owner = earlier.client();
+    // Two sessions hold connections to the first shard: for a named lock and for a transaction.
+    let mut lock_owner = first_proxy.client();
     lock_owner.query_ok("DO GET_LOCK('name', 0)");
-    let mut idle = earlier.client();
+    let mut idle = first_proxy.client();
     idle.query_ok("BEGIN");
     idle.query_ok("INSERT INTO item VALUES (2, 2), (3, 3)");
 
+    // The named lock is lost with the server, so its session is closed.
     first.kill();
     assert!(lock_owner.is_closed());
-    eventually("the failed check", || !earlier.proxy.databases()[0].is_up);
+    eventually("the failed check", || {
+        !first_proxy.proxy.databases()[0].is_up
+    });
 
+    // A proxy that starts during the outage must behave like one that was running before it.
     for running in [
-        earlier,
+        first_proxy,
         RunningProxy::start_with(&addresses, "dead_first", |text| text, None),
     ] {
         let mut client = running.client();
+        // Any shard can serve these statements, or they need only the second one.
         for sql in [
             "SET NAMES utf8mb4",
             "SELECT 1",
@@ -220,6 +230,7 @@ fn a_dead_first_shard_fails_only_the_statements_that_need_it() {
             1
         );
 
+        // These need the first shard, and fail with `ER_CONNECT_TO_FOREIGN_DATA_SOURCE`.
         for sql in [
             "SELECT COUNT(*) FROM item",
             "SELECT GET_LOCK('name', 0)",
@@ -229,6 +240,7 @@ fn a_dead_first_shard_fails_only_the_statements_that_need_it() {
         ] {
             assert_eq!(client.query_error(sql), 1429, "{sql}");
         }
+        // A change of the rules cannot be verified while a shard is unreachable.
         assert!(
             running
                 .reload(|text| text.replace("[rate]", "[rate, single]"))

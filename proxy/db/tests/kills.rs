@@ -140,7 +140,7 @@ impl TransferClients {
             reported.rolled_back.len()
         );
 
-        let is_open = || {
+        let has_prepared_branches = || {
             let mut all_servers = shared_servers().into_iter();
             all_servers.any(|server| {
                 server
@@ -149,21 +149,24 @@ impl TransferClients {
                     .contains("diwan-")
             })
         };
-        eventually("all branches to finish", || !is_open());
+        eventually("all branches to finish", || !has_prepared_branches());
 
         let address = *self.address.lock();
         let mut client = TestClient::connect(address, "root", "diwan", "bank").unwrap();
         let sum = client.query_text("SELECT SUM(balance), COUNT(*) FROM account");
         assert_eq!(sum, format!("{} {ACCOUNTS}", ACCOUNTS * 1000));
 
-        let stored = client.query_ok("SELECT id FROM transfer").rows;
-        let stored: BTreeSet<u64> = stored.iter().map(|row| row[0].parse().unwrap()).collect();
-        let lost: Vec<_> = reported.committed.difference(&stored).collect();
+        let stored_ids = client.query_ok("SELECT id FROM transfer").rows;
+        let stored_ids: BTreeSet<u64> = stored_ids
+            .iter()
+            .map(|row| row[0].parse().unwrap())
+            .collect();
+        let lost: Vec<_> = reported.committed.difference(&stored_ids).collect();
         assert!(lost.is_empty(), "committed, and not there: {lost:?}");
-        let false_alarms: Vec<_> = reported.rolled_back.intersection(&stored).collect();
+        let wrongly_stored: Vec<_> = reported.rolled_back.intersection(&stored_ids).collect();
         assert!(
-            false_alarms.is_empty(),
-            "rolled back, and there: {false_alarms:?}"
+            wrongly_stored.is_empty(),
+            "rolled back, and there: {wrongly_stored:?}"
         );
         assert!(reported.committed.len() >= transfers_min);
     }
@@ -177,23 +180,25 @@ fn random_below(seed: &mut u64, below: u64) -> u64 {
     (*seed >> 33) % below
 }
 
+/// Runs random transfers until `is_stopped` is set, and returns the outcomes that the proxy has
+/// reported. After a connection failure, reconnects to the current `address`.
 fn run_transfers(
     mut seed: u64,
     address: &Mutex<SocketAddr>,
-    next: &AtomicU64,
+    next_transfer_id: &AtomicU64,
     is_stopped: &AtomicBool,
 ) -> ClientRecord {
     let mut reported = ClientRecord::default();
     while !is_stopped.load(Relaxed) {
-        let to = *address.lock();
-        let Ok(mut client) = TestClient::connect(to, "root", "diwan", "bank") else {
+        let proxy_address = *address.lock();
+        let Ok(mut client) = TestClient::connect(proxy_address, "root", "diwan", "bank") else {
             thread::sleep(Duration::from_millis(20));
             continue;
         };
         while !is_stopped.load(Relaxed) {
             let [from, to] = [(); 2].map(|()| random_below(&mut seed, ACCOUNTS));
             let amount = random_below(&mut seed, 50);
-            let id = next.fetch_add(1, Relaxed);
+            let id = next_transfer_id.fetch_add(1, Relaxed);
 
             let statements = [
                 "BEGIN".to_owned(),
@@ -202,6 +207,7 @@ fn run_transfers(
                 format!("INSERT INTO transfer VALUES ({id}, {amount})"),
             ];
 
+            // The outer error is a connection failure, and the inner one an SQL error.
             let mut outcome = Ok(Ok(()));
             for sql in &statements {
                 outcome = client.try_query(sql).map(|response| response.map(|_| ()));
@@ -218,6 +224,8 @@ fn run_transfers(
                     Ok(Ok(())) => {
                         reported.committed.insert(id);
                     }
+                    // Only SQLSTATE 40001 promises a rollback. After any other error, the outcome
+                    // is unknown.
                     Ok(Err(error)) if &error.state == b"40001" => {
                         reported.rolled_back.insert(id);
                     }

@@ -158,6 +158,8 @@ fn deadlock_on_one_database_rolls_back_all_branches() {
     let mut second_client = running.client();
     first_client.query_ok("INSERT INTO account VALUES (3, 100)");
 
+    // Accounts 0 and 3 are on the same database. Each client locks one of them, and also changes an
+    // account on another database.
     first_client.query_ok("BEGIN");
     first_client.query_ok("UPDATE account SET balance = 0 WHERE id = 1");
     first_client.query_ok("UPDATE account SET balance = 0 WHERE id = 0");
@@ -166,18 +168,17 @@ fn deadlock_on_one_database_rolls_back_all_branches() {
     second_client.query_ok("UPDATE account SET balance = 1 WHERE id = 2");
     second_client.query_ok("UPDATE account SET balance = 1 WHERE id = 3");
 
+    // Each client now requests the other one's row.
     let waiting = std::thread::spawn(move || {
         let outcome = first_client.query("UPDATE account SET balance = 0 WHERE id = 3");
         (first_client, outcome)
     });
     std::thread::sleep(Duration::from_millis(300));
-    let outcomes = (
-        waiting,
-        second_client.query("UPDATE account SET balance = 1 WHERE id = 0"),
-    );
+    let second_outcome = second_client.query("UPDATE account SET balance = 1 WHERE id = 0");
+    let (mut first_client, first_outcome) = waiting.join().unwrap();
 
-    let (mut first_client, first) = outcomes.0.join().unwrap();
-    let (mut loser, mut winner, error) = match (first, outcomes.1) {
+    // The server may choose either client as its victim.
+    let (mut loser, mut winner, error) = match (first_outcome, second_outcome) {
         (Err(error), Ok(_)) => (first_client, second_client, error),
         (Ok(_), Err(error)) => (second_client, first_client, error),
         both => {
@@ -186,6 +187,7 @@ fn deadlock_on_one_database_rolls_back_all_branches() {
         }
     };
 
+    // 1213 is `ER_LOCK_DEADLOCK`.
     assert_eq!(error.number, 1213);
     // Further statements run outside the rolled-back transaction.
     let response = loser.query_ok("SELECT 1");
@@ -193,6 +195,7 @@ fn deadlock_on_one_database_rolls_back_all_branches() {
         response.done.status & diwan_wire_mysql::ServerStatus::IN_TRANSACTION,
         0
     );
+    // The loser's change on the other database was rolled back as well.
     winner.query_ok("ROLLBACK");
     assert_eq!(loser.query_text("SELECT SUM(balance) FROM account"), "400");
 }

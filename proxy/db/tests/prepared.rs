@@ -39,10 +39,12 @@ fn cursor_returns_the_rows_as_of_its_opening() {
         let select = client.prepare("SELECT id, REPEAT(name, 3000) FROM item ORDER BY id");
         let select = select.unwrap().statement;
         let all_rows = client.execute(select, &[]).unwrap().rows;
+        // A plain execution opens no cursor. 1421 is `ER_STMT_HAS_NO_OPEN_CURSOR`.
         assert_eq!(client.fetch(select, 1).unwrap_err().number, 1421);
 
-        let open = |client: &mut TestClient| {
+        let open_cursor = |client: &mut TestClient| {
             let mut payload = ExecuteRequest::write(select, &[]);
+            // The flags follow the command byte and the 4-byte statement ID.
             payload[5] = ExecuteRequest::CURSOR;
             client.send_command(&payload);
             let opened = client.next_result().unwrap();
@@ -53,7 +55,8 @@ fn cursor_returns_the_rows_as_of_its_opening() {
             );
         };
 
-        open(client);
+        // The cursor still returns the rows that are deleted after it was opened.
+        open_cursor(client);
         client.query_ok("DELETE FROM item WHERE id > 5");
         for expected in all_rows.chunks(50) {
             let fetched = client.fetch(select, 50).unwrap();
@@ -64,6 +67,7 @@ fn cursor_returns_the_rows_as_of_its_opening() {
             );
         }
 
+        // Fetching past the last row closes the cursor.
         let last = client.fetch(select, 50).unwrap();
         assert!(last.rows.is_empty());
         assert_eq!(
@@ -72,7 +76,8 @@ fn cursor_returns_the_rows_as_of_its_opening() {
         );
         assert_eq!(client.fetch(select, 1).unwrap_err().number, 1421);
 
-        open(client);
+        // A reset also closes it. 1243 is the error for an unknown statement.
+        open_cursor(client);
         let reset = [&[Command::STMT_RESET][..], &select.to_le_bytes()].concat();
         client.command(&reset).unwrap();
         assert_eq!(client.fetch(select, 1).unwrap_err().number, 1421);

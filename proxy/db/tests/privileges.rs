@@ -18,6 +18,7 @@ fn a_restricted_user_reaches_only_its_database() {
     }
     let addresses = shared_servers().map(Server::address);
 
+    // The restrictions apply both with a single data source and with sharding.
     for running in [
         RunningProxy::start_with(
             &addresses[..1],
@@ -30,10 +31,12 @@ fn a_restricted_user_reaches_only_its_database() {
         let mut ann = TestClient::connect(running.address, "ann", "ann", "bank").unwrap();
         ann.query_ok("CREATE TABLE item (id INT PRIMARY KEY)");
         ann.query_ok("INSERT INTO bank.item VALUES (1), (2)");
+        // An alias may have the name of a forbidden database.
         assert_eq!(
             ann.query_text("SELECT private.id FROM item private ORDER BY private.id"),
             "1, 2"
         );
+        // The catalog shows only the user's own tables and databases.
         assert_eq!(
             ann.query_text("SELECT TABLE_NAME FROM information_schema.TABLES"),
             "item"
@@ -42,6 +45,7 @@ fn a_restricted_user_reaches_only_its_database() {
         assert_eq!(ann.query_text("SELECT @tables"), "1");
         assert_eq!(ann.query_text("SHOW DATABASES LIKE 'priv%'"), "");
 
+        // 1044 denies access to a database, and 1227 reports a missing privilege.
         for (sql, number) in [
             ("SELECT * FROM private.wage", 1044),
             ("SELECT 1 /*!50000 FROM private.wage */", 1044),
@@ -55,6 +59,7 @@ fn a_restricted_user_reaches_only_its_database() {
             assert_eq!(ann.prepare(sql).unwrap_err().number, number, "{sql}");
         }
         ann.query_ok("DROP TABLE item");
+        // The forbidden database still exists.
         assert_eq!(
             running
                 .client()

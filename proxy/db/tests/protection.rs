@@ -132,6 +132,7 @@ fn encrypted_table_behaves_like_a_plaintext_table() {
         .recreate_database("unencrypted");
 
     in_both_modes("encrypted", |client| {
+        // The same statements run on a plaintext table, directly on the server.
         let mut reference = shared_servers()[0].client("unencrypted");
         reference.query_ok(
             "CREATE TABLE item (id INT PRIMARY KEY, name VARCHAR(20) COLLATE utf8mb4_bin, n INT)",
@@ -145,6 +146,7 @@ fn encrypted_table_behaves_like_a_plaintext_table() {
                 "{sql}"
             );
         }
+        // Reads must return the same column names and rows, in the text and binary protocols.
         for sql in READS {
             let [actual, expected] =
                 [client.query_ok(sql), reference.query_ok(sql)].map(|result| {
@@ -164,6 +166,7 @@ fn encrypted_table_behaves_like_a_plaintext_table() {
             );
         }
 
+        // The catalog shows the logical column instead of its ciphertext and hash.
         let catalog = "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_NAME = 'item' ORDER BY ORDINAL_POSITION";
         for sql in ["SHOW FULL COLUMNS FROM item", catalog] {
             let names = client
@@ -183,6 +186,7 @@ fn ciphertexts_are_compatible_with_shardingsphere() {
     in_both_modes("ciphertexts", |client| {
         let mut server = shared_servers()[0].client("ciphertexts");
         client.query_ok(CREATE_ITEM);
+        // The proxy finds and decrypts a row that is stored in ShardingSphere's format.
         server.query_ok("INSERT INTO item VALUES (0, '6teWOMvV0B6j0/eZhjRvkA==', 0, '4d26e140ab858ac95cad9d46753b3d50')");
         let select = client
             .prepare("SELECT name FROM item WHERE name = ?")
@@ -196,6 +200,7 @@ fn ciphertexts_are_compatible_with_shardingsphere() {
             [binary_row(&["hello"])]
         );
 
+        // The server can decrypt what the proxy writes, with ShardingSphere's key derivation.
         let insert = client
             .prepare("INSERT INTO item (id, name) VALUES (?, ?)")
             .unwrap();
@@ -212,17 +217,20 @@ fn ciphertexts_are_compatible_with_shardingsphere() {
         let decrypted = "SELECT AES_DECRYPT(FROM_BASE64(name_cipher), LEFT(UNHEX(SHA1('example-key')), 16)) FROM item WHERE id = 3";
         assert_eq!(server.query_text(decrypted), "longer than one block");
 
+        // Values are also encrypted in MySQL's row aliases and in MariaDB's bulk execution.
         if is_mysql() {
             client.query_ok("INSERT INTO item VALUES (3, 'again', 0) AS new ON DUPLICATE KEY UPDATE name = new.name");
         } else {
             client.query_ok("DELETE FROM item WHERE id = 3");
             let mut bulk = crate::prepared::bulk_payload(insert.statement, [3]);
+            // Replace the NULL indicator of the last parameter by a value.
             bulk.pop();
             client.send_command(&[bulk, vec![0], length_prefixed(&["again"])].concat());
             client.next_result().unwrap();
         }
         assert_eq!(server.query_text(decrypted), "again");
 
+        // A ciphertext that does not fit is rejected even with IGNORE, which would truncate it.
         assert_eq!(
             client.query_error(&format!(
                 "INSERT IGNORE INTO item VALUES (6, '{}', 0)",
@@ -231,6 +239,7 @@ fn ciphertexts_are_compatible_with_shardingsphere() {
             1406
         );
 
+        // An invalid ciphertext fails only the queries that read it.
         server.query_ok("UPDATE item SET name_cipher = 'clear' WHERE id = 3");
         assert_eq!(client.query_error("SELECT * FROM item ORDER BY id"), 1105);
         assert_eq!(
@@ -249,6 +258,7 @@ fn masked_values_never_reach_clients() {
             client.query_ok(&format!("INSERT INTO account VALUES ({id}, '123-567-8901', 111222333, '2000-01-02 03:04:05', {id})"));
         }
 
+        // Values are masked in a plain query, behind an alias in a join, and with a routing hint.
         let masked = ["123*****8901", "111**2333", "200***************5.00"];
         for sql in [
             "SELECT phone, card, born FROM account WHERE phone = '123-567-8901' ORDER BY card LIMIT 1",
@@ -259,6 +269,7 @@ fn masked_values_never_reach_clients() {
             assert_eq!(prepared_rows(client, sql), [binary_row(&masked)], "{sql}");
         }
 
+        // Errors and warnings must not quote the values either.
         let duplicate = client
             .query("UPDATE account SET n = 0 WHERE id = 3")
             .unwrap_err();
@@ -276,6 +287,7 @@ fn masked_values_never_reach_clients() {
             "{warnings}"
         );
 
+        // The mask still applies after the columns were reordered without the proxy's knowledge.
         shared_servers()[0]
             .client("masked")
             .query_ok("ALTER TABLE account MODIFY phone VARCHAR(20) FIRST");
@@ -290,14 +302,16 @@ fn masked_values_never_reach_clients() {
 #[test]
 #[ignore = "needs a database server"]
 fn a_backfill_encrypts_existing_rows_and_resumes() {
-    let before = RunningProxy::start("backfill");
-    let mut stored = before.client();
-    stored.query_ok("CREATE TABLE item (id MEDIUMINT, tag BINARY(1) DEFAULT x'ff', name TEXT, name_cipher VARCHAR(24), \
+    // Store plaintext rows through a proxy without encryption rules. One name is too long for the
+    // ciphertext column.
+    let plain_proxy = RunningProxy::start("backfill");
+    let mut plain_client = plain_proxy.client();
+    plain_client.query_ok("CREATE TABLE item (id MEDIUMINT, tag BINARY(1) DEFAULT x'ff', name TEXT, name_cipher VARCHAR(24), \
                name_hash CHAR(32), edited DATETIME ON UPDATE CURRENT_TIMESTAMP, PRIMARY KEY (id, tag))");
     let rows: Vec<String> = (0..250)
         .map(|index| format!("({}, 'é{index}')", 3 * index))
         .collect();
-    stored.query_ok(&format!(
+    plain_client.query_ok(&format!(
         "INSERT INTO item (id, name) VALUES {}, (1, 'longer than one block'), (2, ''), (5, NULL)",
         rows.join(", ")
     ));
@@ -311,6 +325,7 @@ fn a_backfill_encrypts_existing_rows_and_resumes() {
     );
     let mut client = running.client();
 
+    // Only an administrator may run a backfill.
     let backfill = "BACKFILL ENCRYPTED COLUMNS item";
     assert_eq!(
         TestClient::connect(running.address, "ann", "ann", "bank")
@@ -319,11 +334,14 @@ fn a_backfill_encrypts_existing_rows_and_resumes() {
         1227
     );
 
+    // The first run stops at the long name. The second one encrypts only the remaining rows, and
+    // the third one finds nothing to do.
     assert_eq!(client.query_error(backfill), 1406);
     client.query_ok("ALTER TABLE item MODIFY name_cipher TEXT");
     assert_eq!(client.query_ok(backfill).done.affected_rows, 2);
     assert_eq!(client.query_ok(backfill).done.affected_rows, 0);
 
+    // Outside strict mode, these changes would silently damage the ciphertexts.
     client.query_ok("SET sql_mode = ''");
     for change in [
         "MODIFY name_cipher VARCHAR(8)",
@@ -337,8 +355,12 @@ fn a_backfill_encrypts_existing_rows_and_resumes() {
         );
     }
 
+    // All names decrypt to their plaintext, and the backfill has not changed `edited`.
     let select_all = "SELECT id, name FROM item ORDER BY id";
-    assert_eq!(client.query_text(select_all), stored.query_text(select_all));
+    assert_eq!(
+        client.query_text(select_all),
+        plain_client.query_text(select_all)
+    );
     assert_eq!(
         client.query_text("SELECT id, edited FROM item WHERE name = 'é249'"),
         "747 NULL"
@@ -380,6 +402,8 @@ fn new_rules_and_privileges_reach_prepared_statements() {
         execute(statement).unwrap();
     }
 
+    // Mask the phone numbers and restrict the user. The stored routes must not bypass this: an
+    // expression on a masked column is unsupported, and the other database is denied.
     reload(crate::privileges::with_restricted_user(with_rules(
         original.clone(),
     )));
@@ -389,6 +413,7 @@ fn new_rules_and_privileges_reach_prepared_statements() {
         assert_eq!(execute(other_database), Err(1044));
     }
 
+    // Removing the rules takes effect as well.
     reload(original);
     assert_eq!(execute(column), Ok(vec![binary_row(&["12345678901"])]));
 }

@@ -2,13 +2,12 @@
 
 use diwan_testkit::{eventually, eventually_value};
 
-use crate::support::{RunningProxy, Server, is_mysql};
+use crate::support::{RunningProxy, Server, TestClient, is_mysql};
 
-#[test]
-#[ignore = "needs a database server"]
-fn replicas_serve_only_plain_reads() {
-    let primary = Server::start_with("--server-id=1 --log-bin");
-    let mut replica = Server::start_with("--server-id=2 --read-only=0");
+/// Starts a replica of `primary`, and waits until it has the new database `split`. Returns the
+/// replica and a direct connection to it.
+fn start_replica(primary: &Server) -> (Server, TestClient) {
+    let replica = Server::start_with("--server-id=2 --read-only=0");
     let mut on_replica = replica.client("");
     let (change, prefix) = if is_mysql() {
         ("CHANGE REPLICATION SOURCE TO", "SOURCE")
@@ -24,22 +23,47 @@ fn replicas_serve_only_plain_reads() {
             .query_text("SHOW DATABASES LIKE 'split'")
             .is_empty()
     });
+    (replica, on_replica)
+}
 
-    let change = |text: String| {
-        let rule = "rules:\n- !READWRITE_SPLITTING\n  dataSourceGroups:\n    bank: {writeDataSourceName: ds_0, readDataSourceNames: [ds_1]}\n- \
+/// Replaces the rules of a configuration by one group, whose primary is `ds_0` and whose replica is
+/// `ds_1`.
+fn with_replica_group(text: String) -> String {
+    let rule = "rules:\n- !READWRITE_SPLITTING\n  dataSourceGroups:\n    bank: {writeDataSourceName: ds_0, readDataSourceNames: [ds_1]}\n- \
                     !SINGLE\n  tables: [\"*.*\"]\nauthority: {users: [{user: root@%, password: diwan}]}\n";
-        text.split("rules:").next().unwrap().to_owned() + rule
-    };
+    text.split("rules:").next().unwrap().to_owned() + rule
+}
+
+/// Waits until the server with this port serves the proxy's reads.
+fn wait_for_port(running: &RunningProxy, expected_port: &str) {
+    let mut client = running.client();
+    eventually_value(
+        || {
+            client
+                .query("SELECT @@port FROM item")
+                .map(|rows| rows.text())
+        },
+        |port| port.as_deref().unwrap_or_default() == expected_port,
+    )
+    .unwrap();
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn replicas_serve_only_plain_reads() {
+    let primary = Server::start_with("--server-id=1 --log-bin");
+    let (mut replica, mut on_replica) = start_replica(&primary);
     let running = RunningProxy::start_with(
         &[primary.address(), replica.address()],
         "split",
-        change,
+        with_replica_group,
         None,
     );
 
     let primary_port = primary.address().port().to_string();
     let replica_port = replica.address().port().to_string();
 
+    // Write through the proxy, and wait until the replica has the row.
     let mut client = running.client();
     client.query_ok("CREATE TABLE item (id BIGINT AUTO_INCREMENT PRIMARY KEY, name VARCHAR(20))");
     client.query_ok("INSERT INTO item (name) VALUES ('a')");
@@ -54,12 +78,14 @@ fn replicas_serve_only_plain_reads() {
     )
     .unwrap();
 
+    // `@@port` reveals which server has run a query. A locking read needs the primary.
     assert_eq!(client.query_text("SELECT @@port FROM item"), replica_port);
     assert_eq!(
         client.query_text("SELECT @@port FROM item FOR UPDATE"),
         primary_port
     );
 
+    // A transaction reads from the replica only until its first write.
     client.query_ok("BEGIN");
     assert_eq!(client.query_text("SELECT @@port FROM item"), replica_port);
     client.query_ok("UPDATE item SET name = 'b'");
@@ -86,17 +112,17 @@ fn replicas_serve_only_plain_reads() {
     assert_eq!(client.query_text("SELECT name FROM item FOR UPDATE"), "b");
 
     // With two round-robin replicas, a transaction keeps using the same one.
-    let two = |text| change(text).replace("[ds_1]", "[ds_1, ds_2]");
+    let with_two_replicas = |text| with_replica_group(text).replace("[ds_1]", "[ds_1, ds_2]");
     let addresses = [primary.address(), replica.address(), primary.address()];
-    let two = RunningProxy::start_with(&addresses, "split", two, None);
+    let second_proxy = RunningProxy::start_with(&addresses, "split", with_two_replicas, None);
     // The second "replica" is the primary, which reports no lag.
-    let unknown = two
+    let is_lag_unknown = second_proxy
         .proxy
         .databases()
         .into_iter()
         .map(|database| database.is_lag_unknown);
-    assert!(unknown.eq([false, false, true]));
-    let mut client = two.client();
+    assert!(is_lag_unknown.eq([false, false, true]));
+    let mut client = second_proxy.client();
     for (before, is_same) in [("COMMIT", false), ("BEGIN", true)] {
         client.query_ok(before);
         let ports = [(); 2].map(|()| client.query_text("SELECT @@port FROM item"));
@@ -104,19 +130,6 @@ fn replicas_serve_only_plain_reads() {
     }
 
     // Replicas that have stopped replicating or are unreachable are skipped.
-    let wait_for_port = |running: &RunningProxy, wanted: &str| {
-        let mut client = running.client();
-        eventually_value(
-            || {
-                client
-                    .query("SELECT @@port FROM item")
-                    .map(|rows| rows.text())
-            },
-            |port| port.as_deref().unwrap_or_default() == wanted,
-        )
-        .unwrap();
-    };
-
     on_replica.query_ok("STOP REPLICA SQL_THREAD");
     wait_for_port(&running, &primary_port);
     on_replica.query_ok("START REPLICA SQL_THREAD");

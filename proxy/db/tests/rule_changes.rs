@@ -31,7 +31,9 @@ fn start_with_visit_table(name: &str) -> (RunningProxy, TestClient) {
 fn a_new_table_reaches_open_transactions_and_prepared_statements() {
     let (running, mut admin) = start_with_visit_table("new_table");
     let mut client = TestClient::connect(running.address, "ann", "ann", "bank").unwrap();
+    // DistSQL requires an administrator.
     assert_eq!(client.query_error("EXPORT DATABASE CONFIGURATION"), 1227);
+    // ID 2 belongs to `visit_2`, which the rule does not list yet.
     let select = client
         .prepare("SELECT id FROM visit WHERE id = ?")
         .unwrap()
@@ -44,10 +46,12 @@ fn a_new_table_reaches_open_transactions_and_prepared_statements() {
             .is_empty()
     );
 
+    // Leave a transaction open across the change.
     admin.query_ok("CREATE TABLE item (id BIGINT)");
     client.query_ok("BEGIN");
     client.query_ok("INSERT INTO item VALUES (1), (2)");
 
+    // Add the shard `visit_2`. It must get the same columns as the existing shards.
     admin.query_ok(&table_rule_sql("ALTER", 2, 4));
     assert_eq!(
         admin.query_error(&CREATE_VISIT.replace("BIGINT", "TINYINT")),
@@ -56,6 +60,7 @@ fn a_new_table_reaches_open_transactions_and_prepared_statements() {
     admin.query_ok(CREATE_VISIT);
     admin.query_ok("INSERT INTO visit VALUES (2)");
 
+    // The old prepared statement reaches the new shard, and the transaction can still commit.
     assert_eq!(
         client
             .execute(select, &[integer_parameter(2)])
@@ -80,6 +85,7 @@ fn a_new_table_reaches_open_transactions_and_prepared_statements() {
             .starts_with("visit ds_0.visit_${0..2} ")
     );
 
+    // Changed files would replace the rule of `visit`, and are rejected because of its rows.
     let error = running
         .reload(|text| text.replace("ann", "bob"))
         .unwrap_err();

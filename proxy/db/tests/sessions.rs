@@ -29,6 +29,7 @@ pub fn integer_parameter(value: i64) -> Parameter {
 #[ignore = "needs a database server"]
 fn statements_behave_as_on_a_single_database() {
     let (_running, mut client) = start_with_item_table("statements");
+    // Counts, rows and aggregates are combined over the shards.
     let inserted = client.query_ok(
         "INSERT INTO item VALUES (1, 'a', 1.5), (2, 'b', 2.5), (3, 'c', NULL), (4, 'd', 4)",
     );
@@ -47,6 +48,7 @@ fn statements_behave_as_on_a_single_database() {
     let updated = client.query_ok("UPDATE item SET price = 7 WHERE id IN (1, 2)");
     assert_eq!(updated.done.affected_rows, 2);
 
+    // An unknown column, a syntax error and an unknown table have the server's error numbers.
     assert_eq!(
         client.query_error("SELECT nope FROM item WHERE id = 1"),
         1054
@@ -54,6 +56,7 @@ fn statements_behave_as_on_a_single_database() {
     assert_eq!(client.query_error("SELEC 1"), 1064);
     assert_eq!(client.query_error("SELECT * FROM no_such"), 1146);
 
+    // Statements without tables, with executable comments, with only a comment, and without text.
     assert_eq!(client.query_text("SELECT 1 + 1"), "2");
     assert_eq!(
         client.query_text("/*!40101 SELECT */ /*M!999999 3, */ COUNT(*) FROM item /* x */"),
@@ -79,6 +82,7 @@ fn prepared_statements_are_routed_to_their_shard() {
         .unwrap();
     assert_eq!((insert.parameters, insert.columns), (2, 0));
 
+    // The rows are spread over all shards.
     for id in 0..9 {
         let name = Parameter {
             kind: ColumnType::VAR_STRING,
@@ -94,10 +98,10 @@ fn prepared_statements_are_routed_to_their_shard() {
 
     let select = client.prepare("SELECT id FROM item WHERE id = ?").unwrap();
     assert_eq!((select.parameters, select.columns), (1, 1));
-    let found = client
+    let result = client
         .execute(select.statement, &[integer_parameter(7)])
         .unwrap();
-    assert_eq!(found.rows.len(), 1);
+    assert_eq!(result.rows.len(), 1);
 
     let statement = select.statement.to_le_bytes();
     let close = [
@@ -116,6 +120,7 @@ fn prepared_statements_are_routed_to_their_shard() {
     assert_eq!(client.prepare("SELECT * FROM item").unwrap().columns, 4);
 
     assert_eq!(client.command(&[Command::PING]).unwrap()[0], 0);
+    // The closed statement no longer exists (`ER_UNKNOWN_STMT_HANDLER`).
     assert_eq!(
         client
             .execute(select.statement, &[integer_parameter(7)])
@@ -132,6 +137,7 @@ fn transactions_and_savepoints_span_databases() {
     let (running, mut client) = start_with_item_table("savepoints");
     client.query_ok("INSERT INTO item (id, price) VALUES (0, 0), (1, 0), (2, 0)");
 
+    // Two of the three databases join the transaction only after the savepoint.
     let begin_status = client.query_ok("BEGIN").done.status;
     assert_eq!(
         begin_status,
@@ -140,6 +146,7 @@ fn transactions_and_savepoints_span_databases() {
     client.query_ok("UPDATE item SET price = 1 WHERE id = 0");
     client.query_ok("SAVEPOINT a");
     client.query_ok("UPDATE item SET price = 1 WHERE id IN (0, 1, 2)");
+    // The changes are not visible to others, and the rollback undoes only the later ones.
 
     let mut other = running.client();
     assert_eq!(other.query_text("SELECT SUM(price) FROM item"), "0.00");
@@ -147,6 +154,8 @@ fn transactions_and_savepoints_span_databases() {
     assert_eq!(client.query_text("SELECT SUM(price) FROM item"), "1.00");
     assert_eq!(client.query_error("ROLLBACK TO b"), 1305);
 
+    // A statement that fails with a duplicate key is undone on all shards, but the transaction
+    // continues.
     assert_eq!(
         client.query_error("INSERT INTO item (id) VALUES (7), (8), (0)"),
         1062
@@ -162,6 +171,7 @@ fn transactions_and_savepoints_span_databases() {
         "0 1.00, 1 0.00, 2 5.00"
     );
 
+    // With autocommit off, a statement starts a transaction implicitly.
     client.query_ok("SET autocommit = 0");
     assert_eq!(client.query_text("SELECT @@autocommit"), "0");
     assert_eq!(
@@ -315,10 +325,12 @@ fn a_session_that_is_killed_commits_nothing() {
 fn unsupported_commands_keep_the_connection_open() {
     let (_running, mut client) = start_with_item_table("commands");
     let error_number = |reply: Vec<u8>| ServerError::read(&reply).unwrap().number;
+    // An unknown command, an empty packet, and `COM_INIT_DB` (2) with an unknown database.
     assert_eq!(error_number(client.command(&[0x55]).unwrap()), 1047);
     assert_eq!(error_number(client.command(&[]).unwrap()), 1047);
     assert_eq!(error_number(client.command(b"\x02nowhere").unwrap()), 1049);
 
+    // Valid commands still work, and a truncated one fails with `ER_MALFORMED_PACKET`.
     assert_eq!(client.command(b"\x02bank").unwrap()[0], 0);
     assert!(
         client
@@ -331,6 +343,7 @@ fn unsupported_commands_keep_the_connection_open() {
         1835
     );
 
+    // Each of several statements has its own result, and an error ends the sequence.
     client.query_ok("SELECT 1; DO 1; SELECT 2");
     client.next_result().unwrap();
     let last = client.next_result().unwrap();
@@ -345,6 +358,7 @@ fn unsupported_commands_keep_the_connection_open() {
     );
     assert_eq!(client.next_result().unwrap_err().number, 1064);
 
+    // Session tracking reports the logical database.
     let used = client.query_ok("USE bank").done.changes;
     assert_eq!(used, [SessionChange::Schema(b"bank".to_vec())]);
     assert_eq!(

@@ -88,13 +88,14 @@ fn client_and_database_connections_use_tls() {
 
     let server = Server::start_with(&options);
     let tls = || ServerTls::from_files(&certificate, &key, None).unwrap();
-    for count in [1, 2] {
+    // One data source without rules is relayed, while two use the connection pool.
+    for source_count in [1, 2] {
         // One server under two names counts as two data sources.
-        let addresses = vec![server.address(); count];
-        let change = |text: String| {
-            let wanted = format!("?sslMode=VERIFY_IDENTITY&serverSslCert={}", ca.display());
-            let text = text.replace("?useSSL=false", &wanted);
-            match count {
+        let addresses = vec![server.address(); source_count];
+        let edit_config = |text: String| {
+            let tls_options = format!("?sslMode=VERIFY_IDENTITY&serverSslCert={}", ca.display());
+            let text = text.replace("?useSSL=false", &tls_options);
+            match source_count {
                 1 => without_rules(text),
                 _ => text,
             }
@@ -102,14 +103,15 @@ fn client_and_database_connections_use_tls() {
 
         let mut client = server.client("");
         client.recreate_database("tls");
-        let running = RunningProxy::start_with(&addresses, "tls", change, Some(tls()));
+        let running = RunningProxy::start_with(&addresses, "tls", edit_config, Some(tls()));
 
+        // The status is that of the connection between the proxy and the server.
         let version = query_with_mariadb_cli(
             &running,
             &certificates,
             "SHOW SESSION STATUS LIKE 'Ssl_version'",
         );
-        assert!(version.contains("TLSv1"), "{count}: {version}");
+        assert!(version.contains("TLSv1"), "{source_count}: {version}");
         // Clients without TLS can also connect.
         assert_eq!(running.client().query_text("SELECT 1"), "1");
     }

@@ -145,6 +145,10 @@ fn write_lines(path: &str, queued: &Receiver<String>, dropped: &AtomicU64) {
 }
 
 impl AccessLogEntry {
+    /// Starts the log entry of a request. Copies the request headers that the formats of `logs`
+    /// use, because the entry is written only when the request has ended.
+    ///
+    /// `listener` is the name and the address of the listener.
     pub(crate) fn new(
         logs: &Arc<[AccessLog]>,
         listener: (&str, &Address),

@@ -66,6 +66,7 @@ pub(crate) fn serve_tcp(
             return CloseReason::Requested;
         };
 
+        // A hot upgrade can move only plain connections to the next process.
         if !host.is_tls() {
             caller.set_releasable();
         }
@@ -76,6 +77,7 @@ pub(crate) fn serve_tcp(
         let mut to_caller = Direction::default();
         let mut idle_timer = pin!(sleep_until(Instant::now() + idle_timeout));
 
+        // Copy in both directions until both have ended, one fails, or the connection is idle.
         let reason = poll_fn(|cx| {
             match connection.poll_instruction(cx) {
                 Some(Instruction::Close) => return Poll::Ready(CloseReason::Drained),
@@ -97,6 +99,7 @@ pub(crate) fn serve_tcp(
                 _ => {}
             }
 
+            // The timer is moved only when it fires, which saves resetting it for each read.
             while idle_timer.as_mut().poll(cx).is_ready() {
                 let last_activity = connection.last_read().max(upstream.last_read());
                 if last_activity + idle_timeout <= Instant::now() {
@@ -149,7 +152,9 @@ impl Direction {
                 break;
             }
 
-            let read = SCRATCH.with_borrow_mut(|scratch| {
+            // Read into the thread's shared buffer and write from it directly. Only the bytes that
+            // the destination does not accept are copied.
+            let read_result = SCRATCH.with_borrow_mut(|scratch| {
                 let mut buffer = ReadBuf::new(scratch);
                 if Pin::new(&mut *from)
                     .poll_read(cx, &mut buffer)?
@@ -173,9 +178,10 @@ impl Direction {
                 Poll::Ready(io::Result::Ok(()))
             });
 
-            match read {
+            match read_result {
                 Poll::Ready(outcome) => outcome?,
                 Poll::Pending => {
+                    // Flush before waiting for more data.
                     if !self.is_flushed {
                         ready!(Pin::new(&mut *to).poll_flush(cx))?;
                         self.is_flushed = true;

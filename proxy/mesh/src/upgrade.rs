@@ -91,6 +91,66 @@ pub(crate) struct MovedConnection {
     pub(crate) connection: Released,
 }
 
+/// Parses the message that accompanies an upstream connection: one line with the protocol, one with
+/// the pending calls as JSON, and then the unread bytes.
+fn parse_pending_responses(payload: &[u8], stream: TcpStream) -> io::Result<PendingResponses> {
+    let mut parts = payload.splitn(3, |byte| *byte == b'\n');
+    let mut part = || {
+        parts
+            .next()
+            .ok_or_else(|| malformed_error("hot upgrade: truncated upstream connection message"))
+    };
+
+    let codec = std::str::from_utf8(part()?)
+        .ok()
+        .and_then(rpc::codec_by_name);
+    Ok(PendingResponses {
+        codec: codec.ok_or_else(|| malformed_error("hot upgrade: unknown RPC protocol"))?,
+        calls: serde_json::from_slice(part()?)?,
+        connection: Released::new(stream, part()?.to_vec()),
+    })
+}
+
+/// Parses the message that accompanies a caller's connection.
+///
+/// Three lines hold the listener's address, the handover ID and the number of the caller's unread
+/// bytes. Those bytes follow, and then the unread bytes of a TCP proxy's upstream connection, which
+/// is the next one of `fds`.
+fn parse_moved_connection(
+    payload: &[u8],
+    stream: TcpStream,
+    fds: &mut impl Iterator<Item = TcpStream>,
+) -> io::Result<MovedConnection> {
+    let mut parts = payload.splitn(4, |byte| *byte == b'\n');
+    let mut part = || {
+        parts
+            .next()
+            .ok_or_else(|| malformed_error("hot upgrade: truncated connection message"))
+    };
+
+    let address = parse_address(part()?)?;
+    let parse_number = |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<u64>().ok();
+    let handover_id = parse_number(part()?);
+    let length = parse_number(part()?);
+    let bytes = part()?;
+
+    let invalid = || malformed_error("hot upgrade: invalid ID or length in a connection message");
+    let handover_id = handover_id.ok_or_else(invalid)?;
+    let (unread, upstream_unread) = length
+        .and_then(|length| bytes.split_at_checked(usize::try_from(length).ok()?))
+        .ok_or_else(invalid)?;
+
+    let connection = Released {
+        other: fds.next().map(|other| (other, upstream_unread.to_vec())),
+        ..Released::new(stream, unread.to_vec())
+    };
+    Ok(MovedConnection {
+        address,
+        handover_id,
+        connection,
+    })
+}
+
 /// The socket to the other process of a hot upgrade.
 #[derive(Debug)]
 pub(crate) struct HandoverChannel(UnixStream);
@@ -290,57 +350,12 @@ impl HandoverChannel {
             (MessageKind::Answered, _) => {
                 Ok(Some(HandoverItem::Answered(split_handover_id(&payload)?.0)))
             }
-            (MessageKind::Host, Some(stream)) => {
-                let mut parts = payload.splitn(3, |byte| *byte == b'\n');
-                let mut part = || {
-                    parts.next().ok_or_else(|| {
-                        malformed_error("hot upgrade: truncated upstream connection message")
-                    })
-                };
-
-                let codec = std::str::from_utf8(part()?)
-                    .ok()
-                    .and_then(rpc::codec_by_name);
-                Ok(Some(HandoverItem::Answers(PendingResponses {
-                    codec: codec
-                        .ok_or_else(|| malformed_error("hot upgrade: unknown RPC protocol"))?,
-                    calls: serde_json::from_slice(part()?)?,
-                    connection: Released::new(stream, part()?.to_vec()),
-                })))
-            }
-            (MessageKind::Connection, Some(stream)) => {
-                let mut parts = payload.splitn(4, |byte| *byte == b'\n');
-                let mut part = || {
-                    parts
-                        .next()
-                        .ok_or_else(|| malformed_error("hot upgrade: truncated connection message"))
-                };
-
-                let address = parse_address(part()?)?;
-                let parse_number =
-                    |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<u64>().ok();
-                let handover_id = parse_number(part()?);
-                let length = parse_number(part()?);
-                let bytes = part()?;
-                let (Some(handover_id), Some((unread, upstream_unread))) = (
-                    handover_id,
-                    length.and_then(|length| bytes.split_at_checked(usize::try_from(length).ok()?)),
-                ) else {
-                    return Err(malformed_error(
-                        "hot upgrade: invalid ID or length in a connection message",
-                    ));
-                };
-
-                let connection = Released {
-                    other: fds.next().map(|other| (other, upstream_unread.to_vec())),
-                    ..Released::new(stream, unread.to_vec())
-                };
-                Ok(Some(HandoverItem::Connection(MovedConnection {
-                    address,
-                    handover_id,
-                    connection,
-                })))
-            }
+            (MessageKind::Host, Some(stream)) => Ok(Some(HandoverItem::Answers(
+                parse_pending_responses(&payload, stream)?,
+            ))),
+            (MessageKind::Connection, Some(stream)) => Ok(Some(HandoverItem::Connection(
+                parse_moved_connection(&payload, stream, &mut fds)?,
+            ))),
             _ => Err(malformed_error(
                 "hot upgrade: unexpected message during the connection handover",
             )),

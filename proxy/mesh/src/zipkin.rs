@@ -63,6 +63,7 @@ struct Collector {
 }
 
 impl Reporter {
+    /// Parses the Zipkin configuration, and starts the thread that sends spans to the collector.
     pub(crate) fn read(section: &Section<'_>) -> Option<Self> {
         if let Some(other) = section
             .text("reporter")
@@ -83,14 +84,14 @@ impl Reporter {
         let service = section.text("service_name").unwrap_or("mosn").into();
 
         let http = section.section_or_empty("http")?;
-        let number = |key, default| {
+        let positive_number = |key, default| {
             http.number::<u32>(key)
                 .filter(|value| *value > 0)
                 .unwrap_or(default)
         };
-        let seconds = |key, default| Duration::from_secs(number(key, default).into());
+        let seconds = |key, default| Duration::from_secs(positive_number(key, default).into());
         let timeout = seconds("timeout", 5);
-        let batch_size = number("batch_size", 100) as usize;
+        let batch_size = positive_number("batch_size", 100) as usize;
         let batch_interval = seconds("batch_interval", 1);
 
         let [address] = section.strings("addresses")[..] else {
@@ -123,10 +124,11 @@ impl Reporter {
         })
     }
 
-    /// Starts the span of a request, unless the request is not sampled. The context is read from the
-    /// B3 headers (`openzipkin/b3-propagation:README.md`).
+    /// Starts the span of a request, unless the request is not sampled. The context is read from
+    /// the B3 headers (`openzipkin/b3-propagation:README.md`).
     pub(crate) fn start_span(&self, request: &dyn Request) -> Option<Box<Span>> {
-        let [trace, id, mut sampled, parent] = match request.header("b3") {
+        // The single `b3` header has the form `TRACE-SPAN-SAMPLED-PARENT`, or only the decision.
+        let [trace_header, id, mut sampled, parent_header] = match request.header("b3") {
             Some(only_decision) if only_decision.len() == 1 => {
                 [None, None, Some(only_decision.into_owned()), None]
             }
@@ -142,6 +144,8 @@ impl Reporter {
             .map(|name| Some(request.header(name)?.into_owned())),
         };
 
+        // The debug flag forces sampling. The sample rate applies only if the caller has not
+        // decided.
         if request
             .header("x-b3-flags")
             .is_some_and(|flags| flags == "1")
@@ -155,13 +159,14 @@ impl Reporter {
             return None;
         }
 
+        // With valid IDs, the proxy shares the caller's span. Otherwise it starts a new trace.
         let validate_id = |id: Option<String>, lengths: &[usize]| {
             let id = id.filter(|id| {
                 lengths.contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_hexdigit())
             });
             id.map(|id| id.to_ascii_lowercase())
         };
-        let context = validate_id(trace, &[16, 32]).zip(validate_id(id, &[16]));
+        let context = validate_id(trace_header, &[16, 32]).zip(validate_id(id, &[16]));
         let shared = context.is_some();
         let new_id = || format!("{:016x}", random().max(1));
         let (trace_id, id) = context.unwrap_or_else(|| (new_id() + &new_id(), new_id()));
@@ -169,7 +174,7 @@ impl Reporter {
         Some(Box::new(Span {
             trace_id,
             id,
-            parent_id: validate_id(parent, &[16]).filter(|_| shared),
+            parent_id: validate_id(parent_header, &[16]).filter(|_| shared),
             shared,
             name: request.http()?.raw_path().chars().take(1024).collect(),
             kind: "SERVER",

@@ -18,6 +18,7 @@ fn token_filter(rules: Value) -> Value {
 
 #[tokio::test]
 async fn ambiguous_paths_are_normalized_or_rejected_before_forwarding() {
+    // The host echoes the target that it receives.
     let host = start_http1_host(|request| hyper::Response::new(request.uri().to_string())).await;
     let token = json!({ "provider_name": "p" });
     let web = WebProxy::start(&json!({
@@ -35,6 +36,7 @@ async fn ambiguous_paths_are_normalized_or_rejected_before_forwarding() {
         ],
     }));
 
+    // These unusual paths affect no rule, so they are forwarded unchanged.
     for target in [
         "/a%2Fb",
         "/a//b",
@@ -47,10 +49,12 @@ async fn ambiguous_paths_are_normalized_or_rejected_before_forwarding() {
     }
 
     for (target, expected) in [
+        // The canonical spelling is unambiguous, and is forwarded instead.
         ("/graphql/../open/?a=1", "/open/?a=1"),
         ("/admin/users/%2e%2E/help/a%2Fb", "/admin/help/a%2Fb"),
         ("/admin/%68elp/", "/admin/help/"),
         ("/admin//help/", "/admin/help/"),
+        // Some servers would interpret these as a protected path.
         ("/admin/users;%2f..%2f..%2fopen%2f", "400"),
         ("/admin;a=1/users", "400"),
         ("/;/admin/users", "400"),
@@ -60,6 +64,7 @@ async fn ambiguous_paths_are_normalized_or_rejected_before_forwarding() {
         ("/graphql%00", "400"),
         ("/internal/keys;1", "400"),
         ("/files../admin/users", "400"),
+        // Other spellings of a protected path are subject to its rule.
         ("//%61dmin/users", "401"),
         ("/ADMIN/users", "401"),
         ("/admin", "401"),
@@ -79,6 +84,8 @@ async fn ambiguous_paths_are_normalized_or_rejected_before_forwarding() {
 
 #[tokio::test]
 async fn only_the_configured_hops_are_trusted() {
+    // Each case has the filter's settings, the `X-Forwarded-For` lines and the expected status. The
+    // filter denies 192.0.2.0/24, and any request whose address it cannot determine.
     let cases: [(Value, &[&str], u16); 14] = [
         (json!({ "trusted_proxies": [] }), &["192.0.2.1"], 200),
         (json!({ "trusted_proxies": null }), &["192.0.2.1"], 200),
@@ -221,6 +228,7 @@ async fn status_over_tls(
 async fn each_server_name_has_its_own_client_certificate_policy() {
     let staff = TestAuthority::new("staff");
     let partners = TestAuthority::new("partners");
+    // This context requires a certificate for a name that the first one's wildcard also matches.
     let mut shadowed = staff.tls_context("*.www.test", "*.www.test", true);
     shadowed["server_name"] = "ops.www.test".into();
 
@@ -236,6 +244,8 @@ async fn each_server_name_has_its_own_client_certificate_policy() {
         ],
     }));
 
+    // Each case has the issuer of the client certificate, the TLS server name and the Host header.
+    // `None` is a failed handshake. 421 rejects a host that has another certificate policy.
     for (issuer, server_name, host, expected) in [
         (None, "www.test", "www.test", Some(200)),
         (None, "127.0.0.1", "127.0.0.1", Some(200)),

@@ -44,24 +44,27 @@ async fn admin_api_toggles_plugins_and_logging_as_in_mosn() {
     let (mesh, diagnostics) = diwan_proxy_mesh::Mesh::start(file.to_str().unwrap()).unwrap();
     assert_eq!(diagnostics, []);
 
-    let status =
+    // A plugin is initially enabled, but its process has not started.
+    let plugin_status =
         async |name| admin_request(admin, &format!("GET /api/v1/plugin?status={name}"), "").await;
-    let line = |enable, on| (200, format!("name:sh,enable:{enable},on:{on}\n"));
-    assert_eq!(status("all").await, line(true, false));
-    assert_eq!(status("nobody").await.0, 400);
+    let expected_line = |enable, on| (200, format!("name:sh,enable:{enable},on:{on}\n"));
+    assert_eq!(plugin_status("all").await, expected_line(true, false));
+    assert_eq!(plugin_status("nobody").await.0, 400);
 
+    // Enabling the plugin starts its process, and disabling it stops it.
     let enabled = admin_request(admin, "GET /api/v1/plugin?enable=sh", "").await;
     assert_eq!(enabled, (200, "enable sh success\n".to_owned()));
     eventually_value_async(
-        async || status("sh").await,
-        |status| *status == line(true, true),
+        async || plugin_status("sh").await,
+        |status| *status == expected_line(true, true),
     )
     .await;
 
     let disabled = admin_request(admin, "GET /api/v1/plugin?disable=sh", "").await;
     assert_eq!(disabled, (200, "disable sh success\n".to_owned()));
-    assert_eq!(status("sh").await, line(false, false));
+    assert_eq!(plugin_status("sh").await, expected_line(false, false));
 
+    // Change the logging. An unknown level or log name is rejected.
     let level = mesh.log_level();
     for (page, body, code, expected_body) in [
         (
@@ -88,6 +91,7 @@ async fn admin_api_toggles_plugins_and_logging_as_in_mosn() {
         assert_eq!(response, (code, expected_body.to_owned()), "{page} {body}");
     }
 
+    // Only the valid requests have taken effect.
     assert_eq!(
         (level.borrow().level, level.borrow().is_off),
         ("DEBUG", true)

@@ -218,6 +218,7 @@ async fn route_adds_headers_to_bolt_responses() {
     let (_mesh, diagnostics) = Mesh::start(file.to_str().unwrap()).unwrap();
     assert_eq!(diagnostics, []);
 
+    // The caller sends a request with ID 7.
     let mut caller = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let head = diwan_wire_bolt::Head::request(7, 1, 3000);
     let mut out = Vec::new();
@@ -226,6 +227,7 @@ async fn route_adds_headers_to_bolt_responses() {
     frame.finish().unwrap();
     caller.write_all(&out).await.unwrap();
 
+    // The host responds with its own value for the header.
     let mut host = listener.accept().await.unwrap().0;
     let request = read_bolt_frame(&mut host).await;
     let Ok(Decoded::Frame { frame, .. }) = diwan_wire_bolt::decode(&request, usize::MAX) else {
@@ -238,6 +240,7 @@ async fn route_adds_headers_to_bolt_responses() {
     response.finish().unwrap();
     host.write_all(&out).await.unwrap();
 
+    // The route's value is appended, while the ID and the content are unchanged.
     let response = read_bolt_frame(&mut caller).await;
     let Ok(Decoded::Frame { frame, .. }) = diwan_wire_bolt::decode(&response, usize::MAX) else {
         panic!("no frame")

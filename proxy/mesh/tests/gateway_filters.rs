@@ -72,10 +72,11 @@ async fn only_valid_tokens_are_admitted() {
         json!({ "inlineString": key_set(1) }),
     ))
     .await;
-    let valid = ed25519_token(1, json!({}));
+    let valid_token = ed25519_token(1, json!({}));
 
+    // The claim replaces the caller's own header, and the token is not forwarded.
     let echoed = web
-        .get("/", &[("authorization", &valid), ("x-user", "root")])
+        .get("/", &[("authorization", &valid_token), ("x-user", "root")])
         .await
         .json();
     assert_eq!(
@@ -83,8 +84,9 @@ async fn only_valid_tokens_are_admitted() {
         (&json!("ann"), &Value::Null)
     );
 
+    // A token may also be in the query, without `Bearer `, or be signed with a shared secret.
     assert_eq!(
-        web.get(&format!("/?access_token={}", &valid[7..]), &[])
+        web.get(&format!("/?access_token={}", &valid_token[7..]), &[])
             .await
             .status,
         200
@@ -96,6 +98,7 @@ async fn only_valid_tokens_are_admitted() {
         200
     );
 
+    // Where no token is required, a caller still cannot set the claim's header.
     for path in ["/open/", "/maybe"] {
         assert_eq!(
             web.get(path, &[("x-user", "root")]).await.json()["x-user"],
@@ -103,7 +106,9 @@ async fn only_valid_tokens_are_admitted() {
         );
     }
 
-    let forged = [
+    // A wrong key, an invalid validity period, issuer or audience, no signature, the public key
+    // used as an HMAC secret, and no JWT at all.
+    let invalid_tokens = [
         (ed25519_token(2, json!({})), 401),
         (ed25519_token(1, json!({ "exp": 1000 })), 401),
         (ed25519_token(1, json!({ "exp": "never" })), 401),
@@ -121,11 +126,12 @@ async fn only_valid_tokens_are_admitted() {
         ("Bearer token".to_owned(), 401),
     ];
 
-    for (token, status) in &forged {
+    // One invalid token rejects the request, even beside a valid one and where tokens are optional.
+    for (token, status) in &invalid_tokens {
         let reply = web
             .get(
                 "/maybe",
-                &[("authorization", &valid), ("authorization", token)],
+                &[("authorization", &valid_token), ("authorization", token)],
             )
             .await;
         assert_eq!(reply.status, *status, "{token}");
@@ -135,6 +141,7 @@ async fn only_valid_tokens_are_admitted() {
         );
     }
 
+    // Neither a path traversal nor gRPC or Dubbo bypasses the filter. 16 is UNAUTHENTICATED.
     assert_eq!(
         web.get("/open/../secret", &[]).await.text(),
         "Jwt is missing\n"
@@ -151,8 +158,12 @@ async fn only_valid_tokens_are_admitted() {
     consumer.send(&dubbo_request(1, b"")).await;
     assert!(consumer.receive_failure().await.2.starts_with("401|"));
 
-    web.expect_metric("downstream_jwt_denied_total", forged.len() as u64 + 3)
-        .await;
+    web.expect_metric(
+        "downstream_jwt_denied_total",
+        invalid_tokens.len() as u64 + 3,
+    )
+    .await;
+    // The admin API does not reveal the secret key.
     assert!(
         !web.admin_get("/api/v1/config_dump")
             .await
@@ -298,6 +309,7 @@ async fn a_host_with_many_errors_is_ejected() {
         &json!({ "clusters": [cluster_config("app", &[json_echo_host().await, failing_host])], "filters": filters }),
     );
 
+    // Requests alternate between the hosts, so 20 successes in a row show the ejection.
     let mut successes = 0;
     with_timeout(async {
         while successes < 20 {
@@ -311,6 +323,7 @@ async fn a_host_with_many_errors_is_ejected() {
     .await;
     web.expect_metric("upstream_request_failure_eject", 1).await;
 
+    // The same applies to Dubbo. Byte 3 is the status: 100 for a busy server, and 20 for OK.
     let (listener, busy_host) = bind_host().await;
     tokio::spawn(async move {
         let mut peer = DubboPeer::new(listener.accept().await.unwrap().0);
@@ -341,6 +354,7 @@ async fn a_host_with_many_errors_is_ejected() {
 
 #[tokio::test]
 async fn sampled_requests_are_reported_to_zipkin() {
+    // The collector passes on the first span of each batch. A batch has only one.
     let (spans, mut received) = tokio::sync::mpsc::unbounded_channel();
     let collector = start_http1_host(move |request| {
         assert_eq!(request.uri(), "/api/v2/spans");
@@ -355,6 +369,7 @@ async fn sampled_requests_are_reported_to_zipkin() {
         &json!({ "clusters": [cluster_config("app", &[json_echo_host().await])], "tracing": { "enable": true, "driver": "Zipkin", "config": config } }),
     );
 
+    // One request is not sampled, one joins the caller's span, and one has an invalid trace ID.
     web.get("/skipped", &[("x-b3-sampled", "0")]).await;
     web.get(
         "/joined?q",
@@ -384,6 +399,7 @@ async fn sampled_requests_are_reported_to_zipkin() {
         ],
         ["200", "edge"]
     );
+    // The invalid ID is replaced by a new trace.
     assert_eq!(
         (
             new_span["traceId"].as_str().unwrap().len(),
@@ -402,6 +418,7 @@ async fn invalid_json_arguments_are_rejected_before_forwarding() {
     .await;
 
     let deep = "[".repeat(100_000);
+    // Each case has a request line, a body, the expected status and a part of the message.
     let cases = [
         ("POST /pay", "[1", 400, "invalid JSON"),
         ("POST /pay", &deep, 400, "invalid JSON"),
@@ -437,5 +454,6 @@ async fn invalid_json_arguments_are_rejected_before_forwarding() {
 
     web.expect_metric("downstream_transcode_failed_total", cases.len() as u64)
         .await;
+    // No request has reached a host.
     web.expect_metric("upstream_connection_total", 0).await;
 }

@@ -24,6 +24,7 @@ async fn listeners_and_hosts_can_be_unix_sockets() {
     let proxy_socket = directory.path().join("own");
     let listener = UnixListener::bind(&host).unwrap();
 
+    // The host echoes everything.
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             tokio::spawn(async move {
@@ -33,6 +34,7 @@ async fn listeners_and_hosts_can_be_unix_sockets() {
         }
     });
 
+    // Start with TCP addresses, and move first the host and then the listener to a Unix socket.
     let mut proxy = proxy_for_tcp(&["127.0.0.1:1".parse().unwrap()]).await;
     // Simulate a socket file left behind by a killed process.
     drop(std::os::unix::net::UnixListener::bind(&proxy_socket).unwrap());

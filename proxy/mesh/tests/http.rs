@@ -29,10 +29,11 @@ async fn http_echo_host() -> SocketAddr {
                     .is_ok_and(|count| count > 0)
                 {
                     let text = String::from_utf8_lossy(&received).to_lowercase();
-                    let Some(head) = text.find("\r\n\r\n") else {
+                    let Some(head_bytes) = text.find("\r\n\r\n") else {
                         continue;
                     };
 
+                    // Respond once the body is complete, according to its length or its last chunk.
                     let length = text
                         .split("content-length: ")
                         .nth(1)
@@ -41,7 +42,7 @@ async fn http_echo_host() -> SocketAddr {
                     let is_complete = if text.contains("transfer-encoding: chunked") {
                         text.ends_with("0\r\n\r\n")
                     } else {
-                        received.len() >= head + 4 + length
+                        received.len() >= head_bytes + 4 + length
                     };
 
                     if is_complete {

@@ -21,6 +21,7 @@ async fn every_form_of_condition_matches_as_in_mosn() {
     let service = json!({ "name": "service", "value": "^com[.]", "regex": true });
 
     // Each case has a condition, requests that match, and requests that do not.
+    // A request is written as `METHOD TARGET header=value...`.
     let cases: [(Value, &[&str], &[&str]); 11] = [
         (Value::Null, &["GET /any"], &[]),
         (
@@ -43,6 +44,7 @@ async fn every_form_of_condition_matches_as_in_mosn() {
             &["GET /n//%31"],
             &["GET /n/a"],
         ),
+        // With a path condition, `method` is the HTTP method. Without one, it is a header.
         (
             json!({ "prefix": "/", "headers": [{ "name": "method", "value": "POST" }] }),
             &["POST /"],
@@ -53,6 +55,7 @@ async fn every_form_of_condition_matches_as_in_mosn() {
             &["GET / method=POST"],
             &["POST /"],
         ),
+        // A single condition on `service` compares the text, even if it is marked as a regex.
         (
             json!({ "headers": [service] }),
             &["GET / service=^com[.]"],
@@ -98,14 +101,15 @@ async fn every_form_of_condition_matches_as_in_mosn() {
 
 #[tokio::test]
 async fn virtual_hosts_rank_by_name_and_then_by_port() {
-    let hosts = |domains: &[&str]| {
-        let hosts = domains
+    // Each virtual host responds with its own domain pattern.
+    let start_with_domains = |domains: &[&str]| {
+        let virtual_hosts = domains
             .iter()
             .map(|domain| json!({ "domains": [domain], "routers": [direct_route(&Value::Null, domain)] }));
-        WebProxy::start(&json!({ "virtual_hosts": hosts.collect::<Vec<_>>() }))
+        WebProxy::start(&json!({ "virtual_hosts": virtual_hosts.collect::<Vec<_>>() }))
     };
 
-    let web = hosts(&[
+    let web = start_with_domains(&[
         "*",
         "*.x.com",
         "*.b.x.com:*",
@@ -115,6 +119,7 @@ async fn virtual_hosts_rank_by_name_and_then_by_port() {
         "c.x.com:82",
     ]);
 
+    // A domain without a port matches only an authority without one, so `*` wins for port 80.
     for (authority, expected) in [
         ("A.x.com", "a.x.com"),
         ("d.x.com", "*.x.com"),
@@ -133,8 +138,9 @@ async fn virtual_hosts_rank_by_name_and_then_by_port() {
         );
     }
 
+    // If nothing else matches, a domain without a port is used after all.
     assert_eq!(
-        hosts(&["*.x.com", "a.x.com"])
+        start_with_domains(&["*.x.com", "a.x.com"])
             .get("/", &[("host", "a.x.com:80")])
             .await
             .text(),
@@ -160,6 +166,7 @@ async fn added_headers_append_by_default_and_resolve_variables() {
         &json!({ "clusters": [cluster_config("app", &[app])], "virtual_hosts": [virtual_host] }),
     );
 
+    // The query argument decodes to a line break, which would inject a header.
     let reply = web
         .get(
             "/?a=x%0d%0aforged:%201",
@@ -172,17 +179,20 @@ async fn added_headers_append_by_default_and_resolve_variables() {
         )
         .await;
 
+    // The route's values come before the virtual host's. An unknown variable stays literal.
     let echoed = reply.json();
     assert_eq!(
         [&echoed["joined"], &echoed["set"], &echoed["literal"]],
         ["caller,route,outer", "new", "%no_such%"]
     );
     assert_eq!(echoed["host-address"], app.to_string());
+    // The virtual host removes a header that the route has added. The unsafe value is dropped.
     assert_eq!(
         [&echoed["dropped"], &echoed["argument"], &echoed["forged"]],
         [&Value::Null; 3]
     );
 
+    // `Set-Cookie` gets a line of its own instead of being joined.
     assert_eq!(
         reply
             .headers
@@ -193,6 +203,7 @@ async fn added_headers_append_by_default_and_resolve_variables() {
     );
     assert_eq!(reply.headers["code"], "200");
 
+    // The header `to` selects the cluster, and this one does not exist.
     assert_eq!(web.get("/", &[("to", "other")]).await.status, 404);
 }
 
@@ -260,6 +271,7 @@ async fn malformed_requests_get_an_error_and_a_counter() {
     let web = WebProxy::with_filters(json!([])).await;
 
     let chunked = "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n";
+    // Requests with an invalid or oversized head, and the expected status.
     let heads = [
         (
             "GET / HTTP/1.1\r\nHost: a\r\nHost: b\r\n\r\n".to_owned(),
@@ -288,6 +300,7 @@ async fn malformed_requests_get_an_error_and_a_counter() {
         ),
     ];
 
+    // Invalid chunked bodies: a bare LF, too much data, and three invalid sizes.
     let bodies = [
         "1\nx\r\n0\r\n\r\n",
         "1\r\nxy\r\n0\r\n\r\n",
@@ -307,6 +320,7 @@ async fn malformed_requests_get_an_error_and_a_counter() {
         );
     }
 
+    // An invalid head counts against the connection, and an invalid body against its request.
     web.expect_metric("downstream_framing_lost{listener", heads.len() as u64)
         .await;
     web.expect_metric("downstream_request_400_total{listener", bodies.len() as u64)

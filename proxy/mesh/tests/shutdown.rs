@@ -70,6 +70,7 @@ async fn shutdown_responds_to_every_executed_call() {
     std::fs::write(proxy.file(), text.replace("\"dubbo\"", "\"bolt\"")).unwrap();
     proxy.restart().await;
 
+    // Each caller sends calls until the proxy turns it away, and returns how many have succeeded.
     let mut callers = Vec::new();
     for _ in 0..20 {
         let mut stream = TcpStream::connect(proxy.addr).await.unwrap();
@@ -84,6 +85,7 @@ async fn shutdown_responds_to_every_executed_call() {
                     .await
                     .map(|head| (head.id, head.kind))
                 {
+                    // Bolt's status 0 is success, and 4 means that the server is busy.
                     Some((completed, Kind::Response { status: 0 })) if completed == id => {}
                     Some((completed, Kind::Response { status: 4 })) if completed == id => {
                         return id - 1;

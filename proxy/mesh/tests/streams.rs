@@ -128,17 +128,19 @@ async fn a_broadcast_reaches_every_host_and_not_the_route() {
 async fn call_stays_active_until_its_trailers_and_is_counted_by_grpc_status() {
     let mut primary = ScriptedHost::start(100).await;
     let mut limited = cluster_config("app", &[primary.addr]);
-    (limited["name"], limited["circuit_breakers"]) =
-        ("until_last_byte".into(), json!([{ "max_requests": 1 }]));
+    limited["name"] = "until_last_byte".into();
+    limited["circuit_breakers"] = json!([{ "max_requests": 1 }]);
     let web = WebProxy::start(
         &json!({ "clusters": [limited], "routes": [{ "route": { "cluster_name": "until_last_byte" } }] }),
     );
 
+    // The first call has received its response headers, but no trailers yet.
     let (response, _upload) = start_grpc_call(web.addr).await;
     let mut accepted = primary.next_stream().await;
     let mut download = accepted.start_grpc_response();
     let mut body = with_timeout(response).await.unwrap().into_body();
 
+    // It still holds the cluster's only permit, so a second call gets UNAVAILABLE (14).
     assert_eq!(
         with_timeout(start_grpc_call(web.addr).await.0)
             .await
@@ -149,6 +151,7 @@ async fn call_stays_active_until_its_trailers_and_is_counted_by_grpc_status() {
     web.expect_metric("upstream_request_active{cluster", 1)
         .await;
 
+    // The call ends with DEADLINE_EXCEEDED (4), and so counts as 504 although its status was 200.
     download.send_trailers(grpc_trailers(4)).unwrap();
     assert_eq!(
         with_timeout(body.trailers()).await.unwrap(),
@@ -300,6 +303,7 @@ async fn a_stalled_stream_of_tiny_frames_leaves_its_connection_open() {
     let request = Request::post("http://test/x.Y/z").body(()).unwrap();
     let (_response, mut upload) = caller.send_request(request, false).unwrap();
     let mut accepted = primary.next_stream().await;
+    // Fill the host's window, so that the following frames must wait in the proxy.
     upload
         .send_data(vec![0; HOST_WINDOW].into(), false)
         .unwrap();
@@ -330,6 +334,7 @@ async fn a_stalled_stream_of_tiny_frames_leaves_its_connection_open() {
 #[tokio::test]
 async fn http_versions_are_converted_both_ways_with_large_headers() {
     let large = "x".repeat(100_000);
+    // The outer proxy converts HTTP/1 to HTTP/2, and the inner one converts it back.
     let inner = WebProxy::start(
         &json!({ "clusters": [cluster_config("app", &[json_echo_host().await])], "proxy": { "upstream_protocol": "Http1" } }),
     );
@@ -357,9 +362,11 @@ async fn http_versions_are_converted_both_ways_with_large_headers() {
         ["/a?b", "shop", &large, "query"]
     );
 
+    // A response to HEAD keeps its length without a body.
     let head = send_http1(outer.addr, "HEAD", "/", &[], "").await;
     assert!(head.body.is_empty() && head.headers["content-length"] != "0");
 
+    // Separate HTTP/2 cookies are joined for HTTP/1, and a body of unknown length arrives whole.
     let request = Request::put("http://shop/")
         .header("cookie", "a=1")
         .header("cookie", "b=2");

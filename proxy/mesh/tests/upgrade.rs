@@ -26,6 +26,8 @@ struct BackgroundLoad {
 }
 
 impl BackgroundLoad {
+    /// Starts 20 Dubbo callers, each of which sends five calls at a time until it is stopped. A
+    /// caller panics if it loses its connection or a response.
     async fn start(proxy: &Proxy) -> Self {
         let load = Self {
             stop: Arc::default(),
@@ -55,6 +57,7 @@ impl BackgroundLoad {
 
                     for _ in ids.clone() {
                         let response = peer.receive().await.expect("the connection was lost");
+                        // Dubbo's status 20 is OK.
                         assert!(
                             response.0 == Kind::Response { status: 20 }
                                 && ids.contains(&response.1),
@@ -152,12 +155,41 @@ async fn old_process_keeps_serving_if_the_new_one_crashes() {
     load.stop_and_join().await;
 }
 
+/// Reads an HTTP/1 response with status 200, and returns its body.
+async fn read_ok_response_body(stream: &mut TcpStream) -> String {
+    let mut response = Vec::new();
+    loop {
+        assert!(
+            stream.read_buf(&mut response).await.unwrap() > 0,
+            "the connection was lost"
+        );
+        let text = String::from_utf8_lossy(&response);
+        let Some((head, rest)) = text.split_once("\r\n\r\n") else {
+            continue;
+        };
+        assert!(head.starts_with("HTTP/1.1 200"), "{head}");
+
+        let head = head.to_lowercase();
+        let length = head
+            .split("content-length: ")
+            .nth(1)
+            .unwrap()
+            .lines()
+            .next()
+            .unwrap();
+        if rest.len() == length.parse::<usize>().unwrap() {
+            return rest.to_owned();
+        }
+    }
+}
+
 #[tokio::test]
 async fn http_connections_move_between_two_requests() {
     let mut proxy = proxy_for_http().await;
     let file = enable_hot_upgrade(&proxy);
     proxy.restart().await;
 
+    // Each caller sends requests on one connection, which must survive all upgrades.
     let stop = Arc::new(AtomicBool::new(false));
     let mut callers = Vec::new();
     for caller in 0..10 {
@@ -177,30 +209,7 @@ async fn http_connections_move_between_two_requests() {
                 tokio::task::yield_now().await;
                 stream.write_all(second.as_bytes()).await.unwrap();
 
-                let mut response = Vec::new();
-                loop {
-                    assert!(
-                        stream.read_buf(&mut response).await.unwrap() > 0,
-                        "the connection was lost"
-                    );
-                    let text = String::from_utf8_lossy(&response);
-                    let Some((head, rest)) = text.split_once("\r\n\r\n") else {
-                        continue;
-                    };
-                    assert!(head.starts_with("HTTP/1.1 200"), "{head}");
-                    let length = head.to_lowercase();
-                    let length = length
-                        .split("content-length: ")
-                        .nth(1)
-                        .unwrap()
-                        .lines()
-                        .next()
-                        .unwrap();
-                    if rest.len() == length.parse::<usize>().unwrap() {
-                        assert!(rest.ends_with(&body));
-                        break;
-                    }
-                }
+                assert!(read_ok_response_body(&mut stream).await.ends_with(&body));
 
                 count += 1;
             }
@@ -208,6 +217,7 @@ async fn http_connections_move_between_two_requests() {
         }));
     }
 
+    // Replace the proxy three times while the callers are running.
     for _ in 0..3 {
         sleep(Duration::from_millis(200)).await;
         let (new_mesh, _) = Mesh::start(&file).unwrap();
@@ -253,6 +263,8 @@ async fn tcp_connections_are_handed_over_with_their_buffered_data() {
         let writing = tokio::spawn(async move {
             let mut sent = 0u64;
             while !stop.load(Relaxed) || sent <= 100_000 {
+                // Each byte follows from its offset and its caller, so any loss or mix-up is
+                // detected.
                 let chunk: Vec<u8> = (0..50_000).map(|n| (sent + n) as u8 ^ caller).collect();
                 writer.write_all(&chunk).await.unwrap();
                 sent += chunk.len() as u64;
@@ -430,6 +442,7 @@ async fn http2_clients_reconnect_without_losing_requests() {
     let file = enable_hot_upgrade(&proxy);
     proxy.restart().await;
 
+    // Each caller sends requests, and opens a new connection when the old one is closed.
     let stop = Arc::new(AtomicBool::new(false));
     let addr = proxy.addr;
     let mut callers = Vec::new();
@@ -464,6 +477,7 @@ async fn http2_clients_reconnect_without_losing_requests() {
     hot_upgrade(&mut proxy, &file, 2).await;
     stop.store(true, Relaxed);
 
+    // Each of the two upgrades may cost one connection, but no request.
     for caller in callers {
         let (count, connections) = caller.await.unwrap();
         assert!(

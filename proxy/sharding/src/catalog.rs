@@ -162,28 +162,33 @@ impl CatalogRead {
         }
 
         sql += "= DATABASE()";
+        // The query selects logical tables, so ask for their physical ones.
         if let Some(tables) = &self.tables {
-            let mut physical = Vec::new();
+            let mut physical_tables = Vec::new();
             for table in tables {
                 let nodes = rules
                     .table_index(table)
                     .map(|index| &rules.tables[index].nodes[..]);
 
                 // Only `TABLES` needs all shards, because it adds up their sizes.
-                let count = if *name == "TABLES" { usize::MAX } else { 1 };
-                let nodes = nodes.unwrap_or_default().iter().take(count);
-                physical.extend(nodes.map(|node| string_literal(node.table.as_bytes())));
-                physical.push(string_literal(table.as_bytes()));
+                let shards_max = if *name == "TABLES" { usize::MAX } else { 1 };
+                let nodes = nodes.unwrap_or_default().iter().take(shards_max);
+                physical_tables.extend(nodes.map(|node| string_literal(node.table.as_bytes())));
+                physical_tables.push(string_literal(table.as_bytes()));
             }
-            physical.sort();
-            physical.dedup();
-            sql += &format!(" AND {table_column} IN ({})", physical.join(", "));
+            physical_tables.sort();
+            physical_tables.dedup();
+            sql += &format!(" AND {table_column} IN ({})", physical_tables.join(", "));
         }
 
         Some(sql)
     }
 
-    /// Adds one row of a data source to `collected`. `columns` has the view's column names.
+    /// Converts one row of a data source to logical names, and adds it to `collected`. `columns`
+    /// has the view's column names.
+    ///
+    /// The shards of a table appear as one table: `TABLES` adds up their sizes, while the other
+    /// views use the rows of one representative shard.
     pub(crate) fn add_row(
         &self,
         (rules, names): (&Rules, &LogicalNames),
@@ -195,7 +200,7 @@ impl CatalogRead {
         let column_index = |name: &str| columns.iter().position(|column| column == name);
         let value = |row: &Row, name: &str| row.get(column_index(name)?).cloned().flatten();
         let table = value(&row, "TABLE_NAME").or_else(|| value(&row, "EVENT_OBJECT_TABLE"));
-        let referenced = value(&row, "REFERENCED_TABLE_NAME");
+        let referenced_table = value(&row, "REFERENCED_TABLE_NAME");
 
         let role = table.as_ref().map_or(ShardRole::Representative, |table| {
             shard_role(rules, names, source, table)
@@ -207,7 +212,7 @@ impl CatalogRead {
 
         for (column, value) in columns.iter().zip(&mut row) {
             let Some(value) = value else { continue };
-            let logical = match (&**column, &table) {
+            let logical_value = match (&**column, &table) {
                 ("TABLE_NAME" | "REFERENCED_TABLE_NAME" | "EVENT_OBJECT_TABLE", _) => {
                     Some(names.logical_table(value).to_vec())
                 }
@@ -219,12 +224,14 @@ impl CatalogRead {
                         .protection
                         .logical_column(names.logical_table(table), value)
                     {
+                        // The column is an internal one of an encrypted column, so its row is
+                        // hidden.
                         None => return,
-                        logical => logical,
+                        logical_value => logical_value,
                     }
                 }
                 ("CONSTRAINT_NAME", None) => names.logical_constraint_of_any_table(value),
-                ("UNIQUE_CONSTRAINT_NAME", _) => referenced
+                ("UNIQUE_CONSTRAINT_NAME", _) => referenced_table
                     .as_ref()
                     .and_then(|table| names.logical_constraint(value, table)),
                 ("VIEW_DEFINITION", _) => Some(names.definition(value)),
@@ -233,11 +240,12 @@ impl CatalogRead {
                 }
                 _ => None,
             };
-            if let Some(logical) = logical {
-                *value = logical;
+            if let Some(logical_value) = logical_value {
+                *value = logical_value;
             }
         }
 
+        // In most views, identical rows from several data sources are kept once.
         if !is_tables && !self.view.name.starts_with("SCHEMATA") {
             if collected.seen.insert(row.clone()) {
                 collected.rows.push(row);
@@ -245,6 +253,7 @@ impl CatalogRead {
             return;
         }
 
+        // A table or database has one row, to which further shards add their sizes.
         let key = vec![
             value(&row, self.view.schema_column),
             value(&row, "TABLE_NAME"),

@@ -55,9 +55,11 @@ fn parse_range(kind: &str, text: &str) -> (Bound<Key>, Bound<Key>) {
     )
 }
 
+/// Replays ShardingSphere's recorded results. Each line has an algorithm, its targets and its
+/// cases, and a case is `[kind, Java type, input, result, exception]`.
 #[test]
 fn algorithms_match_shardingsphere() {
-    let mut count = 0;
+    let mut case_count = 0;
     for line in parse_json_lines(include_str!("../tests/data/algorithms.jsonl")) {
         let kind = scalar_text(line.get("algorithm").unwrap());
         let Json::Map(properties) = &line.get("props").unwrap().value else {
@@ -82,7 +84,7 @@ fn algorithms_match_shardingsphere() {
 
         let algorithm = Algorithm::read(&kind, &properties);
         for case in line.get("cases").unwrap().items() {
-            count += 1;
+            case_count += 1;
             let [case_kind, java_type, input, result, ..] = case.items() else {
                 panic!("a case is too short");
             };
@@ -93,6 +95,7 @@ fn algorithms_match_shardingsphere() {
                 scalar_text(input)
             );
 
+            // ShardingSphere has rejected the properties.
             if scalar_text(case_kind) == "setup" {
                 assert!(algorithm.is_err(), "{case_label}");
                 continue;
@@ -124,6 +127,7 @@ fn algorithms_match_shardingsphere() {
             }
 
             let key = parse_key(&scalar_text(java_type), &scalar_text(input));
+            // An expression on the column `other` must not get a value for its variable.
             let column = if properties.iter().any(|(_, item)| item.contains("other")) {
                 "x"
             } else {
@@ -133,6 +137,7 @@ fn algorithms_match_shardingsphere() {
             match (actual, error) {
                 (Err(_), Some(_)) => {}
                 (Ok(actual), None) => {
+                    // A name that is not one of the targets selects nothing.
                     let expected = Some(scalar_text(result))
                         .filter(|name| targets.iter().any(|item| **item == **name));
                     assert_eq!(
@@ -146,7 +151,7 @@ fn algorithms_match_shardingsphere() {
         }
     }
 
-    assert_eq!(count, 421);
+    assert_eq!(case_count, 421);
 }
 
 const TABLES: [(&str, &[&str]); 16] = [
@@ -293,6 +298,68 @@ const KNOWN_DIFFERENCES: [(&str, &str); 15] = [
     ),
 ];
 
+/// A physical statement and its parameters.
+type PhysicalStatement = (String, Vec<Value>);
+
+/// Returns the statements that ShardingSphere produces for a case.
+fn expected_statements(case: &Node) -> Vec<PhysicalStatement> {
+    case.get("outputs")
+        .unwrap()
+        .items()
+        .iter()
+        .map(|output| {
+            (
+                scalar_text(&output.items()[0]),
+                output.items()[1]
+                    .items()
+                    .iter()
+                    .map(parameter_value)
+                    .collect(),
+            )
+        })
+        .collect()
+}
+
+/// Returns the statements that the planner produces, or a description of what it does instead.
+fn planned_statements(
+    planner: &Planner,
+    sql: &str,
+    parameters: &[Value],
+) -> Result<Vec<PhysicalStatement>, Box<dyn std::error::Error + Send + Sync>> {
+    let plan = planner
+        .plan(sql.as_bytes(), parameters, &Context::default())
+        .map_err(|rejection| rejection.to_string())?;
+    match plan.action {
+        Action::Run { parts, .. } => Ok(parts
+            .into_iter()
+            .map(|part| {
+                let parameters = part.parameters.into_iter().map(|argument| match argument {
+                    Argument::Client(index) => parameters[index].clone(),
+                    Argument::New(value) => value,
+                });
+                (String::from_utf8(part.sql).unwrap(), parameters.collect())
+            })
+            .collect()),
+        Action::Session(command) => Err(format!("{command:?}").into()),
+    }
+}
+
+/// Returns whether the planner's statements for `sql` match ShardingSphere's.
+fn are_equivalent(sql: &str, actual: &[PhysicalStatement], expected: &[PhysicalStatement]) -> bool {
+    // The planner analyses the same physical tables, but each only once.
+    if sql.starts_with("ANALYZE") {
+        return distinct_words(actual) == distinct_words(expected);
+    }
+
+    actual.len() == expected.len()
+        && actual.iter().zip(expected).all(|(actual, expected)| {
+            // Unlike ShardingSphere, the planner names the columns of every INSERT.
+            let unnamed = actual.0.replace(" (`account_id`, `amount`)", "");
+            // One case has a parameter that its statement does not use.
+            unnamed == expected.0 && (actual.1 == expected.1 || !sql.contains('?'))
+        })
+}
+
 #[test]
 fn rewritten_statements_match_shardingsphere() {
     let planner = Planner::new(
@@ -305,92 +372,50 @@ fn rewritten_statements_match_shardingsphere() {
         },
     );
 
-    let mut used = vec![false; KNOWN_DIFFERENCES.len()];
-    let mut differing = Vec::new();
-    let mut count = 0;
+    let mut is_difference_used = vec![false; KNOWN_DIFFERENCES.len()];
+    let mut mismatches = Vec::new();
+    let mut case_count = 0;
 
     for case in parse_json_lines(include_str!("../tests/data/rewrite.jsonl")) {
-        count += 1;
+        case_count += 1;
         let id = scalar_text(case.get("id").unwrap());
         let sql = scalar_text(case.get("sql").unwrap());
         let parameters = case.get("parameters").map(Node::items).unwrap_or_default();
         let parameters: Vec<Value> = parameters.iter().map(parameter_value).collect();
 
-        let expected: Vec<(String, Vec<Value>)> = case
-            .get("outputs")
-            .unwrap()
-            .items()
-            .iter()
-            .map(|output| {
-                (
-                    scalar_text(&output.items()[0]),
-                    output.items()[1]
-                        .items()
-                        .iter()
-                        .map(parameter_value)
-                        .collect(),
-                )
-            })
-            .collect();
-
-        let actual = planner.plan(sql.as_bytes(), &parameters, &Context::default());
-        let actual: Result<Vec<(String, Vec<Value>)>, String> = match actual {
-            Ok(plan) => match plan.action {
-                Action::Run { parts, .. } => Ok(parts
-                    .into_iter()
-                    .map(|part| {
-                        let parameters =
-                            part.parameters.into_iter().map(|argument| match argument {
-                                Argument::Client(index) => parameters[index].clone(),
-                                Argument::New(value) => value,
-                            });
-                        (String::from_utf8(part.sql).unwrap(), parameters.collect())
-                    })
-                    .collect()),
-                Action::Session(command) => Err(format!("{command:?}")),
-            },
-            Err(rejection) => Err(rejection.to_string()),
-        };
-
-        // One case has a parameter that its statement does not use.
-        let is_same = actual.as_ref().is_ok_and(|actual| {
-            // The planner analyses the same physical tables, but each only once.
-            if sql.starts_with("ANALYZE") {
-                return distinct_words(actual) == distinct_words(&expected);
-            }
-            actual.len() == expected.len()
-                && actual.iter().zip(&expected).all(|(actual, expected)| {
-                    // Unlike ShardingSphere, the planner names the columns of every INSERT.
-                    let unnamed = actual.0.replace(" (`account_id`, `amount`)", "");
-                    unnamed == expected.0 && (actual.1 == expected.1 || !sql.contains('?'))
-                })
-        });
+        let expected = expected_statements(&case);
+        let actual = planned_statements(&planner, &sql, &parameters);
+        let is_same = actual
+            .as_ref()
+            .is_ok_and(|actual| are_equivalent(&sql, actual, &expected));
 
         let exception = KNOWN_DIFFERENCES
             .iter()
             .position(|(end, _)| id.ends_with(end));
         match (is_same, exception) {
             (true, None) => {}
-            (false, Some(index)) => used[index] = true,
-            (true, Some(index)) => differing.push(format!(
+            (false, Some(index)) => is_difference_used[index] = true,
+            (true, Some(index)) => mismatches.push(format!(
                 "{id} now matches, but is listed as an exception: '{}'",
                 KNOWN_DIFFERENCES[index].1
             )),
-            (false, None) => differing.push(format!(
+            (false, None) => mismatches.push(format!(
                 "{id}\n  {sql}\n  wanted {expected:?}\n  found  {actual:?}"
             )),
         }
     }
 
     assert!(
-        differing.is_empty(),
+        mismatches.is_empty(),
         "{} differ:\n{}",
-        differing.len(),
-        differing.join("\n")
+        mismatches.len(),
+        mismatches.join("\n")
     );
     assert!(
-        used.iter().all(|&used| used),
-        "{used:?}: an exception is not needed"
+        is_difference_used
+            .iter()
+            .all(|&is_difference_used| is_difference_used),
+        "{is_difference_used:?}: an exception is not needed"
     );
-    assert_eq!(count, 253);
+    assert_eq!(case_count, 253);
 }

@@ -208,6 +208,8 @@ fn matching_integer_key(literal: &Literal) -> KeyMatch {
 
 /// Converts a literal to a key according to the column's type. For a numeric column, 7, 7.0 and '7'
 /// are the same key.
+///
+/// `wants_text` requests a date or time as a text key instead of a time key.
 pub(crate) fn matching_keys(
     literal: &Literal,
     column: Option<&Column>,
@@ -218,6 +220,8 @@ pub(crate) fn matching_keys(
     }
 
     let Some(column) = column else {
+        // Without the column's type, the literal's own type decides, and no shard is excluded for a
+        // value that is not an integer.
         return match literal {
             Literal::Text(text) => match String::from_utf8(text.clone()) {
                 Ok(text) => KeyMatch::Key(Key::Text(text)),
@@ -232,6 +236,7 @@ pub(crate) fn matching_keys(
 
     match (&column.class, literal) {
         (TypeClass::Integer { .. } | TypeClass::Decimal(0), _) => {
+            // The key must have the column's Java type, which affects its hash code and arithmetic.
             let is_narrow = column.class == TypeClass::Integer { is_narrow: true };
             match matching_integer_key(literal) {
                 KeyMatch::Key(Key::Int(value)) if !is_narrow => {
@@ -241,32 +246,15 @@ pub(crate) fn matching_keys(
             }
         }
 
-        (TypeClass::Decimal(scale), Literal::Text(text)) => {
-            match parse_decimal(text.trim_ascii()) {
-                Some(number) => matching_keys(&number, Some(column), wants_text),
-                None => {
-                    let _ = scale;
-                    KeyMatch::Anything
-                }
-            }
+        (TypeClass::Decimal(_), Literal::Text(text)) => match parse_decimal(text.trim_ascii()) {
+            Some(number) => matching_keys(&number, Some(column), wants_text),
+            None => KeyMatch::Anything,
+        },
+        (TypeClass::Decimal(scale), Literal::Integer(value)) => {
+            matching_decimal_key(*value, 0, *scale)
         }
-
-        (TypeClass::Decimal(scale), Literal::Integer(_) | Literal::Decimal(..)) => {
-            let (digits, literal_scale) = match literal {
-                Literal::Decimal(digits, literal_scale) => (*digits, *literal_scale),
-                Literal::Integer(value) => (*value, 0),
-                _ => return KeyMatch::Anything,
-            };
-            match literal_scale.cmp(scale) {
-                std::cmp::Ordering::Greater => KeyMatch::Anything,
-                _ => match 10i128
-                    .checked_pow(scale - literal_scale)
-                    .and_then(|factor| digits.checked_mul(factor))
-                {
-                    Some(digits) => KeyMatch::Key(Key::Decimal(digits, *scale)),
-                    None => KeyMatch::Anything,
-                },
-            }
+        (TypeClass::Decimal(scale), Literal::Decimal(digits, literal_scale)) => {
+            matching_decimal_key(*digits, *literal_scale, *scale)
         }
 
         (TypeClass::Double, Literal::Integer(value)) => KeyMatch::Key(Key::Double(*value as f64)),
@@ -279,22 +267,7 @@ pub(crate) fn matching_keys(
                 ..
             },
             Literal::Text(text),
-        ) => {
-            let text = if *is_unpadded {
-                text
-            } else {
-                text.trim_ascii_end()
-            };
-            // Under an inexact collation, letters also equal their case and accent variants, which
-            // may hash to other shards.
-            let has_variants = |byte: &u8| !byte.is_ascii_graphic() || byte.is_ascii_alphabetic();
-            match std::str::from_utf8(text) {
-                Ok(text) if *is_exact || !text.as_bytes().iter().any(has_variants) => {
-                    KeyMatch::Key(Key::Text(text.to_owned()))
-                }
-                _ => KeyMatch::Anything,
-            }
-        }
+        ) => matching_text_key(text, *is_exact, *is_unpadded),
 
         (TypeClass::Binary, Literal::Text(text)) => match std::str::from_utf8(text) {
             Ok(text) => KeyMatch::Key(Key::Text(text.to_owned())),
@@ -302,25 +275,60 @@ pub(crate) fn matching_keys(
         },
 
         (TypeClass::Time { has_clock, .. }, Literal::Text(text)) => {
-            let time = std::str::from_utf8(text)
-                .ok()
-                .and_then(|text| parse_datetime(text, *has_clock));
-            match time {
-                None => KeyMatch::Anything,
-                Some(time) if wants_text => {
-                    let format = if *has_clock {
-                        "%Y-%m-%d %H:%M:%S"
-                    } else {
-                        "%Y-%m-%d"
-                    };
-                    KeyMatch::Key(Key::Text(time.strftime(format).to_string()))
-                }
-                Some(time) => KeyMatch::Key(Key::Time(time)),
-            }
+            matching_time_key(text, *has_clock, wants_text)
         }
 
         // A string column is compared with a number numerically, so both '07' and '7' equal 7.
         _ => KeyMatch::Anything,
+    }
+}
+
+/// Converts the decimal `digits` × 10^-`literal_scale` to a key with the column's scale.
+fn matching_decimal_key(digits: i128, literal_scale: u32, column_scale: u32) -> KeyMatch {
+    column_scale
+        .checked_sub(literal_scale)
+        .and_then(|missing_digits| 10i128.checked_pow(missing_digits))
+        .and_then(|factor| digits.checked_mul(factor))
+        .map_or(KeyMatch::Anything, |digits| {
+            KeyMatch::Key(Key::Decimal(digits, column_scale))
+        })
+}
+
+/// Converts a string to the key of a text column. The flags are those of [`TypeClass::Text`].
+fn matching_text_key(text: &[u8], is_exact: bool, is_unpadded: bool) -> KeyMatch {
+    let text = if is_unpadded {
+        text
+    } else {
+        text.trim_ascii_end()
+    };
+
+    // Under an inexact collation, letters also equal their case and accent variants, which
+    // may hash to other shards.
+    let has_variants = |byte: &u8| !byte.is_ascii_graphic() || byte.is_ascii_alphabetic();
+    match std::str::from_utf8(text) {
+        Ok(text) if is_exact || !text.as_bytes().iter().any(has_variants) => {
+            KeyMatch::Key(Key::Text(text.to_owned()))
+        }
+        _ => KeyMatch::Anything,
+    }
+}
+
+/// Converts a string to the key of a DATE column, or of a DATETIME column if `has_clock` is set.
+fn matching_time_key(text: &[u8], has_clock: bool, wants_text: bool) -> KeyMatch {
+    let time = std::str::from_utf8(text)
+        .ok()
+        .and_then(|text| parse_datetime(text, has_clock));
+    match time {
+        None => KeyMatch::Anything,
+        Some(time) if wants_text => {
+            let format = if has_clock {
+                "%Y-%m-%d %H:%M:%S"
+            } else {
+                "%Y-%m-%d"
+            };
+            KeyMatch::Key(Key::Text(time.strftime(format).to_string()))
+        }
+        Some(time) => KeyMatch::Key(Key::Time(time)),
     }
 }
 
@@ -332,6 +340,8 @@ fn parse_datetime(text: &str, has_clock: bool) -> Option<DateTime> {
 }
 
 /// Returns the key that a column holds after `literal` has been written to it.
+///
+/// The error is the reason why the key cannot be determined, worded to follow the name of the key.
 pub(crate) fn stored_key(
     literal: &Literal,
     column: Option<&Column>,
@@ -344,6 +354,7 @@ pub(crate) fn stored_key(
                     .map_err(|_| "is not valid UTF-8")?
                     .to_owned(),
                 Literal::Integer(value) => value.to_string(),
+                // The server writes larger or fractional numbers in a format of its own.
                 Literal::Double(value) if value.fract() == 0.0 && value.abs() < 1e15 => {
                     format!("{value:.0}")
                 }

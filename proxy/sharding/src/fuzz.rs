@@ -72,10 +72,12 @@ pub fn fuzz_all(data: &[u8]) {
     let context = Context {
         ansi_quotes: mode & 1 != 0,
         no_backslash_escapes: mode & 2 != 0,
+        // 28 is gbk_chinese_ci, whose characters can contain a backslash, and 45 is utf8mb4.
         collation: if mode & 4 != 0 { 28 } else { 45 },
         ..Context::default()
     };
 
+    // The input as DistSQL, and the rules that result from it.
     let _ = first_statement(sql, &context);
     if let Ok(Some(crate::DistSql::Change(change))) = crate::DistSql::parse(sql, &context)
         && let Ok(mut root) = parse(RULES, true)
@@ -92,6 +94,7 @@ pub fn fuzz_all(data: &[u8]) {
         Value::Null,
     ];
 
+    // The input as a statement, at each entry point of the planner.
     static PLANNER: LazyLock<Option<Planner>> = LazyLock::new(|| build_planner(RULES));
     if let Some(planner) = &*PLANNER {
         let _ = planner.prepare(sql, &context);
@@ -118,10 +121,13 @@ pub fn fuzz_all(data: &[u8]) {
         }
     }
 
+    // The input as rules.
     if let Some(planner) = std::str::from_utf8(sql).ok().and_then(build_planner) {
         let _ = planner.plan(b"SELECT * FROM t_a WHERE id = 1", &[], &context);
     }
 
+    // The input as data from a server: a JSON expression, the definitions of a function and a view,
+    // and a column definition.
     let _ = crate::json_expression(sql);
     let mut schema = Schema::default();
     schema.add("ds_0", &[Some(b"v"), Some(b"id"), Some(b"int")]);

@@ -96,12 +96,15 @@ fn hash_time(time: DateTime) -> i32 {
 
 /// Formats the key like Java's `toString()`.
 impl fmt::Display for Key {
+    /// Formats the key like Java's `toString()`, because the text can become part of a shard's
+    /// name.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Int(value) => write!(f, "{value}"),
             Self::Long(value) => write!(f, "{value}"),
             Self::Big(value) => write!(f, "{value}"),
 
+            // Java uses scientific notation outside this range, always with a fractional digit.
             Self::Double(value) => match value.abs() {
                 0.0 | 1e-3..1e7 => write!(f, "{value:?}"),
                 _ => {
@@ -138,6 +141,7 @@ impl fmt::Display for Key {
                     time.minute()
                 )?;
 
+                // Java omits the seconds and the fraction if they are zero.
                 match (time.second(), time.subsec_nanosecond()) {
                     (0, 0) => Ok(()),
                     (second, 0) => write!(f, ":{second:02}"),

@@ -269,10 +269,12 @@ impl Lexer<'_> {
         Ok(())
     }
 
+    /// Tokenizes the first statement, up to its terminating semicolon or the end of the input.
     fn run(&mut self) -> Result<(), Rejection> {
         while self.position < self.sql.len() {
             let start = self.position;
             let byte = self.peek(0);
+            // 0x0b is the vertical tab, which MySQL also treats as whitespace.
             if byte.is_ascii_whitespace() || byte == 0x0b {
                 self.position += 1;
                 continue;
@@ -288,6 +290,8 @@ impl Lexer<'_> {
             }
 
             let kind = match byte {
+                // A semicolon inside a compound statement, such as `BEGIN ... END`, does not end
+                // it.
                 b';' if !self.blocks.is_open(&self.lexed) => {
                     self.lexed.end = start;
                     return Ok(());
@@ -340,13 +344,18 @@ impl Lexer<'_> {
         })
     }
 
+    /// Skips a comment at the current position, and returns whether there was one. Records the
+    /// comments that are routing hints.
+    ///
+    /// Of an executable comment (`/*!` or `/*M!`), only the opening marker and the version are
+    /// skipped, because its content is code.
     fn skip_comment(&mut self) -> Result<bool, Rejection> {
         let rest = &self.sql[self.position..];
-        let is_dashes = rest.starts_with(b"--")
+        let is_dash_comment = rest.starts_with(b"--")
             && rest
                 .get(2)
                 .is_none_or(|byte| byte.is_ascii_whitespace() || byte.is_ascii_control());
-        if is_dashes || rest.starts_with(b"#") {
+        if is_dash_comment || rest.starts_with(b"#") {
             let end = rest
                 .iter()
                 .position(|&byte| byte == b'\n')
@@ -366,12 +375,12 @@ impl Lexer<'_> {
             if self.in_executable_comment {
                 return Err(self.unterminated_error("nested executable comment", self.position));
             }
-            let digits = code
+            let version_digits = code
                 .iter()
                 .take(6)
                 .take_while(|byte| byte.is_ascii_digit())
                 .count();
-            let version = String::from_utf8_lossy(&code[..digits])
+            let version = String::from_utf8_lossy(&code[..version_digits])
                 .parse::<u32>()
                 .unwrap_or(0);
 
@@ -379,11 +388,12 @@ impl Lexer<'_> {
             self.lexed.is_ambiguous |= rest[2] == b'!' && (50_700..100_000).contains(&version)
                 || rest[2] == b'M'
                 || version >= 100_000;
-            self.position += rest.len() - code.len() + digits;
+            self.position += rest.len() - code.len() + version_digits;
             self.in_executable_comment = true;
             return Ok(true);
         }
 
+        // The search starts after `/*`, and the length includes both markers.
         let end = rest.windows(2).skip(2).position(|pair| pair == b"*/");
         let end = end.ok_or_else(|| self.unterminated_error("comment", self.position))? + 4;
         let text = rest[2..end].trim_ascii_start();
@@ -455,6 +465,7 @@ impl Lexer<'_> {
     /// Lexes a number, or an identifier that starts with digits.
     fn lex_number(&mut self) -> Result<TokenKind, Rejection> {
         let start = self.position;
+        // Directly after a dot, digits start a name, as in `t.1a`.
         let after_point = self
             .lexed
             .tokens
@@ -464,6 +475,8 @@ impl Lexer<'_> {
             return self.lex_word();
         }
 
+        // A hexadecimal or binary literal. If it is malformed, the text is lexed again from its
+        // start.
         let prefix = self.sql.get(start..start + 2).unwrap_or_default();
         if prefix == b"0x" || prefix == b"0b" {
             let is_digit = |byte: u8| match prefix[1] {
@@ -489,9 +502,9 @@ impl Lexer<'_> {
         }
 
         if matches!(self.peek(0), b'e' | b'E') {
-            let sign = usize::from(matches!(self.peek(1), b'+' | b'-'));
-            if self.peek(1 + sign).is_ascii_digit() {
-                self.position += 1 + sign;
+            let sign_bytes = usize::from(matches!(self.peek(1), b'+' | b'-'));
+            if self.peek(1 + sign_bytes).is_ascii_digit() {
+                self.position += 1 + sign_bytes;
                 self.skip_digits();
                 kind = TokenKind::Float;
             }

@@ -183,20 +183,24 @@ impl Planner {
         }
     }
 
+    /// Returns the checks which prove that this planner finds the existing rows of `table`, which
+    /// were stored under the rules of `former`. `successors` maps the old name of each remaining
+    /// data source to its new name.
     fn table_checks(
         &self,
         table: &str,
         former: &Self,
         successors: &HashMap<Arc<str>, Arc<str>>,
     ) -> Vec<PlacementCheck> {
-        let (old, _) = locate_table(&former.rules, &former.schema(), table);
-        let (new, _) = locate_table(&self.rules, &self.schema(), table);
+        let (old_location, _) = locate_table(&former.rules, &former.schema(), table);
+        let (new_location, _) = locate_table(&self.rules, &self.schema(), table);
 
-        match (old, new) {
+        match (old_location, new_location) {
             (TableLocation::Sharded(_), _) => {}
+            // A broadcast table needs equal copies, which it has if it gains no data source.
             (_, TableLocation::Broadcast) => {
                 let has_copy = |source: &Arc<str>| successors.values().any(|kept| kept == source);
-                if matches!(old, TableLocation::Broadcast)
+                if matches!(old_location, TableLocation::Broadcast)
                     && self.rules.sources.iter().all(has_copy)
                 {
                     return Vec::new();
@@ -209,16 +213,19 @@ impl Planner {
                 )];
             }
             (TableLocation::Single(_), _) | (_, TableLocation::Sharded(_)) => {}
+            // The table is not sharded, and had no single data source that could be checked.
             _ => return Vec::new(),
         }
 
+        // Each old physical table is either read as before, or its rows must still be routed to it,
+        // or it must be empty.
         let mut checks = Vec::new();
-        for (source, physical) in former.physical_tables(table, old) {
+        for (source, physical) in former.physical_tables(table, old_location) {
             let old_name = &former.rules.sources[source];
             let new_name = successors.get(old_name);
             let new_source = new_name.and_then(|name| self.rules.source_index(name));
 
-            let requirement = match new {
+            let requirement = match new_location {
                 TableLocation::Single(single_source)
                     if Some(single_source) == new_source && physical == table =>
                 {
@@ -226,7 +233,12 @@ impl Planner {
                 }
                 TableLocation::Sharded(index) => {
                     let rule = &self.rules.tables[index];
-                    let is_same_routing = matches!(old, TableLocation::Sharded(old) if has_same_routing(rule, &former.rules.tables[old]));
+                    let is_same_routing = match old_location {
+                        TableLocation::Sharded(old_index) => {
+                            has_same_routing(rule, &former.rules.tables[old_index])
+                        }
+                        _ => false,
+                    };
                     match rule.nodes.iter().position(|node| {
                         Some(node.source) == new_source && *node.table == *physical
                     }) {
@@ -293,7 +305,8 @@ impl Planner {
                 .map(|cause| format!("in {location}, {cause}"));
         }
 
-        let (Requirement::RoutesTo(expected), Some(index)) =
+        // Unless the check is about routing, any row is a violation.
+        let (Requirement::RoutesTo(expected_node), Some(index)) =
             (check.requirement, self.rules.table_index(&check.table))
         else {
             return Some(format!(
@@ -313,7 +326,8 @@ impl Planner {
                 .iter()
                 .find(|column| column.name.eq_ignore_ascii_case(name))
         };
-        let value = |name: &str| {
+        // The row holds the shard keys as text, in the order of `keys`.
+        let key_value = |name: &str| {
             let Some(text) = row.get(keys.iter().position(|key| *key == name)?)? else {
                 return Some(Literal::Null);
             };
@@ -326,6 +340,7 @@ impl Planner {
             }
         };
 
+        // Route the row as an INSERT would. There is no statement, so the router gets an empty one.
         let context = &Context::default();
         let lexed = match Lexed::read(b"", context) {
             Ok(lexed) => lexed,
@@ -336,15 +351,15 @@ impl Planner {
             parameters: &[],
             context,
         };
-        let route = TableRouter {
+        let router = TableRouter {
             table,
             hint: &Hint::default(),
             constants,
             column: &|name| column(name),
         };
 
-        match route.node_for_row(&value) {
-            Ok(node) if node == expected => None,
+        match router.node_for_row(&key_value) {
+            Ok(node) if node == expected_node => None,
             Ok(node) => {
                 let node = &table.nodes[node];
                 let key: Vec<_> = row

@@ -172,6 +172,8 @@ impl<'a> Rewriter<'a> {
         self.copy_with_edits(range, &self.edits, tables, written);
     }
 
+    /// Appends the bytes of `range` to `written`, and applies those of the sorted `edits` that lie
+    /// inside it. `tables` supplies the physical table names.
     fn copy_with_edits(
         &self,
         range: Range<usize>,
@@ -195,6 +197,7 @@ impl<'a> Rewriter<'a> {
             for part in &edit.replacement {
                 match part {
                     EditPart::Text(text) => written.sql.extend(text.as_bytes()),
+                    // Copied text gets only the table edits, because it may lie inside this edit.
                     EditPart::Copy(range) => {
                         self.copy_with_edits(range.clone(), &self.tables, tables, written)
                     }

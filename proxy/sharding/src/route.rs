@@ -65,28 +65,32 @@ impl TableRouter<'_, '_> {
     /// Marks the nodes that may hold matching rows, given the constraints on each key column.
     pub(crate) fn matching_nodes<'s>(
         &self,
-        limits: &dyn Fn(&str) -> Vec<Constraint<'s>>,
+        constraints_on: &dyn Fn(&str) -> Vec<Constraint<'s>>,
     ) -> Vec<bool> {
         let table = self.table;
         let mut selected = vec![false; table.nodes.len()];
 
         let constraints_of = |strategy: &Strategy| -> Vec<KeyConstraints> {
-            let wants_text = matches!(strategy, Strategy::Columns(_, algorithm) if matches!(**algorithm, Algorithm::Inline(_)));
+            let wants_text = matches!(
+            strategy,
+            Strategy::Columns(_, algorithm) if matches!(**algorithm, Algorithm::Inline(_))
+            );
             let columns = strategy.columns().iter();
             columns
-                .map(|name| self.constraints(name, limits(name), wants_text))
+                .map(|name| self.constraints(name, constraints_on(name), wants_text))
                 .collect()
         };
-        let sources = constraints_of(&table.by_source);
-        let tables = constraints_of(&table.by_table);
+        let source_constraints = constraints_of(&table.by_source);
+        let table_constraints = constraints_of(&table.by_table);
 
+        // Routing has two levels: first the data sources, and then the tables within each of them.
         let by_source = match table.by_source {
             Strategy::None => vec![true; table.layout.len()],
             _ => self.choose_targets(
                 &table.by_source,
                 &table.source_naming,
                 &table.source_names,
-                &sources,
+                &source_constraints,
                 true,
             ),
         };
@@ -101,7 +105,7 @@ impl TableRouter<'_, '_> {
                     &table.by_table,
                     &table.table_naming,
                     &group.tables,
-                    &tables,
+                    &table_constraints,
                     false,
                 ),
             };
@@ -113,10 +117,12 @@ impl TableRouter<'_, '_> {
         selected
     }
 
+    /// Converts the conditions on the key column `name` to key values and bounds. A bound that
+    /// cannot be converted is dropped, and such a value matches any shard.
     fn constraints(
         &self,
         name: &str,
-        limits: Vec<Constraint<'_>>,
+        conditions: Vec<Constraint<'_>>,
         wants_text: bool,
     ) -> KeyConstraints {
         let column = (self.column)(name);
@@ -126,8 +132,8 @@ impl TableRouter<'_, '_> {
         };
 
         let mut constraints = KeyConstraints::default();
-        for limit in limits {
-            match limit {
+        for condition in conditions {
+            match condition {
                 Constraint::Values(values) => constraints
                     .values
                     .push(values.iter().map(keys_of).collect()),
@@ -151,7 +157,7 @@ impl TableRouter<'_, '_> {
                         KeyMatch::Key(key) => Bound::Excluded(key),
                         _ => continue,
                     };
-                    match limit {
+                    match condition {
                         Constraint::Low(..) => constraints.lows.push(bound),
                         _ => constraints.highs.push(bound),
                     }
@@ -237,12 +243,15 @@ impl TableRouter<'_, '_> {
         Ok(group.nodes[index])
     }
 
+    /// Returns the index of the target that stores a new row, at one level of routing. The
+    /// `targets` are data sources if `is_source` is set, and tables otherwise. `value` returns the
+    /// row's value for a column.
     fn target_for_row(
         &self,
         strategy: &Strategy,
         naming: &NamingScheme,
         targets: &[Arc<str>],
-        value: &dyn Fn(&str) -> Option<Literal>,
+        row_value: &dyn Fn(&str) -> Option<Literal>,
         is_source: bool,
     ) -> Result<usize, Rejection> {
         let table = &self.table.name;
@@ -271,29 +280,7 @@ impl TableRouter<'_, '_> {
             }
 
             Strategy::Columns(names, algorithm) => {
-                let wants_text = matches!(**algorithm, Algorithm::Inline(_));
-                let mut keys = Vec::with_capacity(names.len());
-                for name in names {
-                    let Some(literal) = value(name) else {
-                        return reject(
-                            format!("the shard key {table}.{name} has no constant value"),
-                            "Provide a literal or a parameter",
-                        );
-                    };
-                    match stored_key(&literal, (self.column)(name), wants_text) {
-                        Ok(key) => {
-                            (self.column)(name).map_or(Ok(()), |column| column.check_fits(&key))?;
-                            keys.push((&**name, key));
-                        }
-                        Err(reason) => {
-                            return reject(
-                                format!("the value of the shard key {table}.{name} {reason}"),
-                                "Use a different value",
-                            );
-                        }
-                    }
-                }
-                (keys, algorithm)
+                (self.row_keys(names, algorithm, row_value)?, algorithm)
             }
         };
 
@@ -318,6 +305,40 @@ impl TableRouter<'_, '_> {
             ),
         }
     }
+
+    /// Returns the values that a new row will have in the key columns `names`.
+    fn row_keys<'n>(
+        &self,
+        names: &'n [String],
+        algorithm: &Algorithm,
+        row_value: &dyn Fn(&str) -> Option<Literal>,
+    ) -> Result<Vec<(&'n str, Key)>, Rejection> {
+        let table = &self.table.name;
+        let wants_text = matches!(algorithm, Algorithm::Inline(_));
+
+        let mut keys = Vec::with_capacity(names.len());
+        for name in names {
+            let literal = row_value(name).ok_or_else(|| {
+                Rejection::unsupported(
+                    format!("the shard key {table}.{name} has no constant value"),
+                    "Provide a literal or a parameter",
+                )
+            })?;
+
+            let column = (self.column)(name);
+            let key = stored_key(&literal, column, wants_text).map_err(|reason| {
+                Rejection::unsupported(
+                    format!("the value of the shard key {table}.{name} {reason}"),
+                    "Use a different value",
+                )
+            })?;
+            if let Some(column) = column {
+                column.check_fits(&key)?;
+            }
+            keys.push((&**name, key));
+        }
+        Ok(keys)
+    }
 }
 
 /// Collects the values of a condition such as `a = 1 OR a IN (2, 3)`.
@@ -339,6 +360,7 @@ fn collect_or_values(
     }
 }
 
+/// Marks the targets that satisfy all constraints on the only key column, `name`.
 fn choose_by_single_key(
     algorithm: &Algorithm,
     naming: &NamingScheme,
@@ -353,6 +375,7 @@ fn choose_by_single_key(
         }
     };
 
+    // A list allows the targets of its values. A value that cannot be routed allows all targets.
     for values in &constraints.values {
         let mut selected = vec![false; targets.len()];
         for value in values {
@@ -370,6 +393,8 @@ fn choose_by_single_key(
         restrict(&selected);
     }
 
+    // Each pair of a lower and an upper bound is a range. Only the first few bounds are used, which
+    // limits the work and can only select more targets.
     let unbounded = [Bound::Unbounded];
     let or_unbounded = |bounds: &'_ [Bound<Key>]| {
         if bounds.is_empty() {
@@ -393,6 +418,8 @@ fn choose_by_single_key(
     chosen
 }
 
+/// Marks the targets for a key of several columns, by routing each combination of their possible
+/// values. `constraints` has one entry for each of `names`.
 fn choose_by_composite_key(
     algorithm: &Algorithm,
     naming: &NamingScheme,
@@ -404,6 +431,7 @@ fn choose_by_composite_key(
 
     let mut combinations: Vec<Vec<&Key>> = vec![Vec::new()];
     for constraints in constraints {
+        // All lists of a column must hold, so the shortest one is enough.
         let Some(values) = constraints.values.iter().min_by_key(|values| values.len()) else {
             return all_targets;
         };

@@ -100,6 +100,8 @@ impl Planner {
 }
 
 impl RouteTemplate {
+    /// Builds the template of a prepared statement. Returns `None` unless each shard key equals one
+    /// parameter, or if the statement has hints or its cached plans would be too large.
     fn new(planner: &Planner, sql: &[u8], context: &Context) -> Option<Self> {
         let lexed = planner
             .tokenize(sql, context)
@@ -115,23 +117,26 @@ impl RouteTemplate {
         for (member, index) in names.sharded_members() {
             let mut keys = Vec::new();
             for name in names.key_columns(member) {
-                let index = key_parameters.len();
+                // The router sees the keys as a statement of their own, which consists only of
+                // placeholders. This key is the token with the next index.
+                let token = key_parameters.len();
                 key_parameters.push(only_parameter(&lexed, &names.constraints_on(member, name))?);
                 keys.push(KeyColumn {
                     name: name.to_owned(),
                     definition: names.member_column_definition(member, name)?.clone(),
                     value: [Expression {
                         span: Span {
-                            from: index,
-                            to: index + 1,
+                            from: token,
+                            to: token + 1,
                         },
-                        kind: ExpressionKind::Constant(index),
+                        kind: ExpressionKind::Constant(token),
                     }],
                 });
             }
             tables.push(RoutedTable { index, keys });
         }
 
+        // The template stores one plan for each data node.
         let node_count = tables
             .first()
             .map_or(1, |table| planner.rules.tables[table.index].nodes.len());

@@ -19,8 +19,8 @@ pub const SCHEMA_QUERY: &str = "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, COL
 /// Query for the names of indexes, constraints, stored programs and views.
 /// Pass its rows to [`Schema::add_name`], after those of [`SCHEMA_QUERY`].
 ///
-/// The third column is 1 for a CHECK constraint, 2 for a function and 3 for a view. The last two are
-/// the declared data access of a function, and the body of a function or view.
+/// The third column is 1 for a CHECK constraint, 2 for a function and 3 for a view. The last two
+/// are the declared data access of a function, and the body of a function or view.
 pub const NAMES_QUERY: &str = "\
     SELECT DISTINCT CAST(TABLE_NAME AS BINARY), CAST(INDEX_NAME AS BINARY), 0, NULL, NULL \
     FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = DATABASE() \
@@ -116,8 +116,8 @@ pub(crate) enum TypeClass {
     Decimal(u32),
     Double,
     Text {
-        /// Whether equal values have the same bytes, apart from trailing spaces. Either the collation
-        /// ensures that, or a rule promises it.
+        /// Whether equal values have the same bytes, apart from trailing spaces. Either the
+        /// collation ensures that, or a rule promises it.
         is_exact: bool,
         /// Whether trailing spaces are significant (NO PAD).
         is_unpadded: bool,
@@ -138,6 +138,7 @@ pub(crate) enum TypeClass {
 }
 
 impl TypeClass {
+    /// Classifies a column by its SQL type, such as `int(10) unsigned`, and its collation.
     pub(crate) fn from_sql_type(kind: &str, collation: Option<&str>) -> Self {
         let kind = kind.to_ascii_lowercase();
         let name = kind.split(['(', ' ']).next().unwrap_or_default();
@@ -145,6 +146,7 @@ impl TypeClass {
 
         match name {
             "tinyint" | "smallint" | "mediumint" | "year" => Self::Integer { is_narrow: true },
+            // An unsigned INT does not fit into a Java Integer.
             "int" | "integer" => Self::Integer {
                 is_narrow: !is_unsigned,
             },
@@ -173,6 +175,7 @@ impl TypeClass {
                 let collation = collation.unwrap_or_default().to_ascii_lowercase();
                 Self::Text {
                     is_exact: collation.ends_with("_bin") || collation == "binary",
+                    // MySQL's `0900` collations are NO PAD without saying so in their name.
                     is_unpadded: collation.contains("nopad") || collation.contains("_0900_"),
                 }
             }
@@ -239,12 +242,19 @@ impl Schema {
 
     /// Adds one row of a data source's [`NAMES_QUERY`] result.
     pub fn add_name(&mut self, source: &str, row: &[Option<&[u8]>]) {
+        // The values of the row's third column.
+        const CHECK_CONSTRAINT: &str = "1";
+        const FUNCTION: &str = "2";
+        const VIEW: &str = "3";
+
         let text =
             |index: usize| Some(String::from_utf8_lossy(row.get(index).copied()??).to_lowercase());
         let Some(name) = text(1) else { return };
+        let kind = text(2);
 
+        // A row without a table is a stored program.
         let Some(table) = text(0) else {
-            if text(2).as_deref() == Some("2") {
+            if kind.as_deref() == Some(FUNCTION) {
                 let function = self.functions.entry(name.clone()).or_default();
                 function.add_definition(
                     source,
@@ -260,7 +270,7 @@ impl Schema {
         let Some(table) = tables.and_then(|tables| tables.get_mut(&table)) else {
             return;
         };
-        if text(2).as_deref() == Some("3") {
+        if kind.as_deref() == Some(VIEW) {
             table.has_quotients = text(4).is_some_and(|definition| definition.contains(" / "));
             let view = self.views.entry(name).or_default();
             view.add(row.get(4).copied().flatten());
@@ -269,7 +279,7 @@ impl Schema {
 
         // MariaDB stores JSON as LONGTEXT, with a CHECK constraint that has the column's name.
         for column in &mut table.columns {
-            if text(2).as_deref() == Some("1")
+            if kind.as_deref() == Some(CHECK_CONSTRAINT)
                 && column.name.to_lowercase() == name
                 && (&*column.sql_type, &*column.collation) == ("longtext", "utf8mb4_bin")
             {

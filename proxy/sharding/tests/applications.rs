@@ -68,6 +68,8 @@ fn tuned_rules() -> String {
     RULES.replace("# ", "")
 }
 
+/// Returns a planner for `rules`. All data sources have the same tables, each with the same four
+/// columns. Only `ds_1` has the stored functions and the views.
 fn shop_planner(rules: &str) -> Planner {
     let mut schema = Schema::default();
     for source in SOURCES {
@@ -84,6 +86,7 @@ fn shop_planner(rules: &str) -> Planner {
         }
     }
 
+    // The rows have the format of `NAMES_QUERY`, in which kind 2 is a function and 3 is a view.
     for (name, body) in FUNCTIONS {
         schema.add_name(
             "ds_1",
@@ -205,6 +208,7 @@ fn a_view_has_the_side_effects_of_its_functions() {
 
 #[test]
 fn rejections_name_their_cause() {
+    // Each case is a statement and a part of the message that must explain its rejection.
     for (sql, cause) in [
         (
             "SELECT GET_LOCK(code, 0) FROM sale WHERE id = 1",
@@ -387,6 +391,9 @@ fn write_limit_is_split_by_the_rows_selected_per_shard() {
 
 #[test]
 fn a_page_limits_the_first_table_only_if_no_join_removes_rows() {
+    // Each case has the joins and clauses of a query for the rows 21 to 30, and the clauses with
+    // which `sale` is then copied. A join on a unique key keeps the offset. A join that can
+    // multiply rows needs all of the first 30. Otherwise the whole table is copied.
     for (rest, expected) in [
         (
             "LEFT JOIN person p ON p.id = s.seller ORDER BY s.made DESC",

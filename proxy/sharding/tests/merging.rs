@@ -115,6 +115,8 @@ fn run_merge(
 
 #[test]
 fn merged_aggregates_keep_scale_and_null_semantics() {
+    // For AVG, each shard also returns its count and its sum. The result is 2.00 / 3, and not the
+    // average of the averages.
     let columns = [
         result_column("AVG(n)", NEWDECIMAL, 6),
         result_column("c", LONGLONG, 0),
@@ -132,6 +134,7 @@ fn merged_aggregates_keep_scale_and_null_semantics() {
         [text_row(&["0.666667"])]
     );
 
+    // Without any rows, the average is NULL.
     let empty_parts = vec![vec![text_row(&["NULL", "0", "NULL"])]; 3];
     assert_eq!(
         run_merge(&average, &columns, &empty_parts, 1 << 16)
@@ -140,6 +143,7 @@ fn merged_aggregates_keep_scale_and_null_semantics() {
         [text_row(&["NULL"])]
     );
 
+    // The NULL of a shard without rows does not affect SUM, MIN or MAX.
     let sums = plan_merge("SELECT COUNT(*), SUM(n), MIN(n), MAX(n) FROM t");
     let columns = [
         result_column("c", LONGLONG, 0),
@@ -194,9 +198,13 @@ fn merger_rejects_excess_memory_malformed_rows_and_mixed_types() {
         .map(|number| text_row(&[&number.to_string(), "1"]))
         .collect();
 
+    // Sorting by the count keeps all groups in memory, which exceeds the limit
+    // (`ER_OUT_OF_SORTMEMORY`).
     let rejection = run_merge(&groups, &columns, &[rows], 10_000).unwrap_err();
     assert_eq!(rejection.number, 1038);
 
+    // A truncated value, no value, too many values, an invalid length and a value that is not a
+    // number.
     for malformed in [
         &b"\x05ab"[..],
         b"",
@@ -212,6 +220,7 @@ fn merger_rejects_excess_memory_malformed_rows_and_mixed_types() {
         );
     }
 
+    // Two shards disagree on the type of the sort column.
     let mismatched = [
         vec![result_column("n", LONGLONG, 0)],
         vec![result_column("n", NEWDECIMAL, 2)],

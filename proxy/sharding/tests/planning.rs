@@ -37,6 +37,7 @@ rules:
 - !BROADCAST {tables: [currency]}
 ";
 
+/// Returns a planner for [`RULES`], with the schema of its three data sources.
 pub fn bank_planner() -> Planner {
     let mut tables = Schema::default();
     for source in ["ds_0", "ds_1", "ds_2"] {
@@ -48,6 +49,7 @@ pub fn bank_planner() -> Planner {
         add_tables(source, &common_tables, &mut tables);
     }
 
+    // The shards of `ticket` and `log` are each in one data source.
     for number in 0..4 {
         add_tables(
             "ds_0",
@@ -63,6 +65,7 @@ pub fn bank_planner() -> Planner {
         ],
         &mut tables,
     );
+    // Single tables.
     add_tables(
         "ds_0",
         &["person: id int auto; name varchar(50)"],
@@ -126,6 +129,8 @@ fn equal_keys_of_different_parameter_types_select_the_same_shard() {
 #[test]
 fn where_conditions_select_the_matching_shards() {
     let planner = bank_planner();
+    // `account` is sharded by `id % 3`. Each case has a condition and the data sources that must be
+    // read. A condition that no row can satisfy still needs one of them.
     let cases: [(&str, &[u32]); 24] = [
         ("id = 4", &[1]),
         ("4 = id", &[1]),
@@ -175,22 +180,27 @@ fn where_conditions_select_the_matching_shards() {
 #[test]
 fn string_and_time_keys_are_routed_by_collation_and_type() {
     let planner = bank_planner();
-    let count = |sql: &str| {
+    // These tables have all shards in one data source, so their queries are joined by UNION ALL.
+    let shard_count = |sql: &str| {
         describe_parts(&plan_sql(&planner, sql, &[]).unwrap())[0]
             .matches("UNION ALL")
             .count()
             + 1
     };
 
-    assert_eq!(count("SELECT seat FROM ticket WHERE code = 'Ab1'"), 1);
-    assert_eq!(count("SELECT seat FROM ticket WHERE code = 7"), 4);
-    assert_eq!(count("SELECT text FROM log WHERE at = '2026-07-01'"), 1);
+    // A number equals several strings, such as '7' and '07', and so selects all shards.
+    assert_eq!(shard_count("SELECT seat FROM ticket WHERE code = 'Ab1'"), 1);
+    assert_eq!(shard_count("SELECT seat FROM ticket WHERE code = 7"), 4);
     assert_eq!(
-        count("SELECT text FROM log WHERE at >= '2027-01-01 00:00:00'"),
+        shard_count("SELECT text FROM log WHERE at = '2026-07-01'"),
         1
     );
     assert_eq!(
-        count("SELECT text FROM log WHERE at > '2026-12-31 23:59:59'"),
+        shard_count("SELECT text FROM log WHERE at >= '2027-01-01 00:00:00'"),
+        1
+    );
+    assert_eq!(
+        shard_count("SELECT text FROM log WHERE at > '2026-12-31 23:59:59'"),
         2
     );
 
@@ -211,6 +221,7 @@ fn string_and_time_keys_are_routed_by_collation_and_type() {
         );
     }
 
+    // There is no shard for this year.
     let rejection =
         plan_sql(&planner, "INSERT INTO log VALUES ('2031-01-01', 'a')", &[]).unwrap_err();
     assert!(
@@ -219,9 +230,76 @@ fn string_and_time_keys_are_routed_by_collation_and_type() {
     );
 }
 
+/// Queries that can neither run on each shard separately nor be merged, each with a part of the
+/// reason for its rejection.
+const NON_COLOCATED_QUERIES: &[(&str, &str)] = &[
+    (
+        "SELECT * FROM account a, entry e",
+        "may be in different shards",
+    ),
+    (
+        "SELECT * FROM account a JOIN entry e ON a.id = e.id",
+        "may be in different shards",
+    ),
+    (
+        "SELECT * FROM account a JOIN account b ON a.owner = b.owner",
+        "may be in different shards",
+    ),
+    (
+        "SELECT * FROM currency c LEFT JOIN account a ON a.owner = c.code",
+        "nullable side of an outer join",
+    ),
+    (
+        "SELECT * FROM currency WHERE code IN (SELECT owner FROM account)",
+        "only in a subquery",
+    ),
+    (
+        "SELECT * FROM account a JOIN person u ON u.name = a.owner",
+        "is only in ds_0",
+    ),
+    (
+        "SELECT * FROM person u JOIN branch b ON u.id = b.id",
+        "u is in ds_0 and b is in ds_2",
+    ),
+    (
+        "SELECT * FROM account WHERE id = 1 AND owner IN (SELECT owner FROM account WHERE id = 2)",
+        "the rows of account are in ds_2",
+    ),
+    (
+        "SELECT * FROM (SELECT * FROM account LIMIT 3) x",
+        "LIMIT in a subquery",
+    ),
+    (
+        "SELECT * FROM (SELECT COUNT(*) FROM account) x",
+        "an aggregate in a subquery",
+    ),
+    (
+        "SELECT owner FROM account EXCEPT SELECT name FROM person",
+        "EXCEPT",
+    ),
+    (
+        "SELECT owner, RANK() OVER (ORDER BY balance) FROM account",
+        "a window function",
+    ),
+    (
+        "SELECT CONCAT(COUNT(*), ' rows') FROM account",
+        "this expression of aggregates",
+    ),
+    (
+        "SELECT owner, COUNT(*) FROM account GROUP BY owner HAVING MAX(owner) > 'a'",
+        "HAVING",
+    ),
+    (
+        "SELECT STDDEV(balance) FROM account",
+        "this expression of aggregates",
+    ),
+    ("SELECT @a := id FROM account", "cannot set a user variable"),
+];
+
 #[test]
 fn only_colocated_joins_and_mergeable_queries_run_on_shards() {
     let planner = bank_planner();
+    // A join on the shard keys runs on each shard, and a condition on either key narrows it.
     let joined = "SELECT a.owner, e.amount FROM account a JOIN entry e ON a.id = e.account_id";
     assert_eq!(
         describe_parts(&plan_sql(&planner, joined, &[]).unwrap()).len(),
@@ -235,6 +313,7 @@ fn only_colocated_joins_and_mergeable_queries_run_on_shards() {
         1
     );
 
+    // Other forms in which the rows that belong together are in the same shard.
     for sql in [
         "SELECT * FROM account a LEFT JOIN entry e ON a.id = e.account_id",
         "SELECT * FROM account a JOIN currency c ON c.code = a.owner",
@@ -250,75 +329,15 @@ fn only_colocated_joins_and_mergeable_queries_run_on_shards() {
         );
     }
 
-    for (sql, reason) in [
-        (
-            "SELECT * FROM account a, entry e",
-            "may be in different shards",
-        ),
-        (
-            "SELECT * FROM account a JOIN entry e ON a.id = e.id",
-            "may be in different shards",
-        ),
-        (
-            "SELECT * FROM account a JOIN account b ON a.owner = b.owner",
-            "may be in different shards",
-        ),
-        (
-            "SELECT * FROM currency c LEFT JOIN account a ON a.owner = c.code",
-            "nullable side of an outer join",
-        ),
-        (
-            "SELECT * FROM currency WHERE code IN (SELECT owner FROM account)",
-            "only in a subquery",
-        ),
-        (
-            "SELECT * FROM account a JOIN person u ON u.name = a.owner",
-            "is only in ds_0",
-        ),
-        (
-            "SELECT * FROM person u JOIN branch b ON u.id = b.id",
-            "u is in ds_0 and b is in ds_2",
-        ),
-        (
-            "SELECT * FROM account WHERE id = 1 AND owner IN (SELECT owner FROM account WHERE id = 2)",
-            "the rows of account are in ds_2",
-        ),
-        (
-            "SELECT * FROM (SELECT * FROM account LIMIT 3) x",
-            "LIMIT in a subquery",
-        ),
-        (
-            "SELECT * FROM (SELECT COUNT(*) FROM account) x",
-            "an aggregate in a subquery",
-        ),
-        (
-            "SELECT owner FROM account EXCEPT SELECT name FROM person",
-            "EXCEPT",
-        ),
-        (
-            "SELECT owner, RANK() OVER (ORDER BY balance) FROM account",
-            "a window function",
-        ),
-        (
-            "SELECT CONCAT(COUNT(*), ' rows') FROM account",
-            "this expression of aggregates",
-        ),
-        (
-            "SELECT owner, COUNT(*) FROM account GROUP BY owner HAVING MAX(owner) > 'a'",
-            "HAVING",
-        ),
-        (
-            "SELECT STDDEV(balance) FROM account",
-            "this expression of aggregates",
-        ),
-        ("SELECT @a := id FROM account", "cannot set a user variable"),
-    ] {
+    // Queries that need rows of several shards together, with a part of their rejection.
+    for (sql, reason) in NON_COLOCATED_QUERIES {
         let rejection = plan_sql(&planner, sql, &[]).unwrap_err();
         assert!(rejection.to_string().contains(reason), "{sql}: {rejection}");
         assert_eq!(rejection.number, 1235);
         assert!(!rejection.remedy.is_empty(), "{sql}: {rejection}");
     }
 
+    // The merger evaluates HAVING on the complete groups, so the shards must not.
     for having in [
         "c > 1",
         "COUNT(*) > 1",
@@ -363,6 +382,8 @@ fn distinct_aggregates_fetch_their_values_from_all_shards() {
 #[test]
 fn queries_that_cannot_be_split_by_shard_are_rejected() {
     let planner = bank_planner();
+    // Each query looks as if the shards could compute it separately, but its result would be wrong.
+    // The second value is a part of the reason for its rejection.
     for (sql, reason) in [
         (
             "WITH s AS (SELECT * FROM account) SELECT * FROM s x JOIN s y ON x.owner = y.owner",
@@ -432,57 +453,62 @@ fn outer_join_condition_does_not_route_the_preserved_side() {
 #[test]
 fn inserted_rows_are_routed_by_key_and_get_generated_keys() {
     let planner = bank_planner();
-    let rows = plan_sql(
+    // The rows are grouped by `id % 3`.
+    let split_plan = plan_sql(
         &planner,
         "INSERT INTO account VALUES (1, 'a', 0), (2, 'b', 0), (4, 'c', 0)",
         &[],
     )
     .unwrap();
     assert_eq!(
-        describe_parts(&rows),
+        describe_parts(&split_plan),
         [
             "ds_1: INSERT INTO account (`id`, `owner`, `balance`) VALUES (1, 'a', 0), (4, 'c', 0)",
             "ds_2: INSERT INTO account (`id`, `owner`, `balance`) VALUES (2, 'b', 0)"
         ]
     );
-    assert_eq!(rows.access, Access::Write);
+    assert_eq!(split_plan.access, Access::Write);
     assert!(matches!(
-        rows.action,
+        split_plan.action,
         Action::Run {
             merge: Merge::Sum,
             ..
         }
     ));
 
-    let generated = plan_sql(
+    // A missing key is generated and appended. Its bits 12 to 21 hold the worker ID.
+    let generated_plan = plan_sql(
         &planner,
         "INSERT INTO entry (account_id, amount) VALUES (?, 5)",
         &[Value::Integer(1)],
     )
     .unwrap();
-    let key = generated.generated_key.unwrap();
+    let key = generated_plan.generated_key.unwrap();
     assert_eq!(key >> 12 & 1023, 3);
     assert_eq!(
-        describe_parts(&generated),
+        describe_parts(&generated_plan),
         ["ds_1: INSERT INTO entry (account_id, amount, id) VALUES (?, 5, ?)"]
     );
 
-    let named = "INSERT INTO account (id, balance) VALUES (1, 2) AS new ON DUPLICATE KEY UPDATE balance = new.balance";
+    // MySQL's row alias is kept.
+    let with_row_alias = "INSERT INTO account (id, balance) VALUES (1, 2) AS new ON DUPLICATE KEY UPDATE balance = new.balance";
     assert_eq!(
-        describe_parts(&plan_sql(&planner, named, &[]).unwrap()),
-        [format!("ds_1: {named}")]
+        describe_parts(&plan_sql(&planner, with_row_alias, &[]).unwrap()),
+        [format!("ds_1: {with_row_alias}")]
     );
 
+    // An empty row has no shard key. A NULL key is replaced by a generated one.
     assert!(plan_sql(&planner, "INSERT INTO entry () VALUES ()", &[]).is_err());
-    let requested = plan_sql(&planner, "INSERT INTO entry VALUES (NULL, 1, 5)", &[]).unwrap();
-    let key = requested.generated_key.unwrap();
+    let null_key_plan = plan_sql(&planner, "INSERT INTO entry VALUES (NULL, 1, 5)", &[]).unwrap();
+    let key = null_key_plan.generated_key.unwrap();
     assert_eq!(
-        describe_parts(&requested),
+        describe_parts(&null_key_plan),
         [format!(
             "ds_1: INSERT INTO entry (`id`, `account_id`, `amount`) VALUES ({key}, 1, 5)"
         )]
     );
 
+    // Rows that cannot be routed, or that would differ between the copies of a broadcast table.
     for (sql, reason) in [
         (
             "INSERT INTO account (owner) VALUES ('a')",
@@ -517,9 +543,10 @@ fn inserted_rows_are_routed_by_key_and_get_generated_keys() {
         assert!(rejection.to_string().contains(reason), "{sql}: {rejection}");
     }
 
-    let broadcast = plan_sql(&planner, "INSERT INTO currency VALUES (1, 'EUR')", &[]).unwrap();
+    // A row with fixed values is written to all three copies.
+    let broadcast_plan = plan_sql(&planner, "INSERT INTO currency VALUES (1, 'EUR')", &[]).unwrap();
     assert!(
-        matches!(&broadcast.action, Action::Run { parts, merge: Merge::Copies { generates_keys: false } } if parts.len() == 3)
+        matches!(&broadcast_plan.action, Action::Run { parts, merge: Merge::Copies { generates_keys: false } } if parts.len() == 3)
     );
 }
 
@@ -567,14 +594,17 @@ fn updates_and_deletes_run_on_all_shards_that_may_match() {
 fn session_functions_and_qualifiers_are_rewritten_for_the_shards() {
     let planner = bank_planner();
     let first_part = |sql: &str| describe_parts(&plan_sql(&planner, sql, &[]).unwrap()).remove(0);
+    // Session functions become the session's values, but keep their column names.
     assert_eq!(
         first_part("SELECT LAST_INSERT_ID(), CONNECTION_ID() AS c, DATABASE()"),
         "ds_0: SELECT 77 AS `LAST_INSERT_ID()`, 5 AS c, 'bank' AS `DATABASE()`"
     );
+    // The logical database is removed from qualified names.
     assert_eq!(
         first_part("SELECT bank.person.name FROM bank.person"),
         "ds_0: SELECT person.name FROM person"
     );
+    // A renamed table does not change a column name. The shard's number is irrelevant here.
     assert_eq!(
         first_part("SELECT ticket.seat + 1 FROM ticket WHERE code = 'a'")
             .replace("_0", "")
@@ -584,6 +614,7 @@ fn session_functions_and_qualifiers_are_rewritten_for_the_shards() {
         "ds: SELECT ticket.seat + 1 AS `ticket.seat + 1` FROM ticket WHERE code = 'a'"
     );
 
+    // A hint routes a statement that the planner cannot analyse.
     assert_eq!(
         first_part("/* SHARDINGSPHERE_HINT: DATA_SOURCE_NAME=ds_2 */CALL p()"),
         "ds_2: CALL p()"
@@ -597,6 +628,8 @@ fn session_functions_and_qualifiers_are_rewritten_for_the_shards() {
         "ds_0: LOCK TABLES `account` WRITE, person p READ LOCAL"
     );
 
+    // Rejected: two statements, a statement without a data source, and a comment that only some
+    // servers execute.
     assert!(plan_sql(&planner, "SELECT 1; DELETE FROM account", &[]).is_err());
     assert!(
         plan_sql(&planner, "CREATE USER a", &[])
@@ -629,6 +662,7 @@ fn ddl_runs_on_every_shard_of_a_table() {
         "ds_0: CREATE TABLE IF NOT EXISTS ticket_3 (code INT)"
     );
 
+    // A broadcast table is in all data sources and a single table in one. SHOW TABLES asks all.
     assert_eq!(
         describe_parts(&plan_sql(&planner, "ALTER TABLE currency ADD x INT", &[]).unwrap()).len(),
         3
@@ -642,6 +676,7 @@ fn ddl_runs_on_every_shard_of_a_table() {
         3
     );
 
+    // A list of tables is split into one statement for each physical table.
     assert_eq!(
         describe_parts(&plan_sql(&planner, "DROP TABLE log, person", &[]).unwrap()),
         [
@@ -651,6 +686,7 @@ fn ddl_runs_on_every_shard_of_a_table() {
         ]
     );
 
+    // The rows of a sharded table cannot be copied, moved or put into a view.
     for sql in [
         "CREATE TABLE x SELECT * FROM account",
         "ALTER TABLE account RENAME TO b",

@@ -19,6 +19,7 @@ fn a_restricted_user_is_confined_to_the_database() {
     );
     let planner = build_planner("rules: []", &["ds_0"], options);
 
+    // The file lists statements, each below the heading of its expected outcome.
     let mut expected = "";
     for line in include_str!("data/privileges.txt").lines() {
         if line.starts_with('[') {
@@ -35,6 +36,7 @@ fn a_restricted_user_is_confined_to_the_database() {
         }
     }
 
+    // In latin1, 0xa0 is whitespace, so it must not hide the keyword FROM.
     let latin1 = Context {
         collation: 8,
         ..Context::default()

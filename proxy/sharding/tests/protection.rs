@@ -86,6 +86,7 @@ fn ciphertexts_equal_those_of_shardingsphere() {
     let planner = shop_planner(COLUMN, MASK);
     let rule = value_rule(&planner, "secret");
 
+    // Each literal is written as this ciphertext and hash, and the ciphertext decrypts to it.
     for (literal, cipher, hash) in [
         (
             "'hello'",
@@ -123,6 +124,7 @@ fn ciphertexts_equal_those_of_shardingsphere() {
         );
     }
 
+    // A stored value that is not a ciphertext is an error.
     assert!(rule.apply(b"hello").is_err());
 }
 
@@ -145,6 +147,7 @@ fn a_plain_column_is_written_and_can_be_queried() {
 
 #[test]
 fn masks_hide_the_configured_characters() {
+    // Each case has an algorithm, its properties, a value and its masked form.
     for (kind, properties, value, expected) in [
         (
             "KEEP_FIRST_N_LAST_M",

@@ -139,12 +139,14 @@ fn only_changes_that_could_misplace_rows_need_checks() {
     let successors = SOURCES.map(|name| (name.into(), name.into())).into();
     let single = |source: &str| format!("rules: [!SINGLE {{tables: [{source}.item]}}]");
 
+    // Each case has the old rules, the new rules and the requirement for each old physical table.
     for (old, new, expected) in [
         (
             create_rule(&modulo_rule(2)),
             create_rule(&modulo_rule(2)),
             vec![],
         ),
+        // A further month leaves the existing ones alone, while a removed month must be empty.
         (
             create_rule(&monthly_rule(2)),
             create_rule(&monthly_rule(3)),
@@ -155,16 +157,19 @@ fn only_changes_that_could_misplace_rows_need_checks() {
             create_rule(&monthly_rule(2)),
             vec![RoutesTo(0), RoutesTo(1), Empty],
         ),
+        // A table with one shard has received all rows, whatever their key.
         (
             create_rule(&monthly_rule(1)),
             create_rule(&monthly_rule(2)),
             vec![RoutesTo(0)],
         ),
+        // Another modulus may move the rows of any shard.
         (
             create_rule(&modulo_rule(2)),
             create_rule(&modulo_rule(4)),
             vec![RoutesTo(0), RoutesTo(1)],
         ),
+        // Changes between sharded, single and broadcast tables. The table is initially in `ds_0`.
         (
             create_rule(&modulo_rule(2)),
             NO_RULES.into(),
@@ -186,6 +191,7 @@ fn only_changes_that_could_misplace_rows_need_checks() {
         assert_eq!(requirements, expected, "{old}\n{new}");
     }
 
+    // With four shards, the key 8 stays in `item_0`, but the key 6 does not.
     let [old, new] = [2, 4].map(|count| {
         planner_with_tables(&create_rule(&modulo_rule(count)), &["item_0: id bigint"])
     });
@@ -209,33 +215,45 @@ fn a_new_key_or_an_unfilled_cipher_column_needs_a_check() {
     let tables = ["person: mail text; secret text"];
 
     let hello_ciphertext = "6teWOMvV0B6j0/eZhjRvkA==";
-    let key = &encrypted("example-key")[..];
+    let encrypted_rules = &encrypted("example-key")[..];
     let checks = |old: &str, new: &str| {
         planner_with_tables(new, &tables)
             .placement_checks(&planner_with_tables(old, &tables), &successors)
     };
-    assert!(checks(key, key).is_empty());
+    assert!(checks(encrypted_rules, encrypted_rules).is_empty());
 
+    // Each row holds the column that the old rules read and the one that the new rules read. A
+    // change is accepted only if both represent the same value.
     for (old, new, row, is_accepted) in [
-        (NO_RULES, key, [Some("hello"), Some(hello_ciphertext)], true),
-        (NO_RULES, key, [None, None], true),
-        (NO_RULES, key, [Some("hello"), None], false),
-        (NO_RULES, key, [Some("hello"), Some("")], false),
         (
             NO_RULES,
-            key,
+            encrypted_rules,
+            [Some("hello"), Some(hello_ciphertext)],
+            true,
+        ),
+        (NO_RULES, encrypted_rules, [None, None], true),
+        (NO_RULES, encrypted_rules, [Some("hello"), None], false),
+        (NO_RULES, encrypted_rules, [Some("hello"), Some("")], false),
+        (
+            NO_RULES,
+            encrypted_rules,
             [Some("changed"), Some(hello_ciphertext)],
             false,
         ),
-        (key, NO_RULES, [Some(hello_ciphertext), Some("hello")], true),
         (
-            key,
+            encrypted_rules,
+            NO_RULES,
+            [Some(hello_ciphertext), Some("hello")],
+            true,
+        ),
+        (
+            encrypted_rules,
             NO_RULES,
             [Some(hello_ciphertext), Some("stale")],
             false,
         ),
         (
-            key,
+            encrypted_rules,
             &encrypted("other"),
             [Some(hello_ciphertext), Some(hello_ciphertext)],
             false,
@@ -293,6 +311,8 @@ proptest! {
 
 #[test]
 fn lookup_also_reads_the_midnight_shard_used_by_earlier_releases() {
+    // The table has one shard per hour. Releases before 0.3 stored all rows of a day in the shard
+    // of its midnight, unless `exactShardingKey` promises that there are no such rows.
     let hourly = monthly_rule(1)
         .replace("20260${1..1}", "0${0..3}")
         .replace("yyyyMM", "HH")
@@ -304,6 +324,7 @@ fn lookup_also_reads_the_midnight_shard_used_by_earlier_releases() {
     );
     let select = "SELECT day FROM item WHERE day = '2026-01-01 02:30:00'";
 
+    // Each case states whether the shards of 00:00 and of 02:00 are used.
     for (rules, sql, expected) in [
         (
             &rules,

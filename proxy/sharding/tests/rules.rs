@@ -47,6 +47,7 @@ fn typical_rules_are_parsed_without_diagnostics() {
 #[test]
 fn invalid_rules_are_reported_with_their_line() {
     let table = "- !SHARDING\n  tables:\n    t:\n      actualDataNodes: ds_0.t_${0..1}\n";
+    // Each case has the rules and the first diagnostic, which starts with its line number.
     let cases = [
         (
             "- !SHARDING\n  tables: {}\n  color: red\n",

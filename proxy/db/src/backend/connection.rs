@@ -162,6 +162,9 @@ pub(crate) struct Backend {
 
 impl Backend {
     /// Connects and logs in.
+    ///
+    /// An error packet from the server is returned as [`BackendError::Server`]. Any other failure
+    /// to log in is reported as an unavailable data source.
     pub(crate) async fn connect(
         source_index: usize,
         source: &DataSource,
@@ -184,6 +187,7 @@ impl Backend {
         let handshake = match ServerHandshake::read(&first_packet) {
             Ok(handshake) => handshake,
             Err(malformed) => {
+                // A server that rejects the connection sends an error instead of its handshake.
                 return Err(match ServerError::read(&first_packet) {
                     Ok(error) => error.into(),
                     Err(_) => unavailable(malformed.to_string()),
@@ -191,8 +195,8 @@ impl Backend {
             }
         };
 
-        let missing = CAPABILITIES & !handshake.capabilities;
-        if missing & (Capabilities::SESSION_TRACK | Capabilities::DEPRECATE_EOF) != 0 {
+        let missing_capabilities = CAPABILITIES & !handshake.capabilities;
+        if missing_capabilities & (Capabilities::SESSION_TRACK | Capabilities::DEPRECATE_EOF) != 0 {
             return Err(unavailable(
                 "the server lacks session state tracking; MariaDB 10.2, MySQL 5.7 or later is required".into(),
             ));
@@ -205,18 +209,20 @@ impl Backend {
             packet_bytes_max: MESSAGE_BYTES_MAX as u32,
             charset: kind.charset,
             database: source.database.clone().into_bytes(),
+            // One connection attribute, as a length-prefixed key and value.
             attributes: b"\x0c_client_name\x05diwan".to_vec(),
             ..Login::default()
         };
 
         let (transport, _) = match log_in_to_server(source, stream, &handshake, login).await {
+            // The server accepts this password only over TLS, so start again with a TLS connection.
             Err(LoginError::NeedsTls) => {
-                let secure = source
+                let tls_source = source
                     .with_tls()
                     .ok_or_else(|| map_login_error(LoginError::NeedsTls))?;
-                return Box::pin(Self::connect(source_index, &secure, kind)).await;
+                return Box::pin(Self::connect(source_index, &tls_source, kind)).await;
             }
-            entered => entered.map_err(map_login_error)?,
+            result => result.map_err(map_login_error)?,
         };
 
         let assignments =

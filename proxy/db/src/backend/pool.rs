@@ -103,7 +103,8 @@ impl Pool {
         variables: &Arc<Variables>,
     ) -> Result<Backend, BackendError> {
         let source_pool = &self.source_pools[source_index];
-        let acquired = match source_pool.checkout_permits.clone().try_acquire_owned() {
+        // The permits limit the connections in use. Start a timer only if none is free.
+        let permit_result = match source_pool.checkout_permits.clone().try_acquire_owned() {
             Ok(permit) => Ok(Ok(permit)),
             Err(_) => {
                 timeout(
@@ -113,7 +114,7 @@ impl Pool {
                 .await
             }
         };
-        let Ok(Ok(permit)) = acquired else {
+        let Ok(Ok(permit)) = permit_result else {
             return Err(BackendError::Away {
                 name: source_pool.source.name.as_str().into(),
                 why: format!(
@@ -124,6 +125,7 @@ impl Pool {
             });
         };
 
+        // Idle connections may have been closed by the server, so repeat until one works.
         loop {
             if source_pool.breaker.is_open() {
                 return Err(BackendError::Away {
@@ -132,12 +134,13 @@ impl Pool {
                 });
             }
 
-            let found = source_pool
+            let idle_or_slot = source_pool
                 .find_idle_or_slot(core, options, variables)
                 .await;
-            let is_new = found.is_err();
-            let mut backend = match found {
+            let is_new = idle_or_slot.is_err();
+            let mut backend = match idle_or_slot {
                 Ok(backend) => backend,
+                // No idle connection is available, so open a new one in the free slot.
                 Err(slot) => {
                     let interruption = source_pool.breaker.register();
                     let mut backend =

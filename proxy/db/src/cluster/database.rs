@@ -46,10 +46,15 @@ impl Database {
         options: Options,
         keys: Option<Keys>,
     ) -> Self {
+        // Maps the name of a data source to its index in `settings.sources`.
         let source_index = |name: &str| {
-            let found = config.sources.iter().find(|(config, _)| config == name);
-            found.map_or(0, |(_, source_index)| *source_index)
+            let entry = config
+                .sources
+                .iter()
+                .find(|(source_name, _)| source_name == name);
+            entry.map_or(0, |(_, source_index)| *source_index)
         };
+        // A name in the rules refers either to a replica group or to a single data source.
         let route = |name: &Arc<str>| match config.groups.iter().find(|group| *group.name == **name)
         {
             Some(group) => (

@@ -76,38 +76,17 @@ impl Cluster {
         (waiting, owners)
     }
 
+    /// Looks for a cycle of lock waits among this proxy's sessions, and interrupts the session in
+    /// it that started to wait last.
+    ///
+    /// No single database can detect a cycle that spans several of them. `connections` keeps one
+    /// connection per data source between calls.
     async fn break_deadlock(
         self: &Arc<Self>,
         connections: &mut HashMap<usize, Backend>,
     ) -> Result<(), BackendError> {
         let (waiting, owners) = self.waiting_sessions();
-        let mut waits = Vec::new();
-        for source in self.reachable_primaries() {
-            let mut backend = match connections.remove(&source) {
-                Some(backend) => backend,
-                // Bypass the pool, because the waiting sessions may have exhausted it.
-                None => self.connect(source).await?,
-            };
-            let rows = match backend.query_rows(LOCK_WAITS_QUERY.as_bytes()).await {
-                Err(BackendError::Server(_)) => {
-                    backend
-                        .query_rows(LOCK_WAITS_QUERY_MYSQL.as_bytes())
-                        .await?
-                }
-                other => other?,
-            };
-
-            connections.insert(source, backend);
-            let session_of = |value: &Option<Vec<u8>>| {
-                let text = std::str::from_utf8(value.as_deref()?).ok()?;
-                owners.get(&(source, text.parse().ok()?)).copied()
-            };
-            waits.extend(rows.iter().filter_map(|row| match &row[..] {
-                [waits, blocker] => Some((session_of(waits)?, session_of(blocker)?)),
-                _ => None,
-            }));
-        }
-
+        let waits = self.query_lock_waits(connections, &owners).await?;
         let Some(cycle) = find_cycle(&waits) else {
             return Ok(());
         };
@@ -145,6 +124,44 @@ impl Cluster {
             self.cancel_statement(&victim);
         }
         Ok(())
+    }
+
+    /// Queries the lock waits of all reachable primaries, and returns them as pairs of the waiting
+    /// and the blocking session. `owners` maps a data source and a connection ID to a session.
+    async fn query_lock_waits(
+        self: &Arc<Self>,
+        connections: &mut HashMap<usize, Backend>,
+        owners: &HashMap<(usize, u32), u32>,
+    ) -> Result<Vec<(u32, u32)>, BackendError> {
+        let mut waits = Vec::new();
+        for source in self.reachable_primaries() {
+            let mut backend = match connections.remove(&source) {
+                Some(backend) => backend,
+                // Bypass the pool, because the waiting sessions may have exhausted it.
+                None => self.connect(source).await?,
+            };
+            let rows = match backend.query_rows(LOCK_WAITS_QUERY.as_bytes()).await {
+                // MySQL reports lock waits in different tables than MariaDB.
+                Err(BackendError::Server(_)) => {
+                    backend
+                        .query_rows(LOCK_WAITS_QUERY_MYSQL.as_bytes())
+                        .await?
+                }
+                other => other?,
+            };
+
+            connections.insert(source, backend);
+
+            let session_of = |value: &Option<Vec<u8>>| {
+                let text = std::str::from_utf8(value.as_deref()?).ok()?;
+                owners.get(&(source, text.parse().ok()?)).copied()
+            };
+            waits.extend(rows.iter().filter_map(|row| match &row[..] {
+                [waiter, blocker] => Some((session_of(waiter)?, session_of(blocker)?)),
+                _ => None,
+            }));
+        }
+        Ok(waits)
     }
 }
 

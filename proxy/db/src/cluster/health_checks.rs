@@ -118,7 +118,8 @@ impl Cluster {
 
         if unresponsive_since.is_some_and(|since| since.elapsed() > UNRESPONSIVE_TIMEOUT) {
             health.breaker.interrupt_all();
-            // A refused connection fails quickly by itself, and succeeds as soon as the server is back.
+            // A refused connection fails quickly by itself, and succeeds as soon as the server is
+            // back.
             if matches!(error, CheckError::Timeout(_)) {
                 health.breaker.open();
             }
@@ -126,6 +127,10 @@ impl Cluster {
         self.update_role(source);
     }
 
+    /// Runs one health check of a data source. If it is a writable primary, also recovers its
+    /// prepared XA branches and then allows writes to it.
+    ///
+    /// `connection` is the connection of the previous check. Returns the one for the next check.
     async fn try_check_source(
         &self,
         source: usize,
@@ -140,6 +145,7 @@ impl Cluster {
 
         let identity = timeout(CHECK_TIMEOUT, self.observe_server(&mut backend)).await??;
         self.lease.extend(started);
+        // Only the undisputed primary needs the remaining steps.
         if !self.update_role(source) {
             return Ok(Some(backend));
         }
@@ -152,8 +158,10 @@ impl Cluster {
             return Ok(None);
         }
 
-        let former = health.observed().writer.replace(identity.clone());
-        if former.is_some_and(|former| former != identity) {
+        // If a different server is now behind the address, stop all work on the connections to the
+        // former one. Writes resume after the recovery below.
+        let former_identity = health.observed().writer.replace(identity.clone());
+        if former_identity.is_some_and(|former_identity| former_identity != identity) {
             tracing::warn!(database = %backend.name, server = identity, "the address leads to a new primary");
             health.accepts_writes.store(false, Relaxed);
             health.breaker.interrupt_all();
@@ -165,6 +173,7 @@ impl Cluster {
         }
 
         health.observed().recovered_at = Some(started);
+        // The role may have changed during the recovery, so determine it again.
         health
             .accepts_writes
             .store(self.update_role(source), Relaxed);

@@ -109,6 +109,7 @@ impl<'a> Verification<'a> {
                     .map(write_yaml)
             });
 
+        // A shard whose tables could not be read may stay only if the rules are unchanged.
         let is_unread = |name: &str| before.tables_of(name).or(after.tables_of(name)).is_none();
         for (name, _) in before.shards() {
             if is_unread(name) && (old_rules != new_rules || after.primary(name).is_err()) {
@@ -121,6 +122,7 @@ impl<'a> Verification<'a> {
         let sources = &self.new.settings.sources;
         for (name, primary) in after.shards() {
             let Ok(old_primary) = before.primary(name) else {
+                // The shard is new. It must not be another name for the database of another shard.
                 let duplicate = after.shards().find(|(other, index)| {
                     *other != name && sources[*index].has_location_of(&sources[primary])
                 });
@@ -132,6 +134,7 @@ impl<'a> Verification<'a> {
                 continue;
             };
 
+            // A shard that has moved to another database must have all of its tables there.
             let has_moved =
                 !self.old.settings.sources[old_primary].has_location_of(&sources[primary]);
             let [old_tables, new_tables] =

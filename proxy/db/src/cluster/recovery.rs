@@ -46,6 +46,7 @@ impl Cluster {
 
         // With one primary, every commit has a single phase and leaves nothing to recover.
         let lacks_grant = is_denied && self.logs.is_some() && self.primaries().len() > 1;
+        // Log the missing grant only when it is first detected.
         if !health.lacks_grant.swap(lacks_grant, Relaxed)
             && let Some(message) = self.missing_grant(source)
         {
@@ -70,6 +71,7 @@ impl Cluster {
             .fetch_add(recovery.unconfirmed, Relaxed);
         counters.inherited.fetch_add(recovery.inherited, Relaxed);
 
+        // Warn only when the number of such branches grows.
         if health.foreign_branches.swap(recovery.foreign, Relaxed) < recovery.foreign {
             tracing::warn!(
                 database = self.settings.sources[source].name,
@@ -79,6 +81,7 @@ impl Cluster {
             );
         }
 
+        // A branch counts as unresolved if both this recovery and the previous one have listed it.
         let mut observed = health.observed();
         observed.unresolved = std::mem::replace(&mut observed.prepared, recovery.listed.clone());
         observed

@@ -68,10 +68,11 @@ impl ReplicaGroup {
 
     /// Returns the data source for a statement. Skips unavailable replicas and falls back to the
     /// primary.
+    /// `held_sources` lists the data sources to which the session already holds connections.
     pub(crate) fn choose_source(
         &self,
         preference: &ReadPreference,
-        mut held: impl Iterator<Item = usize>,
+        mut held_sources: impl Iterator<Item = usize>,
         can_serve: impl Fn(usize) -> bool,
     ) -> usize {
         let is_for_primary = preference.access != Access::Read
@@ -83,13 +84,13 @@ impl ReplicaGroup {
 
         // A transaction keeps its server, so that it reads one consistent snapshot.
         if let Some(current) =
-            held.find(|source| self.replicas.contains(source) && can_serve(*source))
+            held_sources.find(|source| self.replicas.contains(source) && can_serve(*source))
         {
             return current;
         }
 
         let count = self.replicas.len();
-        let first = match &self.balancer {
+        let first_choice = match &self.balancer {
             LoadBalancer::RoundRobin => self.next.fetch_add(1, Relaxed) % count,
             LoadBalancer::Random => random() as usize % count,
             LoadBalancer::Weighted(weights) => {
@@ -105,7 +106,8 @@ impl ReplicaGroup {
             }
         };
 
-        let rotation = (0..count).map(|step| self.replicas[(first + step) % count]);
+        // If the balancer's choice is unavailable, try the following replicas in order.
+        let rotation = (0..count).map(|step| self.replicas[(first_choice + step) % count]);
         let mut available = rotation.filter(|source| can_serve(*source));
         available.next().unwrap_or(self.primary())
     }
@@ -135,17 +137,21 @@ mod tests {
             needs_primary: false,
         };
 
+        // Data source 0 is the primary. Reads alternate between the replicas 1 and 2.
         assert_eq!(
             [(); 3].map(|()| replicas.choose_source(&read, empty(), |_| true)),
             [1, 2, 1]
         );
+        // Unavailable replicas are skipped, and the primary is the last resort.
         assert_eq!(
             [(); 3].map(|()| replicas.choose_source(&read, empty(), |source| source == 1)),
             [1; 3]
         );
         assert_eq!(replicas.choose_source(&read, empty(), |_| false), 0);
+        // A session that already holds a connection to a replica keeps it.
         assert_eq!(replicas.choose_source(&read, once(2), |_| true), 2);
 
+        // These reads need the primary, even if the session holds a replica.
         for preference in [
             ReadPreference {
                 access: Access::Lock,
@@ -167,6 +173,7 @@ mod tests {
             );
         }
 
+        // A replica with weight 0 gets no reads.
         group.balancer = LoadBalancer::Weighted(vec![0, 5]);
         let replicas = ReplicaGroup::new(&group, source_index);
         assert_eq!(

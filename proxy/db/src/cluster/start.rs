@@ -128,6 +128,7 @@ impl Cluster {
             shared_log_tasks::start_shared_log_tasks(logs, databases[0].planner.keys()).await;
         }
 
+        // Data sources keep their indexes, and thus their health state. New ones are appended.
         let mut health: Vec<Arc<SourceHealth>> = former
             .map(|former| former.health.clone())
             .unwrap_or_default();
@@ -144,6 +145,7 @@ impl Cluster {
             databases,
             pool: new_pool(),
             scratch: new_pool(),
+            // With LOCAL transactions, commits use no log, but recovery still needs it.
             logs: logs
                 .clone()
                 .filter(|_| settings.transactions == TransactionKind::Xa),

@@ -40,17 +40,18 @@ impl ConfigReader {
     /// Reads a list of users. Before 5.3, each has the form `NAME@HOST:PASSWORD`, and 5.0.0-alpha
     /// has a mapping from names to their settings.
     pub(super) fn read_users(&mut self, file: &Path, node: &Node) {
-        let listed = node
+        let list_users = node
             .items()
             .iter()
             .filter(|_| !matches!(node.value, Value::Map(_)));
-        let named = map_entries(Some(node))
+        let map_users = map_entries(Some(node))
             .iter()
             .map(|entry| (Some(entry.key.clone()), &entry.node));
 
-        for (name, user) in listed.map(|user| (None, user)).chain(named) {
+        for (name, user) in list_users.map(|user| (None, user)).chain(map_users) {
             let field_text = |key: &str| user.get(key).map(scalar_text).unwrap_or_default();
             let (account, password) = match &user.value {
+                // The short form, `NAME@HOST:PASSWORD`.
                 Value::Text(text) => {
                     let (account, password) = text.split_once(':').unwrap_or((text, ""));
                     (account.to_owned(), password.to_owned())
@@ -77,6 +78,7 @@ impl ConfigReader {
                 }
             }
 
+            // Without `authorizedSchemas`, the user may use all databases.
             let schemas = field_text("authorizedSchemas");
             let databases = (!schemas.is_empty()).then(|| {
                 schemas
@@ -94,6 +96,8 @@ impl ConfigReader {
         }
     }
 
+    /// Reads `authority.privilege`. For a type that restricts users to databases, stores its
+    /// `NAME@HOST=DATABASE` mappings for [`Self::apply_database_mappings`].
     fn read_privilege(&mut self, file: &Path, node: &Node) {
         let kind = node.get("type").map(scalar_text).unwrap_or_default();
         match &*kind.to_ascii_uppercase() {
@@ -151,12 +155,16 @@ impl ConfigReader {
         };
 
         for user in &mut self.users {
-            let granted = mappings.iter().filter(|mapping| applies(mapping, user));
-            let granted: Vec<String> = granted.map(|mapping| mapping.database.clone()).collect();
-            user.databases =
-                (!user.is_admin && !granted.iter().any(|name| name == "*")).then_some(granted);
+            let granted_databases = mappings.iter().filter(|mapping| applies(mapping, user));
+            let granted_databases: Vec<String> = granted_databases
+                .map(|mapping| mapping.database.clone())
+                .collect();
+            // `None` allows all databases.
+            user.databases = (!user.is_admin && !granted_databases.iter().any(|name| name == "*"))
+                .then_some(granted_databases);
         }
 
+        // Warn about each mapping that names a user or a database that does not exist.
         for mapping @ DatabaseMapping {
             location: (file, line),
             name,
@@ -164,7 +172,7 @@ impl ConfigReader {
             database,
         } in &mappings
         {
-            let unknown = if !self.users.iter().any(|user| applies(mapping, user)) {
+            let missing_item = if !self.users.iter().any(|user| applies(mapping, user)) {
                 format!("user {name}@{host}")
             } else if database != "*"
                 && !databases
@@ -179,7 +187,7 @@ impl ConfigReader {
             self.report(
                 file,
                 *line,
-                format!("authority.privilege: there is no {unknown}"),
+                format!("authority.privilege: there is no {missing_item}"),
                 Severity::Warning,
             );
         }

@@ -1,9 +1,9 @@
 //! The data sources and rules of the logical databases.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use diwan_core_document::{Node, TAG, Value};
+use diwan_core_document::{Entry, Node, TAG, Value};
 use diwan_proxy_sharding::Rules;
 
 use super::groups::{Group, read_groups};
@@ -66,6 +66,7 @@ impl ConfigReader {
         }
 
         for entry in map_entries(Some(node)) {
+            // Returns the first of `keys` that is set, in the data source or else in the defaults.
             let field_text = |keys: &[&str]| {
                 let mut nodes = [&entry.node].into_iter().chain(common);
                 nodes
@@ -90,31 +91,44 @@ impl ConfigReader {
                 }
             }
 
-            let is_used = |key: &&str| {
-                [URL_KEYS, USER_KEYS, POOL_SIZE_KEYS, ["password", TAG]]
-                    .iter()
-                    .any(|keys| keys.contains(key))
-            };
-            let keys = map_entries(Some(&entry.node))
-                .iter()
-                .chain(map_entries(common))
-                .map(|entry| &*entry.key);
+            self.report_unused_settings(file, entry, common, &url);
+        }
+    }
 
-            for (kind, unused) in [
-                ("keys", keys.filter(|key| !is_used(key)).collect()),
-                ("URL options", unused_options(&url)),
-            ] {
-                if !Vec::is_empty(&unused) {
-                    self.report(
-                        file,
-                        entry.line,
-                        format!(
-                            "{key_path}: these {kind} have no effect: {}",
-                            unused.join(", ")
-                        ),
-                        Severity::Note,
-                    );
-                }
+    /// Adds a note for the keys of a data source, and for the options of its URL, that have no
+    /// effect.
+    fn report_unused_settings(
+        &mut self,
+        file: &Path,
+        entry: &Entry,
+        common: Option<&Node>,
+        url: &str,
+    ) {
+        let key_path = format!("dataSources.{}", entry.key);
+        let is_used = |key: &&str| {
+            [URL_KEYS, USER_KEYS, POOL_SIZE_KEYS, ["password", TAG]]
+                .iter()
+                .any(|keys| keys.contains(key))
+        };
+        let keys = map_entries(Some(&entry.node))
+            .iter()
+            .chain(map_entries(common))
+            .map(|entry| &*entry.key);
+
+        for (kind, unused) in [
+            ("keys", keys.filter(|key| !is_used(key)).collect()),
+            ("URL options", unused_options(url)),
+        ] {
+            if !Vec::is_empty(&unused) {
+                self.report(
+                    file,
+                    entry.line,
+                    format!(
+                        "{key_path}: these {kind} have no effect: {}",
+                        unused.join(", ")
+                    ),
+                    Severity::Note,
+                );
             }
         }
     }
@@ -122,7 +136,8 @@ impl ConfigReader {
     /// Returns the logical databases and all their data sources.
     pub(super) fn build_databases(&mut self) -> (Vec<LogicalDatabase>, Vec<DataSource>) {
         let sections = self.one_section_per_database();
-        let is_shared = |name: &str| {
+        // Several logical databases may use the same name for one of their data sources.
+        let is_name_ambiguous = |name: &str| {
             let owners = sections
                 .iter()
                 .filter(|section| section.sources.iter().any(|source| source.name == name));
@@ -132,6 +147,8 @@ impl ConfigReader {
         let mut databases: Vec<LogicalDatabase> = Vec::new();
         let mut sources = Vec::new();
         for section in &sections {
+            // A section without `databaseName` is named after the database of its first data
+            // source.
             let (line, name) = match (&section.name, section.sources.first()) {
                 (Some((line, name)), None) => {
                     self.report_ignored(
@@ -163,6 +180,8 @@ impl ConfigReader {
             let (groups, rules) = self.read_rules(section);
             let mut source_indexes = Vec::new();
             for source in &section.sources {
+                // The members of a replica group form one shard. Any other data source is its own
+                // shard.
                 let as_primary = groups.iter().find(|group| group.primary == source.name);
                 let as_replica = groups
                     .iter()
@@ -174,7 +193,7 @@ impl ConfigReader {
                 source_indexes.push((source.name.clone(), sources.len()));
                 sources.push(DataSource {
                     // The decision log and the metrics identify a data source by its name.
-                    name: if is_shared(&source.name) {
+                    name: if is_name_ambiguous(&source.name) {
                         format!("{name}.{}", source.name)
                     } else {
                         source.name.clone()
@@ -231,6 +250,8 @@ impl ConfigReader {
         vec![merged]
     }
 
+    /// Reads the rules of one logical database, and reports their errors. Returns its replica
+    /// groups and its rules for tables.
     fn read_rules(&mut self, section: &DatabaseSection) -> (Vec<Group>, Rules) {
         let file = &section.file;
         let mut groups: Vec<Group> = Vec::new();
@@ -264,11 +285,11 @@ impl ConfigReader {
         };
 
         // These two rules have no effect with a single data source.
-        let is_plain = section.sources.len() == 1 && section.rules.iter().all(is_placement);
+        let ignores_rules = section.sources.len() == 1 && section.rules.iter().all(is_placement);
         let table_rules: Vec<&Node> = section
             .rules
             .iter()
-            .filter(|rule| !is_plain && !is_group_rule(rule))
+            .filter(|rule| !ignores_rules && !is_group_rule(rule))
             .collect();
 
         let (rules, diagnostics) =

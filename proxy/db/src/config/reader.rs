@@ -180,6 +180,8 @@ impl ConfigReader {
         }
     }
 
+    /// Parses one configuration file and reads its top-level keys. If the file describes a logical
+    /// database, adds a section for it.
     fn read_text(&mut self, file: &Path, text: &str) {
         let root = match parse(text, true) {
             Ok(root) => root,
@@ -209,6 +211,7 @@ impl ConfigReader {
                 "dataSources" => {
                     self.read_data_sources(&mut section, node, root.get("dataSourceCommon"))
                 }
+                // Read together with `dataSources`.
                 "dataSourceCommon" => {}
                 "rules" => node
                     .items()
@@ -376,6 +379,7 @@ mod tests {
     #[test]
     fn a_directory_of_release_5_1_is_read() {
         let directory = tempfile::tempdir().unwrap();
+        // The files have a byte order mark, CRLF line ends and the keys of release 5.1.
         let database = |name: &str| {
             format!(
                 "\u{feff}schemaName: {name}\r\ndataSources:\r\n  ds_0:\r\n    url: jdbc:mysql://db/{name}?serverTimezone=UTC\r\n    \
@@ -396,14 +400,17 @@ mod tests {
         }
 
         let (settings, diagnostics) = load_settings(directory.path()).unwrap();
+        // Both databases call their data source `ds_0`, so the names are qualified.
         let sources = settings.sources.iter().map(|source| &*source.name);
         assert_eq!(Vec::from_iter(sources), ["shop.ds_0", "staff.ds_0"]);
         let [root, ann] = &settings.users[..] else {
             panic!("{:?}", settings.users);
         };
+        // A password may contain a colon, and an empty host means any host.
         assert_eq!((&*root.password, &*ann.host), ("ro:ot", "%"));
         assert!(root.may_use("staff") && ann.may_use("shop") && !ann.may_use("staff"));
         assert_eq!(settings.transactions, TransactionKind::Local);
+        // Settings without an effect, such as the URL option, cause only notes.
         assert!(
             diagnostics
                 .iter()

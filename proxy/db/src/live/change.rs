@@ -19,8 +19,8 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl LiveConfig {
-    /// Applies the operator's files on all proxies. Files that this proxy has already loaded replace
-    /// nothing, because another proxy may have published newer ones.
+    /// Applies the operator's files on all proxies. Files that this proxy has already loaded
+    /// replace nothing, because another proxy may have published newer ones.
     pub(crate) async fn reload(&self, files: Vec<ConfigFile>) -> Result<(), StartError> {
         let mut loaded = self.loaded_files.lock().await;
         let edit = |stored: &mut StoredConfig| {
@@ -104,6 +104,11 @@ impl LiveConfig {
         outcome
     }
 
+    /// Publishes `stored` as the successor of `former`, after verifying that the existing rows are
+    /// where the new rules expect them.
+    ///
+    /// Writes to the affected tables are suspended on all proxies during the final verification.
+    /// The publication fails if the shared configuration has changed since `base`.
     async fn verify_and_publish(
         &self,
         mut base: ConfigVersion,
@@ -115,6 +120,7 @@ impl LiveConfig {
         let current = self.cluster();
         let new = Cluster::new(stored.settings()?, &self.options, Some(&current)).await?;
 
+        // The first configuration and unchanged files need no verification.
         if former.files.is_empty() || former.files == stored.files || !new.settings.verifies_changes
         {
             return self
@@ -143,7 +149,7 @@ impl LiveConfig {
 
         let proxy_id = self.proxy_id();
         base.suspended_by = Some(proxy_id.to_owned());
-        let verified = async {
+        let suspend_and_publish = async {
             self.publish(Transition::Suspend { proxy_id, tables })
                 .await
                 .map_err(suspension_error)?;
@@ -155,7 +161,7 @@ impl LiveConfig {
             .await
         };
 
-        let outcome = verified.await;
+        let outcome = suspend_and_publish.await;
         if outcome.is_err() {
             // If this fails, the task that watches the peers ends the suspension.
             let _ = self.publish(Transition::Resume { proxy_id }).await;

@@ -134,6 +134,9 @@ impl LiveConfig {
         Ok(applied.version.epoch)
     }
 
+    /// Evicts the proxies whose lease has expired, and ends a suspension of writes that its owner
+    /// has abandoned.
+    ///
     /// `last_heartbeats` holds each member's last heartbeat, and the time of its last sign of life.
     async fn check_peers(
         &self,
@@ -147,6 +150,7 @@ impl LiveConfig {
             .iter()
             .filter(|member| member.proxy_id != self.proxy_id())
         {
+            // The idle time is `None` if the member has sent a new heartbeat since the last check.
             let last_heartbeat = last_heartbeats
                 .get(&member.log)
                 .filter(|(seen, _)| *seen == member.seen);
@@ -155,6 +159,7 @@ impl LiveConfig {
                 continue;
             }
 
+            // A connection to a database also counts as a sign of life.
             if idle_time.is_none() || self.cluster().is_proxy_connected(&member.proxy_id).await {
                 last_heartbeats.insert(member.log.clone(), (member.seen, Instant::now()));
             } else if idle_time > Some(LEASE + 3 * HEARTBEAT_INTERVAL) {

@@ -80,6 +80,7 @@ impl Membership {
             .into_iter()
             .find(|member| member.proxy_id == proxy_id);
 
+        // Each entry is a log, which belongs to the proxy that has taken it.
         for log in own_entry
             .map(|member| member.log)
             .into_iter()
@@ -104,6 +105,7 @@ impl Membership {
                 }
             };
 
+            // Any other reply means that another proxy was faster, so try the next entry.
             if let Reply::Taken { term } = reply {
                 return Ok(Self {
                     log,

@@ -95,7 +95,8 @@ async fn read_stored_config(options: &StartOptions) -> Result<AppliedConfig, Cha
     })
 }
 
-/// Fails if a starting proxy lacks a shared database, and so probably belongs to another deployment.
+/// Fails if a starting proxy lacks a shared database, and so probably belongs to another
+/// deployment.
 fn require_databases(shared: &StoredConfig, local: &Settings) -> Result<(), ChangeError> {
     for database in shared
         .settings()
@@ -156,6 +157,7 @@ impl LiveConfig {
         // The other proxies respect a suspension only if its owner is in their list.
         while live.lease.wait_until_valid().await.is_err() {}
 
+        // If the files are newer, publish them like any other change, and retry temporary failures.
         while !live.applied.lock().await.stored.includes(&files) {
             match live.reload(files.clone()).await {
                 Ok(()) => {}

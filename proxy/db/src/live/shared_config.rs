@@ -144,12 +144,16 @@ pub(super) async fn publish_transition(
     Err(ChangeError::Concurrent)
 }
 
+/// Makes one attempt to apply `transition` to the shared configuration log, and returns the new
+/// version.
+///
 /// Returns `None` if another proxy has taken over the log, and nothing was changed.
 async fn try_publish(
     logs: &SharedLogs,
     transition: Transition<'_>,
 ) -> Result<Option<ConfigVersion>, ChangeError> {
     let call = |request| logs.call(CONFIGURATION_LOG, request);
+    // Take over the log. The new term makes the writes of the previous owner fail.
     let seen = read_head(logs, CONFIGURATION_LOG).await?.seen;
     let Reply::Taken { term } = call(Request::Take {
         seen,
@@ -164,6 +168,7 @@ async fn try_publish(
     let head = read_head(logs, CONFIGURATION_LOG).await?;
     let version = transition.apply(&parse_version(&head)?)?;
 
+    // Store the new configuration first. It takes effect only when the version refers to it.
     if let Some(stored) = transition.stored() {
         let data = serde_json::to_vec(stored)?;
         if data.len() > VALUE_BYTES_MAX {
@@ -183,6 +188,7 @@ async fn try_publish(
         }
     }
 
+    // Sealing replaces the version, and so is the commit point of the change.
     let request = Request::Seal {
         term,
         over: head.snapshot,

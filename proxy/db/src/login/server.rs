@@ -140,6 +140,7 @@ pub(crate) async fn set_session_variables<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Responds to the server's authentication requests until it accepts or rejects the login.
+/// Returns the server's OK packet. `is_secure` is true if the connection uses TLS.
 async fn run_auth_exchange<S: AsyncRead + AsyncWrite + Unpin>(
     source: &DataSource,
     server: &mut LoginChannel<'_, S>,
@@ -166,6 +167,7 @@ async fn run_auth_exchange<S: AsyncRead + AsyncWrite + Unpin>(
         let payload = server.read().await?;
         match AuthReply::read(&payload)? {
             AuthReply::Ok => return Ok(payload),
+            // 1045 is `ER_ACCESS_DENIED_ERROR`.
             AuthReply::Error(1045, reason) => return Err(login_error(&reason)),
             AuthReply::Error(..) => return Err(ServerError::read(&payload)?.into()),
             AuthReply::Switch {
@@ -177,7 +179,11 @@ async fn run_auth_exchange<S: AsyncRead + AsyncWrite + Unpin>(
                 salt = new_salt;
                 server.write(&proof).await?;
             }
+            // The remaining arms implement `caching_sha2_password`. After a successful fast
+            // authentication, the OK packet follows.
             AuthReply::More(more) if more == FAST_AUTH_SUCCESS => {}
+            // A full authentication needs the password itself: in clear text over TLS, and
+            // otherwise encrypted with the server's RSA key.
             AuthReply::More(more) if more == FULL_AUTH_REQUIRED && is_secure => {
                 let mut clear = password.to_vec();
                 clear.push(0);

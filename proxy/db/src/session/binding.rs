@@ -76,6 +76,7 @@ impl Session {
             .get(binding.database_index)
             .filter(|_| is_current)
         else {
+            // The binding is stale, so look up the database by name and build a new one.
             let database = self
                 .cluster
                 .open_database(&self.user, binding.database_name.as_bytes())?;
@@ -88,6 +89,7 @@ impl Session {
             return Ok(execution);
         };
 
+        // A route template is built only once the statement has proved to be repeated.
         match binding.execution {
             Execution::First => binding.execution = Execution::Second,
             Execution::Second => {

@@ -31,6 +31,8 @@ impl Session {
         self.handle.begin_activity(Some(&sql));
         self.clear_diagnostics();
 
+        // All rows succeed or fail together: in a transaction of their own, or under a savepoint in
+        // the client's transaction.
         let is_implicit = self.transaction.is_none() && self.is_autocommit;
         if is_implicit {
             self.begin_transaction(false, false)
@@ -39,18 +41,19 @@ impl Session {
         }
 
         self.cluster.counters.statements.fetch_add(1, Relaxed);
-        let previous = self.start_collecting();
+        // Collect the result rows of all executions, so that the client gets one response.
+        let previous_sink = self.start_collecting();
         let outcome = self.run_rows(&sql, bulk).await;
-        let returned = self.finish_collecting(previous).await;
+        let returned_rows = self.finish_collecting(previous_sink).await;
 
-        match outcome.and_then(|done| Ok((done, returned?))) {
-            Ok((done, returned)) => {
+        match outcome.and_then(|done| Ok((done, returned_rows?))) {
+            Ok((done, returned_rows)) => {
                 if is_implicit {
                     self.commit_or_report().await?
                 } else {
                     self.rollback_or_release_savepoint(SAVEPOINT, true).await?
                 }
-                self.finish_bulk(done, returned).await
+                self.finish_bulk(done, returned_rows).await
             }
             Err(error) => {
                 if is_implicit {

@@ -49,10 +49,11 @@ impl Session {
                 self.send_ok();
             }
             Code::SET_OPTION => {
-                let Some(&[off, 0]) = argument.get(..2) else {
+                // The argument is a 16-bit option: 0 enables multiple statements, 1 disables them.
+                let Some(&[option, 0]) = argument.get(..2) else {
                     return Err(unknown_command());
                 };
-                match off {
+                match option {
                     0 => self.client.capabilities |= Capabilities::MULTI_STATEMENTS,
                     1 => self.client.capabilities &= !Capabilities::MULTI_STATEMENTS,
                     _ => return Err(unknown_command()),
@@ -67,6 +68,7 @@ impl Session {
             }
             Code::FIELD_LIST => self.list_fields(argument).await?,
             Code::PROCESS_KILL => {
+                // The argument is a 32-bit little-endian connection ID.
                 let Some(id) = argument.get(..4) else {
                     return Err(unknown_command());
                 };
@@ -160,6 +162,8 @@ impl Session {
                 read_only,
                 snapshot,
             } => {
+                // As in MySQL, starting a transaction commits the open one and releases table
+                // locks.
                 self.commit_or_report().await?;
                 if self.has_table_locks() {
                     self.unlock_tables().await?;
@@ -239,19 +243,22 @@ impl Session {
         self.reset_context();
     }
 
+    /// Handles `COM_CHANGE_USER`: resets the session, authenticates the new user, and selects the
+    /// requested character set and database.
     async fn change_user(&mut self, payload: &[u8]) -> Result<SessionFlow, CommandError> {
         let request = ChangeUser::read(payload)?;
         self.reset().await;
 
+        // The authentication exchange uses the raw stream, and continues the packet sequence.
         let sequence = self.client.packets.sequence;
         let stream = self.client.packets.stream();
         let mut channel = LoginChannel::new(stream, sequence);
         let settings = &self.cluster.settings;
-        let changed =
+        let authentication =
             authenticate_change_user(settings, &mut channel, self.handle.peer.ip(), &request).await;
         self.client.packets.sequence = channel.sequence;
 
-        match changed {
+        match authentication {
             Ok(user) => self.user = user,
             // The client has received the error. MariaDB also closes the connection in this case.
             Err(LoginError::Refused(reason)) => {

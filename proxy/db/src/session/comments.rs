@@ -59,36 +59,41 @@ pub(crate) fn resolve_executable_comments<'a>(
     dialect: Dialect,
     context: &Context,
 ) -> Cow<'a, [u8]> {
+    // Fast path: most statements have no executable comment.
     if !sql.contains(&b'!') || !sql.windows(3).any(|part| part == b"/*!" || part == b"/*M") {
         return Cow::Borrowed(sql);
     }
 
-    let mut out = sql.to_vec();
+    // Spaces overwrite the removed text, so that all offsets stay the same.
+    let mut resolved = sql.to_vec();
     let mut offset = 0;
-    let mut is_open = false;
+    let mut is_in_executable_comment = false;
     while offset < sql.len() {
         let rest = &sql[offset..];
         let marker = [&b"/*!"[..], b"/*M!"]
             .into_iter()
             .find(|marker| rest.starts_with(marker));
         offset += match rest[0] {
-            b'/' if !is_open && marker.is_some() => {
-                let marker = marker.map_or(0, <[u8]>::len);
-                let (is_code, digits) = dialect.executes_comment(&rest[marker..], marker == 4);
-                is_open = is_code;
-                let bytes = if is_code {
-                    marker + digits
+            b'/' if !is_in_executable_comment && marker.is_some() => {
+                let marker_bytes = marker.map_or(0, <[u8]>::len);
+                let is_mariadb_marker = marker_bytes == b"/*M!".len();
+                let (is_code, version_digits) =
+                    dialect.executes_comment(&rest[marker_bytes..], is_mariadb_marker);
+                is_in_executable_comment = is_code;
+                let blanked_bytes = if is_code {
+                    marker_bytes + version_digits
                 } else {
                     comment_length(rest)
                 };
-                out[offset..offset + bytes].fill(b' ');
-                bytes
+                resolved[offset..offset + blanked_bytes].fill(b' ');
+                blanked_bytes
             }
-            b'*' if is_open && rest.starts_with(b"*/") => {
-                is_open = false;
-                out[offset..offset + 2].fill(b' ');
+            b'*' if is_in_executable_comment && rest.starts_with(b"*/") => {
+                is_in_executable_comment = false;
+                resolved[offset..offset + 2].fill(b' ');
                 2
             }
+            // Skip ordinary comments and quoted text, in which markers have no meaning.
             b'/' if rest.starts_with(b"/*") => comment_length(rest),
             quote @ (b'\'' | b'"' | b'`') => quoted_length(rest, quote, context),
             b'#' => line_length(rest),
@@ -99,7 +104,7 @@ pub(crate) fn resolve_executable_comments<'a>(
         };
     }
 
-    Cow::Owned(out)
+    Cow::Owned(resolved)
 }
 
 /// Returns the length of the string literal or quoted identifier at the start of `rest`.
@@ -169,6 +174,7 @@ mod tests {
             assert_eq!(words.join(" "), expected, "{sql}");
         };
 
+        // A comment runs if the server has at least its version. Only MariaDB runs `/*M!`.
         check(mariadb, "/*!40101 SET @a = 1 */", "SET @a = 1");
         check(
             mariadb,
@@ -180,6 +186,7 @@ mod tests {
             "SELECT /*!40101 1,*/ /*!99999 2, */ 3 /*M! ,4 */",
             "SELECT 1, 3",
         );
+        // MariaDB skips comments for MySQL 5.7, although its own version is higher.
         check(mariadb, "/*!50701 SELECT 2 */", "");
         check(mysql, "/*!50701 SELECT 2 */", "SELECT 2");
         check(
@@ -187,6 +194,7 @@ mod tests {
             "/*M!999999\\- sandbox */ /*!100100 SELECT 3 */",
             "SELECT 3",
         );
+        // Nested comments, markers in strings and in comments, and unterminated comments.
         check(
             mariadb,
             "SELECT 1 /*!40101 + /* x */ 2 */",

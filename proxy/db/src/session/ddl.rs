@@ -141,7 +141,8 @@ impl DdlRecord<'_> {
         ignore_server_error(backend.run_control(&statements).await)
     }
 
-    /// Returns the time of the first attempt in microseconds, and records it if this is that attempt.
+    /// Returns the time of the first attempt in microseconds, and records it if this is that
+    /// attempt.
     async fn start_time_us(
         &self,
         backend: &mut Backend,
@@ -170,6 +171,40 @@ impl DdlRecord<'_> {
                 .await,
         )
     }
+
+    /// Continues the record of an earlier attempt, or writes a new one. Returns the progress of
+    /// each part, and whether that part has already succeeded.
+    ///
+    /// `fingerprints` holds the current fingerprint of each part's table.
+    async fn resume_or_start(
+        &self,
+        backend: &mut Backend,
+        fingerprints: Vec<String>,
+        part_count: usize,
+    ) -> Result<(Vec<ShardProgress>, Vec<bool>), BackendError> {
+        let mut progress = self.read(backend).await?;
+        let is_done = |(progress, fingerprint_now): (&ShardProgress, &String)| {
+            !progress.has_failed && progress.before != *fingerprint_now
+        };
+        let mut is_part_done: Vec<bool> = progress.iter().zip(&fingerprints).map(is_done).collect();
+
+        // If the shards have no differences, any record is left from a change that has ended.
+        if progress.len() != part_count
+            || are_equal(&fingerprints)
+            || !is_part_done.contains(&false)
+        {
+            progress = fingerprints
+                .into_iter()
+                .map(|before| ShardProgress {
+                    before,
+                    has_failed: false,
+                })
+                .collect();
+            is_part_done = vec![false; part_count];
+            self.write(backend, &progress).await?;
+        }
+        Ok((progress, is_part_done))
+    }
 }
 
 /// Adds the state of the shards to the error of a statement that has changed some of them.
@@ -180,6 +215,16 @@ fn partial_ddl_error(error: &BackendError, changed: usize, total: usize) -> Back
     );
     error.text.extend(advice.into_bytes());
     error.into()
+}
+
+/// Records which parts have succeeded in this attempt, and which ones a server has rejected.
+fn update_progress(outcomes: &Outcomes, progress: &mut [ShardProgress], is_part_done: &mut [bool]) {
+    for (part, outcome) in outcomes.iter().enumerate() {
+        is_part_done[part] |= matches!(outcome, Some(Ok(_)));
+        if let Some(outcome) = outcome {
+            progress[part].has_failed = matches!(outcome, Err(BackendError::Server(_)));
+        }
+    }
 }
 
 impl Session {
@@ -199,51 +244,33 @@ impl Session {
 
         let mut lanes = self.acquire_lanes(sources).await?;
         let names = self.client.names.clone();
+        // The copies of a broadcast table must all see the same `NOW()`.
         let shares_time = !is_sharded
             && !self.variables.has_fixed_time()
             && self.database.planner.reads_clock(sql, &self.context);
 
         let outcome = async {
-            let current = table_fingerprints(&mut lanes, sources, tables, &names).await?;
-            let mut progress = record.read(&mut lanes[0].held.backend).await?;
-            let is_done = |(progress, fingerprint_now): (&ShardProgress, &String)| {
-                !progress.has_failed && progress.before != *fingerprint_now
-            };
-            let mut done: Vec<bool> = progress.iter().zip(&current).map(is_done).collect();
+            let fingerprints = table_fingerprints(&mut lanes, sources, tables, &names).await?;
+            let (mut progress, mut is_part_done) = record
+                .resume_or_start(&mut lanes[0].held.backend, fingerprints, parts.len())
+                .await?;
 
-            // If the shards have no differences, any record is left from a change that has ended.
-            if progress.len() != parts.len() || are_equal(&current) || !done.contains(&false) {
-                progress = current
-                    .into_iter()
-                    .map(|before| ShardProgress {
-                        before,
-                        has_failed: false,
-                    })
-                    .collect();
-                done = vec![false; parts.len()];
-                record.write(&mut lanes[0].held.backend, &progress).await?;
-            }
-
+            // Skip the shards that an earlier attempt has changed.
             lanes
                 .iter_mut()
-                .for_each(|lane| lane.parts.retain(|part| !done[*part]));
+                .for_each(|lane| lane.parts.retain(|part| !is_part_done[*part]));
             if shares_time {
                 let time = record
-                    .start_time_us(&mut lanes[0].held.backend, done.contains(&true))
+                    .start_time_us(&mut lanes[0].held.backend, is_part_done.contains(&true))
                     .await?;
                 stop_clocks(&mut lanes, time).await?;
             }
 
             let mut outcomes = Outcomes::new();
             run_lanes(&mut lanes, parts, parameters, true, &mut outcomes).await;
-            for (part, outcome) in outcomes.iter().enumerate() {
-                done[part] |= matches!(outcome, Some(Ok(_)));
-                if let Some(outcome) = outcome {
-                    progress[part].has_failed = matches!(outcome, Err(BackendError::Server(_)));
-                }
-            }
+            update_progress(&outcomes, &mut progress, &mut is_part_done);
 
-            let changed = done.iter().filter(|is_done| **is_done).count();
+            let changed_count = is_part_done.iter().filter(|is_done| **is_done).count();
             let total = match collect_responses(outcomes) {
                 Ok(responses) => sum_ok_packets(
                     responses.into_iter().map(|response| response.done),
@@ -253,7 +280,8 @@ impl Session {
                         &Merge::Same
                     },
                 ),
-                Err(error @ BackendError::Server(_)) if changed == 0 => {
+                // No shard has changed, so there is nothing to resume.
+                Err(error @ BackendError::Server(_)) if changed_count == 0 => {
                     record.remove(&mut lanes[0].held.backend).await?;
                     return Err(error);
                 }
@@ -267,10 +295,10 @@ impl Session {
                     OkPacket::default()
                 }
                 Err(error) => {
-                    tracing::warn!(record = record.table, changed, %error, "DDL has succeeded on only some shards; run it again to complete it");
+                    tracing::warn!(record = record.table, changed = changed_count, %error, "DDL has succeeded on only some shards; run it again to complete it");
                     // If this fails, the fingerprints alone identify the shards that have changed.
                     let _ = record.write(&mut lanes[0].held.backend, &progress).await;
-                    return Err(partial_ddl_error(&error, changed, parts.len()));
+                    return Err(partial_ddl_error(&error, changed_count, parts.len()));
                 }
             };
             Ok(total)

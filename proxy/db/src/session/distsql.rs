@@ -14,6 +14,8 @@ use crate::{ChangeError, StartError};
 pub(super) const CHANGE_FAILED: u16 = 9001;
 
 impl Session {
+    /// Executes a DistSQL statement, which inspects or changes the proxy's rules, and writes its
+    /// response. Only administrators may use DistSQL.
     pub(super) async fn run_distsql(&mut self, statement: DistSql) -> Result<(), CommandError> {
         if !self.user.is_admin {
             let text = "Access denied; DistSQL requires a user with `admin: true`";
@@ -41,6 +43,7 @@ impl Session {
                 let root =
                     export_database(&self.cluster.settings.files, &self.database_name(database)?);
                 let mut rows = describe_table_rules(&root);
+                // The first column is the table name.
                 rows.retain(|row| {
                     table
                         .as_ref()

@@ -28,12 +28,145 @@ pub(super) struct Lane {
 /// Location of the rows of one part of a statement.
 enum PartRows {
     /// Rows buffered in memory, because the connection had to run another part.
-    Here(VecDeque<Bytes>),
+    Buffered(VecDeque<Bytes>),
     /// Rows still to be read from the connection of the lane with this index.
-    There(usize),
+    Streaming(usize),
     /// The part has not started, and is the next one of the lane with this index or follows it.
-    Later(usize),
+    NotStarted(usize),
     Ended,
+}
+
+/// The results of the parts of a query, from which a merge reads one row at a time.
+struct PartResults<'a> {
+    lanes: &'a mut [Lane],
+    parts: &'a [Part],
+    parameters: Option<&'a [Parameter]>,
+    /// The column definitions of each part.
+    columns: Vec<Vec<Column>>,
+    /// The remaining rows of each part.
+    rows: Vec<PartRows>,
+    /// The combined warnings and status of the parts that have ended.
+    total: OkPacket,
+    /// The size of all rows that were buffered.
+    buffered_bytes: usize,
+}
+
+impl<'a> PartResults<'a> {
+    /// Starts the parts and reads their column definitions. The lanes work in parallel.
+    async fn start(
+        lanes: &'a mut [Lane],
+        parts: &'a [Part],
+        merge: &RowMerge,
+        parameters: Option<&'a [Parameter]>,
+    ) -> Result<Self, MergeError> {
+        let mut results = Self {
+            lanes,
+            parts,
+            parameters,
+            columns: vec![Vec::new(); parts.len()],
+            rows: parts.iter().map(|_| PartRows::Ended).collect(),
+            total: OkPacket::default(),
+            buffered_bytes: 0,
+        };
+
+        // Each round sends the next part of every lane, and only then reads the responses.
+        loop {
+            let mut sent_parts = Vec::new();
+            for (lane_index, lane) in results.lanes.iter_mut().enumerate() {
+                if let Some(part) = lane.parts.pop_front() {
+                    send_part(&mut lane.held.backend, &parts[part], parameters).await?;
+                    sent_parts.push((lane_index, part));
+                }
+            }
+            if sent_parts.is_empty() {
+                return Ok(results);
+            }
+
+            for (lane_index, part) in sent_parts {
+                let lane = &mut results.lanes[lane_index];
+                results.columns[part] = read_columns(&mut lane.held.backend).await?;
+                if lane.parts.is_empty() || merge.is_sequential() {
+                    results.rows[part] = PartRows::Streaming(lane_index);
+                    // A sequential merge starts the other parts of the lane when it needs their
+                    // rows.
+                    for later_part in lane.parts.drain(..) {
+                        results.rows[later_part] = PartRows::NotStarted(lane_index);
+                        results.columns[later_part] = results.columns[part].clone();
+                    }
+                } else {
+                    // A connection streams one result at a time, so buffer this one before its next
+                    // part.
+                    results.rows[part] = PartRows::Buffered(results.buffer_rows(lane_index).await?);
+                }
+            }
+        }
+    }
+
+    /// Reads the rest of a lane's current result into memory.
+    async fn buffer_rows(&mut self, lane_index: usize) -> Result<VecDeque<Bytes>, MergeError> {
+        let mut rows = VecDeque::new();
+        while let Some(row) = self.read_row(lane_index).await? {
+            self.buffered_bytes += row.len();
+            if self.buffered_bytes > ROWS_BYTES_MAX {
+                return Err(buffer_limit_exceeded());
+            }
+            rows.push_back(row);
+        }
+        Ok(rows)
+    }
+
+    /// Returns the next row of a part, or `None` at its end. Starts the part if necessary.
+    async fn next_row(&mut self, part: usize) -> Result<Option<Bytes>, MergeError> {
+        if let PartRows::NotStarted(lane_index) = self.rows[part] {
+            self.start_deferred_part(part, lane_index).await?;
+        }
+
+        let row = match self.rows[part] {
+            PartRows::Buffered(ref mut rows) => rows.pop_front(),
+            PartRows::Streaming(lane_index) => self.read_row(lane_index).await?,
+            PartRows::NotStarted(_) | PartRows::Ended => None,
+        };
+        if row.is_none() {
+            self.rows[part] = PartRows::Ended;
+        }
+        Ok(row)
+    }
+
+    /// Starts a part of a sequential merge, and verifies that it has the column types that the
+    /// merge has assumed for it.
+    async fn start_deferred_part(
+        &mut self,
+        part: usize,
+        lane_index: usize,
+    ) -> Result<(), MergeError> {
+        let backend = &mut self.lanes[lane_index].held.backend;
+        send_part(backend, &self.parts[part], self.parameters).await?;
+
+        let column_type = |column: &Column| (column.kind, column.flags & UNSIGNED);
+        let columns = read_columns(backend).await?;
+        if !columns
+            .iter()
+            .map(column_type)
+            .eq(self.columns[part].iter().map(column_type))
+        {
+            return Err(unexpected_response(
+                "the shards returned different column types; use the same definition in all shards",
+            ));
+        }
+        self.rows[part] = PartRows::Streaming(lane_index);
+        Ok(())
+    }
+
+    /// Reads a row from a lane's connection. Returns `None` at the end of the result.
+    async fn read_row(&mut self, lane_index: usize) -> Result<Option<Bytes>, BackendError> {
+        match self.lanes[lane_index].held.backend.read_row().await? {
+            Row::Row(row) => Ok(Some(row)),
+            Row::End(done) => {
+                add_warnings_and_status(&mut self.total, &done);
+                Ok(None)
+            }
+        }
+    }
 }
 
 impl Session {
@@ -94,6 +227,8 @@ impl Session {
         }
     }
 
+    /// Runs the parts of a query on their lanes and writes the merged rows to the client. Returns
+    /// the combined warnings and status of the parts.
     async fn merge_parts(
         &mut self,
         lanes: &mut [Lane],
@@ -101,62 +236,13 @@ impl Session {
         merge: &RowMerge,
         parameters: Option<&[Parameter]>,
     ) -> Result<OkPacket, MergeError> {
-        let mut columns: Vec<Vec<Column>> = vec![Vec::new(); parts.len()];
-        let mut rows: Vec<PartRows> = parts.iter().map(|_| PartRows::Ended).collect();
-        let mut total = OkPacket::default();
-        let mut bytes = 0;
-
-        loop {
-            let mut sent = Vec::new();
-            for (lane_index, lane) in lanes.iter_mut().enumerate() {
-                if let Some(part) = lane.parts.pop_front() {
-                    send_part(&mut lane.held.backend, &parts[part], parameters).await?;
-                    sent.push((lane_index, part));
-                }
-            }
-            if sent.is_empty() {
-                break;
-            }
-
-            for (lane_index, part) in sent {
-                let lane = &mut lanes[lane_index];
-                columns[part] = read_columns(&mut lane.held.backend).await?;
-                if lane.parts.is_empty() || merge.is_sequential() {
-                    rows[part] = PartRows::There(lane_index);
-                    for later in lane.parts.drain(..) {
-                        (rows[later], columns[later]) =
-                            (PartRows::Later(lane_index), columns[part].clone());
-                    }
-                    continue;
-                }
-
-                // A connection streams one result at a time, so buffer this one before its next
-                // part.
-                let mut buffered = VecDeque::new();
-                loop {
-                    match lane.held.backend.read_row().await? {
-                        Row::Row(row) => {
-                            bytes += row.len();
-                            if bytes > ROWS_BYTES_MAX {
-                                return Err(buffer_limit_exceeded());
-                            }
-                            buffered.push_back(row);
-                        }
-                        Row::End(done) => {
-                            add_warnings_and_status(&mut total, &done);
-                            break;
-                        }
-                    }
-                }
-                rows[part] = PartRows::Here(buffered);
-            }
-        }
+        let mut results = PartResults::start(lanes, parts, merge, parameters).await?;
 
         let format = match parameters {
             None => Format::Text,
             Some(_) => Format::Binary,
         };
-        let mut merger = Merger::new(merge, &columns, format, ROWS_BYTES_MAX)?;
+        let mut merger = Merger::new(merge, &results.columns, format, ROWS_BYTES_MAX)?;
         let mut definitions: Option<Vec<Vec<u8>>> =
             Some(merger.columns().iter().map(Column::write).collect());
 
@@ -169,49 +255,13 @@ impl Session {
                 self.client.write_columns(&definitions).await?;
             }
             match step {
-                Step::Row(_) if self.client.is_full() => return Ok(total),
+                Step::Row(_) if self.client.is_full() => return Ok(results.total),
                 Step::Row(row) => self.client.write_row(&row.into()).await?,
-                Step::Done => return Ok(total),
-                Step::Need(part) => {
-                    if let PartRows::Later(lane_index) = rows[part] {
-                        let backend = &mut lanes[lane_index].held.backend;
-                        send_part(backend, &parts[part], parameters).await?;
-                        let shape = |column: &Column| (column.kind, column.flags & UNSIGNED);
-                        if !read_columns(backend)
-                            .await?
-                            .iter()
-                            .map(shape)
-                            .eq(columns[part].iter().map(shape))
-                        {
-                            return Err(unexpected_response(
-                                "the shards returned different column types; use the same definition in all shards",
-                            ));
-                        }
-                        rows[part] = PartRows::There(lane_index);
-                    }
-
-                    let next = match &mut rows[part] {
-                        PartRows::Here(buffered) => buffered.pop_front(),
-                        PartRows::There(lane_index) => {
-                            match lanes[*lane_index].held.backend.read_row().await? {
-                                Row::Row(row) => Some(row),
-                                Row::End(done) => {
-                                    add_warnings_and_status(&mut total, &done);
-                                    None
-                                }
-                            }
-                        }
-                        PartRows::Later(_) | PartRows::Ended => None,
-                    };
-
-                    match next {
-                        Some(row) => merger.push(part, row.into())?,
-                        None => {
-                            rows[part] = PartRows::Ended;
-                            merger.end(part);
-                        }
-                    }
-                }
+                Step::Done => return Ok(results.total),
+                Step::Need(part) => match results.next_row(part).await? {
+                    Some(row) => merger.push(part, row.into())?,
+                    None => merger.end(part),
+                },
             }
         }
     }

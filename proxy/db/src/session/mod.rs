@@ -137,6 +137,8 @@ impl Drop for Session {
 }
 
 impl Session {
+    /// Creates and registers the session of a client that has logged in. `selected` is its initial
+    /// database, and `core` identifies the worker thread that serves it.
     pub(crate) fn new(
         live: Arc<LiveConfig>,
         cluster: Arc<Cluster>,
@@ -149,6 +151,7 @@ impl Session {
         let handle = cluster.sessions.add(id, &user.name, peer);
         let client = Client {
             packets,
+            // A capability applies only if both the client and the proxy have announced it.
             capabilities: login.capabilities & cluster.greeting.capabilities,
             has_extended_metadata: login.extended_capabilities
                 & cluster.greeting.extended_capabilities
@@ -336,6 +339,8 @@ impl Session {
 
         let version = self.cluster.schema_version.load(Relaxed);
         held.backend.expect_schema(version);
+        // Register the connection, so that `KILL QUERY` reaches it. The same lock reveals a
+        // cancellation that has already happened.
         let connection_key = (source, held.backend.id);
         let is_cancelled = {
             let mut activity = self.handle.activity();
@@ -345,29 +350,30 @@ impl Session {
             activity.is_cancelled
         };
 
-        let mut joined = if is_cancelled {
+        let mut outcome = if is_cancelled {
             Err(ServerError::new(1317, b"70100", "Query execution was interrupted").into())
         } else {
             self.join_transaction(&mut held).await
         };
-        if joined.is_ok() && self.shows_autocommit && held.backend.is_autocommit {
-            joined = held
+        // A statement that reads `@@autocommit` must see the session's value.
+        if outcome.is_ok() && self.shows_autocommit && held.backend.is_autocommit {
+            outcome = held
                 .backend
                 .run_control(&["SET SESSION autocommit = 0"])
                 .await;
-        } else if joined.is_ok()
+        } else if outcome.is_ok()
             && !self.shows_autocommit
             && self.transaction.is_none()
             && !held.backend.is_autocommit
         {
             // A pinned connection keeps this setting from an earlier transaction.
-            joined = held
+            outcome = held
                 .backend
                 .run_control(&["SET SESSION autocommit = 1"])
                 .await;
         }
 
-        match joined {
+        match outcome {
             Ok(()) => Ok(held),
             Err(error) => {
                 self.hold_connection(held);

@@ -180,6 +180,7 @@ mod tests {
             })
         };
 
+        // Numbers are little-endian, and the flag determines the sign.
         assert_eq!(decode(ColumnType::TINY, false, &[0xff]), Value::Integer(-1));
         assert_eq!(decode(ColumnType::TINY, true, &[0xff]), Value::Integer(255));
         assert_eq!(
@@ -196,19 +197,24 @@ mod tests {
             decode(ColumnType::VAR_STRING, false, b"\x03abc"),
             text("abc")
         );
-        let day = [4, 0xea, 7, 12, 21];
-        assert_eq!(decode(ColumnType::DATE, false, &day), text("2026-12-21"));
+        // Temporal values start with their length. 0x07ea is the year 2026.
+        let date = [4, 0xea, 7, 12, 21];
+        assert_eq!(decode(ColumnType::DATE, false, &date), text("2026-12-21"));
         assert_eq!(
-            decode(ColumnType::DATETIME, false, &day),
+            decode(ColumnType::DATETIME, false, &date),
             text("2026-12-21 00:00:00")
         );
-        let moment = [11, 0xea, 7, 12, 21, 2, 19, 18, 1, 0, 0, 0];
+        let date_time = [11, 0xea, 7, 12, 21, 2, 19, 18, 1, 0, 0, 0];
         assert_eq!(
-            decode(ColumnType::DATETIME, false, &moment),
+            decode(ColumnType::DATETIME, false, &date_time),
             text("2026-12-21 02:19:18.000001")
         );
-        let span = [8, 1, 34, 0, 0, 0, 22, 59, 59];
-        assert_eq!(decode(ColumnType::TIME, false, &span), text("-838:59:59"));
+        // Negative, 34 days and 22:59:59, which is the smallest TIME.
+        let duration = [8, 1, 34, 0, 0, 0, 22, 59, 59];
+        assert_eq!(
+            decode(ColumnType::TIME, false, &duration),
+            text("-838:59:59")
+        );
 
         for value in [
             Value::Null,

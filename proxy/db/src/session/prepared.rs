@@ -84,6 +84,8 @@ pub(super) fn invalid_arguments_error(malformed: MalformedPacket) -> ServerError
 
 impl Session {
     /// Handles `COM_STMT_PREPARE`.
+    /// The proxy keeps the statement's text under an ID of its own, and responds with the
+    /// definitions of its parameters and columns.
     pub(crate) async fn prepare_statement(&mut self, sql: Bytes) -> Result<(), CommandError> {
         // Allocate an ID even if preparing fails. Otherwise `LAST_STATEMENT_ID` would run the
         // previous statement with the parameters meant for this one.
@@ -114,19 +116,18 @@ impl Session {
         // Describe parameters as MariaDB does, which also has no type for them yet.
         let parameter = Column {
             name: b"?".to_vec(),
-            collation: 63,
+            collation: 63, // binary
             kind: diwan_wire_mysql::ColumnType::NULL,
-            flags: 128,
+            flags: 128, // BINARY_FLAG
             ..Column::default()
         };
         let parameters = vec![parameter.write(); placeholders];
-        let (Ok(parameter_count), Ok(column_count)) = (
-            u16::try_from(parameters.len()),
-            u16::try_from(columns.len()),
-        ) else {
+        let too_many_placeholders = |_| {
             let text = "Prepared statement contains too many placeholders";
-            return Err(ServerError::new(1390, b"HY000", text).into());
+            ServerError::new(1390, b"HY000", text)
         };
+        let parameter_count = u16::try_from(parameters.len()).map_err(too_many_placeholders)?;
+        let column_count = u16::try_from(columns.len()).map_err(too_many_placeholders)?;
 
         let statement = PreparedStatement {
             binding: self.new_binding(&sql),

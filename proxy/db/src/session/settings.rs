@@ -31,12 +31,16 @@ fn invalid_value_error(name: &str, value: &str) -> CommandError {
 }
 
 impl Session {
+    /// Executes the assignments of a `SET` statement, and returns its OK packet.
+    ///
+    /// The proxy handles the variables that it manages itself, in order. The others are then set on
+    /// a server in one statement. A change of `autocommit` takes effect last.
     pub(crate) async fn apply_assignments(
         &mut self,
         assignments: &[Assignment],
     ) -> Result<OkPacket, CommandError> {
         let mut autocommit = None;
-        let mut for_server = Vec::new();
+        let mut server_assignments = Vec::new();
 
         for assignment @ Assignment {
             target,
@@ -55,15 +59,9 @@ impl Session {
                 }
                 // A server would apply this limit to each shard's part of a result.
                 Target::Session(name) if name == b"sql_select_limit" => {
-                    let limit = match &*self.evaluate_assignment(assignment).await? {
-                        "DEFAULT" => u64::MAX,
-                        value => value
-                            .parse::<i128>()
-                            .map_err(|_| invalid_value_error("sql_select_limit", value))?
-                            .clamp(0, u64::MAX.into()) as u64,
-                    };
-                    self.context.select_limit = Some(limit).filter(|limit| *limit < u64::MAX);
+                    self.set_select_limit(assignment).await?;
                 }
+                // The query in the value may read sharded tables, so it must be planned.
                 Target::User(name) if *has_query => {
                     let query = concat_bytes(&[
                         b"SELECT ",
@@ -85,6 +83,8 @@ impl Session {
                         .map(<[u8]>::to_ascii_lowercase)
                         .collect();
                 }
+                // The proxy depends on session tracking, so clients cannot change it on the
+                // servers.
                 Target::Session(name) if name.starts_with(b"session_track_") => {}
                 Target::Session(name) if SINGLE_USE_VARIABLES.contains(&&**name) => {
                     let name = String::from_utf8_lossy(name);
@@ -107,17 +107,18 @@ impl Session {
                             .await?;
                     }
                 }
-                _ => for_server.push(assignment),
+                _ => server_assignments.push(assignment),
             }
         }
 
-        let done = if for_server.is_empty() {
+        let done = if server_assignments.is_empty() {
             OkPacket::default()
         } else {
-            self.set_on_server(&for_server).await?
+            self.set_on_server(&server_assignments).await?
         };
 
         if let Some(autocommit) = autocommit {
+            // As in MySQL, enabling autocommit commits the open transaction.
             if autocommit && !self.is_autocommit {
                 self.commit_or_report().await?;
             }
@@ -125,6 +126,19 @@ impl Session {
             self.update_status_flags();
         }
         Ok(done)
+    }
+
+    /// Handles an assignment to `sql_select_limit`. The maximum value means that there is no limit.
+    async fn set_select_limit(&mut self, assignment: &Assignment) -> Result<(), CommandError> {
+        let limit = match &*self.evaluate_assignment(assignment).await? {
+            "DEFAULT" => u64::MAX,
+            value => value
+                .parse::<i128>()
+                .map_err(|_| invalid_value_error("sql_select_limit", value))?
+                .clamp(0, u64::MAX.into()) as u64,
+        };
+        self.context.select_limit = Some(limit).filter(|limit| *limit < u64::MAX);
+        Ok(())
     }
 
     /// Handles `SET TRANSACTION`, which applies to the next transaction.
@@ -219,13 +233,15 @@ impl Session {
         self.hold_and_check(held, outcome).await.map(|()| done)
     }
 
+    /// Copies the values that `assignments` have produced on `backend` to the session, so that they
+    /// can be replayed on its other connections.
     async fn read_back_assignments(
         &mut self,
         backend: &mut Backend,
         assignments: &[&Assignment],
     ) -> Result<(), BackendError> {
         let mut variables = self.variables_with_changes(backend);
-        let mut user_names = Vec::new();
+        let mut user_variable_names = Vec::new();
         let had_collation = self
             .variables
             .system_literal("collation_connection")
@@ -235,12 +251,12 @@ impl Session {
             target, value, sql, ..
         } in assignments
         {
-            let is_named = |word: &[u8]| {
+            let mentions = |word: &[u8]| {
                 sql.windows(word.len())
                     .any(|part| part.eq_ignore_ascii_case(word))
             };
             match target {
-                Target::User(name) => user_names.push(quote_identifier(name)),
+                Target::User(name) => user_variable_names.push(quote_identifier(name)),
                 // The server reports the current time then, which would stop the clock elsewhere.
                 Target::Session(name)
                     if name == b"timestamp"
@@ -249,8 +265,8 @@ impl Session {
                     variables = variables.with_system("timestamp", "DEFAULT");
                 }
                 // Session tracking does not report the collation that these statements select.
-                _ if is_named(b"collat")
-                    || *target == Target::Names && (had_collation || !is_named(b"NAMES")) =>
+                _ if mentions(b"collat")
+                    || *target == Target::Names && (had_collation || !mentions(b"NAMES")) =>
                 {
                     let rows = backend.query_rows(b"SELECT @@collation_connection").await?;
                     if let Some([Some(collation)]) = rows.first().map(|row| &row[..]) {
@@ -261,7 +277,7 @@ impl Session {
             }
         }
 
-        self.store_variables(backend, variables, &user_names)
+        self.store_variables(backend, variables, &user_variable_names)
             .await?;
 
         // SET NAMES also gives the results a collation, which appears in column definitions but
@@ -307,7 +323,7 @@ impl Session {
     pub(super) fn apply_variables(&mut self) {
         let defaults = &self.cluster.defaults;
         let context = &mut self.context;
-        let text = |name: &str| {
+        let unquoted_value = |name: &str| {
             Some(
                 self.variables
                     .system_literal(name)?
@@ -318,29 +334,30 @@ impl Session {
             )
         };
 
-        let mode = self
+        let sql_mode = self
             .variables
             .system_literal("sql_mode")
             .unwrap_or(&defaults.sql_mode);
-        let digits = self
+        let division_digits = self
             .variables
             .system_literal("div_precision_increment")
             .unwrap_or(&defaults.div_precision_increment);
 
-        context.ansi_quotes = has_mode(mode, "ANSI_QUOTES");
-        context.no_backslash_escapes = has_mode(mode, "NO_BACKSLASH_ESCAPES");
-        context.no_auto_value_on_zero = has_mode(mode, "NO_AUTO_VALUE_ON_ZERO");
-        context.has_unusual_arithmetic = digits != b"4"
+        context.ansi_quotes = has_mode(sql_mode, "ANSI_QUOTES");
+        context.no_backslash_escapes = has_mode(sql_mode, "NO_BACKSLASH_ESCAPES");
+        context.no_auto_value_on_zero = has_mode(sql_mode, "NO_AUTO_VALUE_ON_ZERO");
+        // 4 is the server's default for `div_precision_increment`.
+        context.has_unusual_arithmetic = division_digits != b"4"
             || ["HIGH_NOT_PRECEDENCE", "NO_UNSIGNED_SUBTRACTION", "ORACLE"]
                 .iter()
-                .any(|flag| has_mode(mode, flag));
+                .any(|flag| has_mode(sql_mode, flag));
 
-        let collation =
-            text("character_set_client").and_then(|name| defaults.collations.get(&name).copied());
+        let collation = unquoted_value("character_set_client")
+            .and_then(|name| defaults.collations.get(&name).copied());
         context.collation = collation.unwrap_or(self.kind.charset.into());
 
-        let seconds =
-            text("wait_timeout").and_then(|seconds| String::from_utf8_lossy(&seconds).parse().ok());
+        let seconds = unquoted_value("wait_timeout")
+            .and_then(|seconds| String::from_utf8_lossy(&seconds).parse().ok());
         self.idle_timeout = Duration::from_secs(seconds.unwrap_or(DEFAULT_IDLE_TIMEOUT_SECONDS));
         self.update_status_flags();
     }

@@ -75,6 +75,10 @@ impl Session {
         sources
     }
 
+    /// Makes one attempt to start a transaction with a consistent snapshot of all primaries.
+    ///
+    /// Two-phase commits are paused while the data sources take their snapshots, so that each
+    /// transaction is visible on all of them or on none.
     async fn try_snapshot(&mut self, is_read_only: bool) -> Result<(), PauseError> {
         let cluster = self.cluster.clone();
         let sources = self.snapshot_sources();
@@ -105,9 +109,11 @@ impl Session {
         }
 
         self.begin_transaction(is_read_only, true);
+        // Acquiring the connections again joins them to the transaction, which takes the snapshots.
         self.acquire_all(&sources).await?;
         self.set_scope(TransactionScope::Snapshot);
 
+        // The snapshots are consistent only if the pause has lasted on every server.
         if let Some(pause) = pause {
             for (source, held) in &mut self.held {
                 if sources.contains(source) {

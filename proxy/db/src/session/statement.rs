@@ -23,9 +23,12 @@ const UNMERGEABLE_ERRORS: [u16; 2] = [1235, 1038];
 /// The errors that an outdated schema can cause: an unknown column, a wrong number of values, and
 /// an unknown table.
 const SCHEMA_ERRORS: [u16; 3] = [1054, 1136, 1146];
-/// The errors of a server that is shutting down, of a lost connection, and of an unreachable server.
+/// The errors of a server that is shutting down, of a lost connection, and of an unreachable
+/// server.
 const CONNECTION_ERRORS: [u16; 3] = [1053, 1158, 1429];
 const READ_ONLY_ERROR: u16 = 1290;
+/// `ER_EMPTY_QUERY`.
+const EMPTY_QUERY_ERROR: u16 = 1065;
 
 /// Returns the value of FOUND_ROWS() after a query on `backend` has sent this many rows.
 pub(super) async fn found_rows(
@@ -100,6 +103,7 @@ pub(super) async fn relay_response(
     loop {
         let (ending, done) = match response_start {
             ResponseStart::Done(done) => (ResponseEnd::Ok, done),
+            // `LOAD DATA LOCAL`: forward the request, then the file, which an empty packet ends.
             ResponseStart::File(request) => {
                 client.packets.write(&request);
                 client.packets.flush().await?;
@@ -128,6 +132,7 @@ pub(super) async fn relay_response(
             return Ok((ending, done));
         }
 
+        // Another result follows, so end this one here, with the flag that announces the next.
         let status = client.status;
         client.status |= ServerStatus::MORE_RESULTS;
         client.write_end(ending, done);
@@ -163,6 +168,7 @@ impl Session {
         }
 
         let plan = self.plan_statement(sql, parameters.unwrap_or_default());
+        // `SHOW WARNINGS` and its variants report the diagnostics of the previous statement.
         if !matches!(
             plan,
             Ok(Plan {
@@ -175,7 +181,10 @@ impl Session {
 
         let (ending, done) = match plan {
             // A statement that contains only comments succeeds without running.
-            Err(rejection) if rejection.number == 1065 => (ResponseEnd::Ok, OkPacket::default()),
+            Err(rejection) if rejection.number == EMPTY_QUERY_ERROR => {
+                (ResponseEnd::Ok, OkPacket::default())
+            }
+            // The session evaluates `SET` from its text, so the parameters become literals.
             Ok(Plan {
                 action: Action::Session(Command::Set(_)),
                 ..
@@ -293,12 +302,14 @@ impl Session {
         }
 
         // A write with several statements needs a transaction to be atomic.
-        let is_divided = plan.access == Access::Write && (parts.len() > 1 || plan.guard.is_some());
+        let is_multi_statement_write =
+            plan.access == Access::Write && (parts.len() > 1 || plan.guard.is_some());
         // `SET TRANSACTION` applies to the next transaction, even if that is a single autocommit
         // statement.
         let has_characteristics =
             plan.access != Access::Define && self.next_characteristics.is_some();
-        let is_implicit = self.transaction.is_none() && (is_divided || has_characteristics);
+        let is_implicit =
+            self.transaction.is_none() && (is_multi_statement_write || has_characteristics);
         let mut sources = self.sources_for(parts, plan.access)?;
         if is_implicit {
             self.begin_transaction(false, false);
@@ -353,8 +364,9 @@ impl Session {
     ) -> Result<(ResponseEnd, OkPacket), CommandError> {
         let is_plain_read = plan.access == Access::Read && plan.last_id != LastId::OnServer;
         let mut may_repeat = is_plain_read && self.transaction.is_none();
-        let results = self.client.results;
+        let results_before = self.client.results;
         loop {
+            // Parts that run one after another on the same server must see the same snapshot.
             let shares_server =
                 || (1..sources.len()).any(|part| sources[..part].contains(&sources[part]));
             let has_snapshot = is_plain_read && shares_server() && self.begin_statement_snapshot();
@@ -369,13 +381,15 @@ impl Session {
             if error.number == READ_ONLY_ERROR {
                 self.discard_connections(sources);
             }
+            // A read can be repeated only if the client has received no part of its result.
             if !may_repeat
-                || results != self.client.results
+                || results_before != self.client.results
                 || !CONNECTION_ERRORS.contains(&error.number)
             {
                 return outcome;
             }
 
+            // Update the health of the servers, and retry only if that changes the routing.
             self.release_connections();
             join_all(
                 sources
@@ -452,6 +466,7 @@ impl Session {
             merge => Box::pin(self.run_all_parts(parts, sources, merge, parameters)).await?,
         };
 
+        // Remember which connections have written, because only those take part in the commit.
         if plan.access == Access::Write {
             for source in sources {
                 if let Some(held) = self.held.get_mut(source) {
@@ -581,23 +596,24 @@ impl Session {
             && self.transaction.is_none();
         loop {
             let mut held = self.acquire_connection(source).await?;
+            // A pinned connection has state that a new connection would lack.
             is_repeatable &= held.pin.is_none();
 
             let response_start = match send_part(&mut held.backend, part, parameters).await {
                 Ok(()) => held.backend.read_response_start().await,
                 Err(error) => Err(error),
             };
-            let relayed = match response_start {
+            let relay_result = match response_start {
                 Ok(response_start) => {
                     relay_response(&mut self.client, &mut held.backend, response_start).await
                 }
                 Err(error) => Err(RelayError::Silence(error)),
             };
 
-            match relayed {
-                Ok(relayed) => {
+            match relay_result {
+                Ok(relay_result) => {
                     self.hold_connection(held);
-                    return Ok(relayed);
+                    return Ok(relay_result);
                 }
                 Err(RelayError::Client(error)) => return Err(error.into()),
                 // The server probably closed the connection while it was idle, so retry the read

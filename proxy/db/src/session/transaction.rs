@@ -17,6 +17,25 @@ pub(crate) enum TransactionMode {
     Plain(Vec<u8>),
 }
 
+/// Returns the outcome of a LOCAL transaction whose `COMMIT` has failed on one database, after it
+/// has succeeded on `committed_sources`.
+fn failed_commit_outcome(error: &BackendError, committed_sources: &[String]) -> CommitOutcome {
+    let unknown = |text: String| CommitOutcome::Unknown(ServerError::new(1180, b"08007", text));
+
+    if !committed_sources.is_empty() {
+        unknown(format!(
+            "committed on {} but possibly not on the other databases, because \
+             transactions are LOCAL: {error}",
+            committed_sources.join(", ")
+        ))
+    } else if matches!(error, BackendError::Lost { .. }) {
+        unknown(format!("the outcome of the commit is unknown: {error}"))
+    } else {
+        let text = format!("rolled back: {error}");
+        CommitOutcome::RolledBack(ServerError::new(1180, b"40001", text))
+    }
+}
+
 /// The purpose of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TransactionScope {
@@ -167,6 +186,7 @@ impl Session {
         if held.branch.is_some() {
             return Ok(());
         }
+        // A member that joins again is a new connection, which lacks the earlier changes.
         if transaction.scope == TransactionScope::Lost
             || transaction.members.contains(&held.backend.source)
         {
@@ -193,6 +213,7 @@ impl Session {
             TransactionMode::Xa(undecided) => {
                 let branch = undecided.branch(held.backend.id);
                 let start = format!("XA START {branch}");
+                // If nothing else must run, `XA START` shares a round trip with the next command.
                 if statements.is_empty() && transaction.savepoints.is_empty() {
                     held.backend.schedule_begin(start)
                 } else {
@@ -200,6 +221,7 @@ impl Session {
                 }
                 Some(branch)
             }
+            // `BEGIN` would release the table locks, so turn off autocommit instead.
             TransactionMode::Plain(_) if held.backend.has_locked_tables() => {
                 statements.push(b"SET SESSION autocommit = 0".to_vec());
                 None
@@ -210,6 +232,7 @@ impl Session {
             }
         };
 
+        // A connection that joins late needs the savepoints that the others already have.
         for savepoint in &transaction.savepoints {
             statements.push(concat_bytes(&[
                 b"SAVEPOINT ",
@@ -279,6 +302,7 @@ impl Session {
             return CommitOutcome::Committed;
         };
 
+        // The transaction can commit only if all of its connections still exist.
         if transaction.scope == TransactionScope::Lost {
             self.roll_back().await;
             let text = "rolled back: a connection of the transaction was lost";
@@ -293,6 +317,7 @@ impl Session {
             return CommitOutcome::RolledBack(ServerError::new(1180, b"40001", text));
         }
 
+        // Do not prepare branches that recovery could not resolve after a failure.
         if matches!(transaction.mode, TransactionMode::Xa(_))
             && let Some(message) = self.missing_recovery_grant()
         {
@@ -347,10 +372,12 @@ impl Session {
         }
     }
 
+    /// Commits the local transactions on the databases one after another, which is not atomic.
+    /// After the first failure, the remaining ones are rolled back.
     async fn commit_plain(&mut self) -> CommitOutcome {
         let members: Vec<usize> = self.member_sources().collect();
         let mut outcome = CommitOutcome::Committed;
-        let mut committed = Vec::new();
+        let mut committed_sources = Vec::new();
         for source in members {
             let Some(mut held) = self.held.remove(&source) else {
                 continue;
@@ -367,32 +394,15 @@ impl Session {
             match held.backend.run_control(&["COMMIT"]).await {
                 Ok(()) => {
                     if has_written {
-                        committed.push(held.backend.name.to_string());
+                        committed_sources.push(held.backend.name.to_string());
                     }
                     held.branch = None;
                     held.has_changed = false;
                     self.held.insert(source, held);
                 }
+                // A database that was only read has nothing to lose. Its connection is dropped.
                 Err(_) if !has_written => {}
-                Err(error) => {
-                    let lost = matches!(error, BackendError::Lost { .. });
-                    let text = match (lost, committed.is_empty()) {
-                        (false, true) => format!("rolled back: {error}"),
-                        (true, true) => {
-                            format!("the outcome of the commit is unknown: {error}")
-                        }
-                        (_, false) => format!(
-                            "committed on {} but possibly not on the other databases, because \
-                             transactions are LOCAL: {error}",
-                            committed.join(", ")
-                        ),
-                    };
-                    outcome = if lost || !committed.is_empty() {
-                        CommitOutcome::Unknown(ServerError::new(1180, b"08007", text))
-                    } else {
-                        CommitOutcome::RolledBack(ServerError::new(1180, b"40001", text))
-                    };
-                }
+                Err(error) => outcome = failed_commit_outcome(&error, &committed_sources),
             }
         }
         outcome
@@ -400,7 +410,7 @@ impl Session {
 
     /// Commits an XA transaction. Read-only branches are rolled back first and take no part in the
     /// commit.
-    async fn commit_branches(&mut self, mut undecided: XaTransaction) -> CommitOutcome {
+    async fn commit_branches(&mut self, mut transaction: XaTransaction) -> CommitOutcome {
         let members: Vec<usize> = self.member_sources().collect();
         let mut writers = Vec::new();
         for source in members {
@@ -418,7 +428,9 @@ impl Session {
         let mut parts: Vec<CommitBranch<'_, Backend>> =
             writers.iter_mut().filter_map(branch_to_commit).collect();
         let outcome =
-            xa::commit_transaction(&mut parts, &mut undecided, &self.cluster.counters).await;
+            xa::commit_transaction(&mut parts, &mut transaction, &self.cluster.counters).await;
+
+        // A connection whose branch has finished is no longer part of the transaction.
         let finished = parts.into_iter().filter(|part| part.is_finished);
         let finished: Vec<Branch> = finished.map(|part| part.branch).collect();
         for held in &mut writers {
@@ -439,7 +451,8 @@ impl Session {
             }
         }
 
-        drop(undecided);
+        // Hand the transaction over to recovery, which runs with the health checks.
+        drop(transaction);
         if !matches!(outcome, CommitOutcome::Committed) {
             (0..self.cluster.settings.sources.len())
                 .for_each(|source| self.cluster.wake_health_check(source));

@@ -73,28 +73,30 @@ pub(super) async fn run_lanes(
     outcomes: &mut Outcomes,
 ) {
     outcomes.resize_with(parts.len(), || None);
-    let mut bytes = 0;
+    let mut response_bytes = 0;
     let mut has_failed = false;
 
     while (continues || !has_failed) && lanes.iter().any(|lane| !lane.parts.is_empty()) {
+        // Each round sends the next part of every lane, and only then reads the responses.
         let mut sent = Vec::new();
         for (lane_index, lane) in lanes.iter_mut().enumerate() {
             if let Some(part) = lane.parts.pop_front() {
-                sent.push((
-                    lane_index,
-                    part,
-                    send_part(&mut lane.held.backend, &parts[part], parameters).await,
-                ));
+                let send_result = send_part(&mut lane.held.backend, &parts[part], parameters).await;
+                sent.push((lane_index, part, send_result));
             }
         }
 
-        for (lane_index, part, sent) in sent {
-            let outcome = match sent {
-                Ok(()) => read_part_response(&mut lanes[lane_index].held.backend, &mut bytes).await,
+        for (lane_index, part, send_result) in sent {
+            let outcome = match send_result {
+                Ok(()) => {
+                    read_part_response(&mut lanes[lane_index].held.backend, &mut response_bytes)
+                        .await
+                }
                 Err(error) => Err(error),
             };
             has_failed |= outcome.is_err();
             // A statement that was killed or lost its connection must not continue there.
+            // 1317 is `ER_QUERY_INTERRUPTED`.
             if outcome
                 .as_ref()
                 .is_err_and(|error| error.error_number().is_none_or(|number| number == 1317))
@@ -286,42 +288,46 @@ impl Session {
         let (first, others) = lanes.split_at_mut(1);
         let mut outcomes = Outcomes::new();
         run_lanes(first, parts, parameters, false, &mut outcomes).await;
-        let response = collect_responses(outcomes)?;
+        let first_responses = collect_responses(outcomes)?;
         let backend = &mut first[0].held.backend;
 
-        if response.iter().any(|response| response.done.warnings > 0) {
+        if first_responses
+            .iter()
+            .any(|first_responses| first_responses.done.warnings > 0)
+        {
             let rows = backend.query_rows(b"SHOW WARNINGS").await?;
             self.add_server_warnings(rows);
         }
 
-        let key = if generates_keys {
+        // The other copies must use the AUTO_INCREMENT value that the first one has generated.
+        let generated_key = if generates_keys {
             backend.query_number(b"SELECT LAST_INSERT_ID()").await?
         } else {
             None
         };
 
-        let copied = async {
-            if let Some(key) = key {
-                control_all(others, &format!("SET insert_id = {key}")).await?;
+        let run_others = async {
+            if let Some(generated_key) = generated_key {
+                control_all(others, &format!("SET insert_id = {generated_key}")).await?;
             }
             let mut outcomes = Outcomes::new();
             run_lanes(others, parts, parameters, false, &mut outcomes).await;
             collect_responses(outcomes)
         };
 
-        match (copied.await, key) {
-            (Ok(_), Some(key)) => self.context.last_insert_id = key,
+        match (run_others.await, generated_key) {
+            (Ok(_), Some(generated_key)) => self.context.last_insert_id = generated_key,
             (Ok(_), None) => {}
             (Err(error), _) => {
                 // An unused `insert_id` would apply to the next INSERT on its connection.
                 others
                     .iter_mut()
-                    .filter(|_| key.is_some())
+                    .filter(|_| generated_key.is_some())
                     .for_each(|lane| lane.held.backend.mark_broken());
                 return Err(error);
             }
         }
-        Ok(response)
+        Ok(first_responses)
     }
 }
 

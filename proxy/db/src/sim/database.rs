@@ -12,6 +12,13 @@ use super::simulation::{ACCOUNTS, BALANCE, Simulation};
 use crate::backend::BackendError;
 use crate::xa::{Branch, XaServer};
 
+/// `ER_LOCK_WAIT_TIMEOUT`.
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
+/// `XAER_RMFAIL`: the branch is in the wrong state for the statement.
+const WRONG_XA_STATE: u16 = 1399;
+/// `ER_CONNECTION_KILLED`.
+const CONNECTION_KILLED: u16 = 1927;
+
 /// A transaction branch on the simulated database.
 #[derive(Clone)]
 struct SimBranch {
@@ -145,43 +152,45 @@ impl SimDatabase {
         }
     }
 
+    /// Executes one statement on a connection. Besides XA statements and `KILL`, there is `MOVE
+    /// transfer account amount`, which changes a balance in the open branch.
     fn execute(&mut self, connection: u32, sql: &str) -> Result<(), ServerError> {
         self.detect_disconnects();
         let words: Vec<&str> = sql.split(' ').collect();
-        let open = self.connections.get_mut(&connection);
-        let open = open.ok_or_else(|| server_error(1927))?;
+        let open_branch = self.connections.get_mut(&connection);
+        let open_branch = open_branch.ok_or_else(|| server_error(CONNECTION_KILLED))?;
 
         match words[..] {
             ["XA", "START", name] => {
-                if open.is_some() {
-                    return Err(server_error(1399));
+                if open_branch.is_some() {
+                    return Err(server_error(WRONG_XA_STATE));
                 }
-                *open = Some(SimBranch {
+                *open_branch = Some(SimBranch {
                     name: name.to_owned(),
                     is_ended: false,
                     changes: Vec::new(),
                 });
             }
             ["MOVE", transfer, account, amount] => {
-                let own_xid = open
+                let own_xid = open_branch
                     .as_ref()
-                    .ok_or_else(|| server_error(1399))?
+                    .ok_or_else(|| server_error(WRONG_XA_STATE))?
                     .name
                     .clone();
                 let account: u64 = account.parse().unwrap();
                 if self.is_locked(account, &own_xid) {
-                    return Err(server_error(1205));
+                    return Err(server_error(LOCK_WAIT_TIMEOUT));
                 }
                 let change = (transfer.parse().unwrap(), account, amount.parse().unwrap());
                 if let Some(Some(part)) = self.connections.get_mut(&connection) {
                     part.changes.push(change);
                 }
             }
-            ["XA", "END", name] => match open {
+            ["XA", "END", name] => match open_branch {
                 Some(part) if part.name == name && !part.is_ended => part.is_ended = true,
-                _ => return Err(server_error(1399)),
+                _ => return Err(server_error(WRONG_XA_STATE)),
             },
-            ["XA", "PREPARE", name] => match open.take() {
+            ["XA", "PREPARE", name] => match open_branch.take() {
                 Some(part) if part.name == name && part.is_ended => {
                     self.prepared.push(PreparedBranch {
                         part,
@@ -189,15 +198,15 @@ impl SimDatabase {
                     })
                 }
                 other => {
-                    *open = other;
-                    return Err(server_error(1399));
+                    *open_branch = other;
+                    return Err(server_error(WRONG_XA_STATE));
                 }
             },
-            ["XA", "COMMIT", name, "ONE", "PHASE"] => match open.take() {
+            ["XA", "COMMIT", name, "ONE", "PHASE"] => match open_branch.take() {
                 Some(part) if part.name == name && part.is_ended => self.commit(part),
                 other => {
-                    *open = other;
-                    return Err(server_error(1399));
+                    *open_branch = other;
+                    return Err(server_error(WRONG_XA_STATE));
                 }
             },
             ["XA", "COMMIT", name] => {
@@ -205,10 +214,11 @@ impl SimDatabase {
                 let prepared = self.prepared.remove(index);
                 self.commit(prepared.part);
             }
-            ["XA", "ROLLBACK", name] => match open.take() {
+            // The branch is either the connection's own ended one, or a prepared one.
+            ["XA", "ROLLBACK", name] => match open_branch.take() {
                 Some(part) if part.name == name && part.is_ended => {}
                 other => {
-                    *open = other;
+                    *open_branch = other;
                     let index = self.find_resolvable(name, connection)?;
                     self.prepared.remove(index);
                 }

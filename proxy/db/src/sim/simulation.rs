@@ -195,6 +195,8 @@ impl Simulation {
         }
     }
 
+    /// Verifies the final state: no branch is still prepared, the total balance is unchanged, and
+    /// each transfer is atomic and has the outcome that its client was told.
     fn check_invariants(&self) -> Result<SimulationReport, String> {
         let mut sum = 0;
         for number in 0..DATABASES {
@@ -235,6 +237,7 @@ impl Simulation {
             }
 
             report.committed += u64::from(is_committed);
+            // The digest lets a test compare two runs with the same seed.
             let bits = u8::from(is_committed) << 1 | u8::from(transfer.is_committed.is_some());
             report.digest = fnv1a_extend(report.digest, [bits]);
         }
@@ -317,7 +320,8 @@ async fn run_transfers(simulation: Arc<Simulation>, proxy: usize, logs: Arc<Deci
     while !simulation.is_fault_free() {
         sleep(Duration::from_millis(simulation.random_between(1, 60))).await;
         let random_below = |count: usize| simulation.random_between(0, count as u64 - 1);
-        let sides = [
+        // Choose two accounts, which may be on the same database.
+        let account_databases = [
             random_below(DATABASES) as usize,
             random_below(DATABASES) as usize,
         ];
@@ -327,8 +331,8 @@ async fn run_transfers(simulation: Arc<Simulation>, proxy: usize, logs: Arc<Deci
             (random_below(ACCOUNTS as usize), amount),
         ];
 
-        let databases: BTreeSet<usize> = sides.into_iter().collect();
-        let transfer = {
+        let databases: BTreeSet<usize> = account_databases.into_iter().collect();
+        let transfer_id = {
             let mut transfers = simulation.transfers.lock();
             transfers.push(Transfer {
                 databases: databases.clone(),
@@ -337,18 +341,19 @@ async fn run_transfers(simulation: Arc<Simulation>, proxy: usize, logs: Arc<Deci
             transfers.len() - 1
         };
 
-        let mut undecided = logs.begin();
+        // Start one branch on each database, and apply that database's changes in it.
+        let mut transaction = logs.begin();
         let mut connections = Vec::new();
         for database in databases {
             let Ok(mut connection) = SimConnection::connect(&simulation, proxy, database).await
             else {
                 break;
             };
-            let branch = undecided.branch(connection.connection);
+            let branch = transaction.branch(connection.connection);
             let mut statements = vec![format!("XA START {branch}")];
-            for (side, (account, amount)) in sides.into_iter().zip(changes) {
+            for (side, (account, amount)) in account_databases.into_iter().zip(changes) {
                 if side == database {
-                    statements.push(format!("MOVE {transfer} {account} {amount}"));
+                    statements.push(format!("MOVE {transfer_id} {account} {amount}"));
                 }
             }
             if run_statements(&mut connection, &statements).await.is_err() {
@@ -358,7 +363,7 @@ async fn run_transfers(simulation: Arc<Simulation>, proxy: usize, logs: Arc<Deci
         }
 
         // Abandon a partly started transfer. It must leave no changes behind.
-        if connections.len() < simulation.transfers.lock()[transfer].databases.len() {
+        if connections.len() < simulation.transfers.lock()[transfer_id].databases.len() {
             continue;
         }
 
@@ -369,8 +374,8 @@ async fn run_transfers(simulation: Arc<Simulation>, proxy: usize, logs: Arc<Deci
             is_finished: false,
         });
         let mut parts: Vec<_> = parts.collect();
-        let outcome = commit_transaction(&mut parts, &mut undecided, &counters).await;
-        simulation.transfers.lock()[transfer].is_committed = match outcome {
+        let outcome = commit_transaction(&mut parts, &mut transaction, &counters).await;
+        simulation.transfers.lock()[transfer_id].is_committed = match outcome {
             CommitOutcome::Committed | CommitOutcome::CommittedLate(_) => Some(true),
             CommitOutcome::RolledBack(_) => Some(false),
             CommitOutcome::Unknown(_) => None,

@@ -70,6 +70,8 @@ impl LogStore for StoreConnection {
         })
     }
 
+    /// Executes a request with simulated faults: the request may be lost or delayed, and the
+    /// response may be lost.
     fn call<'a>(&'a self, log: &'a str, request: Request) -> LogFuture<'a, Reply> {
         Box::pin(async move {
             let simulation = &self.simulation;
@@ -93,6 +95,7 @@ impl LogStore for StoreConnection {
                 return Err(request_lost());
             }
 
+            // The seeded bug acknowledges some decisions without storing them.
             let is_append = matches!(request, Request::Append { .. });
             let reply = if simulation.loses_decisions
                 && is_append

@@ -123,15 +123,18 @@ async fn commit_one_phase<S: XaServer>(part: &mut CommitBranch<'_, S>) -> Commit
     }
 }
 
+/// Commits a transaction in two phases: prepares all branches, logs the decision, and then commits
+/// all branches.
 async fn commit_two_phase<S: XaServer>(
     parts: &mut [CommitBranch<'_, S>],
-    undecided: &mut XaTransaction,
+    xa_transaction: &mut XaTransaction,
     counters: &Counters,
 ) -> CommitOutcome {
-    let id = undecided.id;
+    let id = xa_transaction.id;
     let prepare =
         |branch: &Branch| vec![format!("XA END {branch}"), format!("XA PREPARE {branch}")];
     let prepared = match run_and_check(parts, prepare).await {
+        // A consistent snapshot has paused commits, so wait for its end before deciding.
         Ok(true) => Box::pin(wait_for_resumption(parts)).await,
         outcome => outcome.map(drop),
     };
@@ -148,7 +151,7 @@ async fn commit_two_phase<S: XaServer>(
         source: part.server.name().to_string(),
         has_written: part.has_changed,
     };
-    match undecided
+    match xa_transaction
         .log_commit_decision(parts.iter().map(participant).collect())
         .await
     {
@@ -169,12 +172,23 @@ async fn commit_two_phase<S: XaServer>(
 
     // The decision is durable, so the transaction is committed. Recovery completes any branch that
     // fails to commit below.
-    let committed = run_on_all(parts, |branch| vec![format!("XA COMMIT {branch}")]).await;
+    commit_prepared_branches(parts, xa_transaction, counters).await
+}
+
+/// Runs the second phase of a transaction whose commit decision is in the log.
+async fn commit_prepared_branches<S: XaServer>(
+    parts: &mut [CommitBranch<'_, S>],
+    xa_transaction: &mut XaTransaction,
+    counters: &Counters,
+) -> CommitOutcome {
+    let id = xa_transaction.id;
+    let results = run_on_all(parts, |branch| vec![format!("XA COMMIT {branch}")]).await;
+
     let mut late_sources = Vec::new();
     let mut lost_sources = Vec::new();
-    for (part, committed) in parts.iter_mut().zip(committed) {
+    for (part, result) in parts.iter_mut().zip(results) {
         let name = part.server.name();
-        match committed {
+        match result {
             Ok(()) => {}
             Err(error) if error.error_number() == Some(ROLLED_BACK) => {
                 // A branch that only locked rows also reports this error, and nothing is lost then.
@@ -190,7 +204,7 @@ async fn commit_two_phase<S: XaServer>(
                 continue;
             }
         }
-        undecided.confirm_branch(name);
+        xa_transaction.confirm_branch(name);
         part.is_finished = true;
     }
 
@@ -237,6 +251,8 @@ pub(super) async fn run_and_check<S: XaServer>(
     is_any_paused
 }
 
+/// Reads the responses to a branch's statements and to the readiness query behind them. Returns
+/// whether the server has paused commits.
 async fn read_result_and_readiness<S: XaServer>(
     part: &mut CommitBranch<'_, S>,
     statement_count: usize,

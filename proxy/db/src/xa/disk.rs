@@ -7,8 +7,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
+use bytes::Bytes;
 use diwan_storage_wal::{
-    Batch, Entry, Error, GroupId, MaintenanceOutcome, Options, OsDirectory, Wal,
+    Batch, Entry, Error, GroupId, MaintenanceOutcome, Options, OsDirectory, Recovery, Wal,
 };
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::sync::watch;
@@ -48,45 +49,85 @@ pub enum OpenError {
     },
 }
 
-/// Opens the log in a directory, creating it if necessary.
+/// Opens the log in a directory, creating it if necessary. Recovers the stored decisions and starts
+/// the thread that writes new ones.
 pub(super) fn open_disk_log(path: &Path) -> Result<OpenedLog, OpenError> {
-    let display_path = path.display().to_string();
-    let directory = OsDirectory::open(path).map_err(|source| OpenError::Directory {
-        path: display_path.clone(),
+    let directory_error = |source| OpenError::Directory {
+        path: path.display().to_string(),
         source,
-    })?;
+    };
     let log_error = |source| OpenError::Log {
-        path: display_path.clone(),
+        path: path.display().to_string(),
         source,
     };
 
-    let mut salt = [0; 8];
-    if SystemRandom::new().fill(&mut salt).is_err() {
-        let source = io::Error::other("the system random number generator is unavailable");
-        return Err(OpenError::Directory {
-            path: display_path,
-            source,
-        });
-    }
+    let directory = OsDirectory::open(path).map_err(directory_error)?;
+    let salt = random_salt().map_err(directory_error)?;
     let options = Options {
         segment_bytes: SEGMENT_BYTES,
         salt: u64::from_le_bytes(salt),
     };
-
     let (mut wal, recovery) = Wal::open(directory, options).map_err(log_error)?;
-    let stored_id = recovery.groups.get(&LOG_ID_GROUP);
-    let stored_id = stored_id.and_then(|group| group.hard_state.as_ref());
-    let name = match stored_id.map(|state| <[u8; 8]>::try_from(&state.vote[..])) {
-        Some(Ok(name)) => name,
-        _ => {
-            let mut batch = Batch::new();
-            batch.set_hard_state(LOG_ID_GROUP, 1, &salt);
-            wal.write(&mut batch).map_err(log_error)?;
-            wal.sync().map_err(log_error)?;
-            salt
-        }
-    };
 
+    // A new log adopts the random salt as its ID.
+    let log_id = read_or_store_log_id(&mut wal, &recovery, salt).map_err(log_error)?;
+    let decisions = read_decisions(&wal, &recovery).map_err(log_error)?;
+
+    let (request_sender, request_receiver) = channel();
+    thread::Builder::new()
+        .name("decisions".into())
+        .spawn(move || run_writer(wal, &request_receiver))
+        .map_err(directory_error)?;
+
+    Ok(OpenedLog {
+        name: u64::from_le_bytes(log_id),
+        epoch: recovery.epoch,
+        complete_since: 0,
+        decisions,
+        // Only shared logs assign a worker ID.
+        number: None,
+        writer: LogWriter::Thread(request_sender),
+        failure: watch::Sender::new(None),
+    })
+}
+
+fn random_salt() -> io::Result<[u8; 8]> {
+    let mut salt = [0; 8];
+    SystemRandom::new()
+        .fill(&mut salt)
+        .map_err(|_| io::Error::other("the system random number generator is unavailable"))?;
+    Ok(salt)
+}
+
+/// Returns the ID of the log. If it has none yet, durably stores and returns `new_id`.
+///
+/// The WAL was designed for Raft groups, so the ID is stored as the vote of [`LOG_ID_GROUP`].
+fn read_or_store_log_id(
+    wal: &mut Wal<OsDirectory>,
+    recovery: &Recovery,
+    new_id: [u8; 8],
+) -> Result<[u8; 8], Error> {
+    let stored_id = recovery
+        .groups
+        .get(&LOG_ID_GROUP)
+        .and_then(|group| group.hard_state.as_ref())
+        .and_then(|state| <[u8; 8]>::try_from(&state.vote[..]).ok());
+    if let Some(stored_id) = stored_id {
+        return Ok(stored_id);
+    }
+
+    let mut batch = Batch::new();
+    batch.set_hard_state(LOG_ID_GROUP, 1, &new_id);
+    wal.write(&mut batch)?;
+    wal.sync()?;
+    Ok(new_id)
+}
+
+/// Reads all stored decisions. Each transaction is a WAL group whose only entry has index 1.
+fn read_decisions(
+    wal: &Wal<OsDirectory>,
+    recovery: &Recovery,
+) -> Result<BTreeMap<TransactionId, Bytes>, Error> {
     let reader = wal.reader();
     let mut decisions = BTreeMap::new();
     for group in recovery
@@ -94,56 +135,41 @@ pub(super) fn open_disk_log(path: &Path) -> Result<OpenedLog, OpenError> {
         .keys()
         .filter(|group| **group != LOG_ID_GROUP)
     {
-        for entry in reader.read(*group, 1..2, u64::MAX).map_err(log_error)? {
+        for entry in reader.read(*group, 1..2, u64::MAX)? {
             decisions.insert(TransactionId::from_bits(group.0), entry.data);
         }
     }
-
-    let (requests, received) = channel();
-    let spawned = thread::Builder::new()
-        .name("decisions".into())
-        .spawn(move || run_writer(wal, &received));
-    spawned.map_err(|source| OpenError::Directory {
-        path: display_path,
-        source,
-    })?;
-    Ok(OpenedLog {
-        name: u64::from_le_bytes(name),
-        epoch: recovery.epoch,
-        complete_since: 0,
-        decisions,
-        number: None,
-        writer: LogWriter::Thread(requests),
-        failure: watch::Sender::new(None),
-    })
+    Ok(decisions)
 }
 
 /// Serves requests until all senders are dropped or the disk fails.
 fn run_writer(mut wal: Wal<OsDirectory>, requests: &Receiver<WriterRequest>) {
-    let mut decided = Batch::new();
-    let mut forgotten = Batch::new();
-    let mut waiting = Vec::new();
+    let mut decisions = Batch::new();
+    let mut removals = Batch::new();
+    let mut pending_replies = Vec::new();
 
     loop {
-        let mut next = match requests.recv_timeout(MAINTENANCE_INTERVAL) {
+        let mut next_request = match requests.recv_timeout(MAINTENANCE_INTERVAL) {
             Ok(request) => Some(request),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => return,
         };
 
-        while let Some(request) = next {
+        // Group commit: add all queued requests to the batches, until those are full.
+        while let Some(request) = next_request {
             match request {
                 WriterRequest::Decide(id, data, reply) => {
+                    // Each transaction is a WAL group with a single entry.
                     let entry = Entry {
                         index: 1,
                         term: 1,
                         kind: 0,
                         data,
                     };
-                    decided.append(GroupId(id.bits()), 1, &[entry]);
-                    waiting.push(reply);
+                    decisions.append(GroupId(id.bits()), 1, &[entry]);
+                    pending_replies.push(reply);
                 }
-                WriterRequest::Forget(id) => forgotten.remove(GroupId(id.bits())),
+                WriterRequest::Forget(id) => removals.remove(GroupId(id.bits())),
                 WriterRequest::Reserve(_, reply) => {
                     let reason = "key reservations require a shared log".to_owned();
                     let _ = reply.send(Err(LogError::Refused(reason)));
@@ -151,24 +177,24 @@ fn run_writer(mut wal: Wal<OsDirectory>, requests: &Receiver<WriterRequest>) {
                 // A local log is released when all senders are dropped.
                 WriterRequest::Leave(_) => {}
             }
-            let is_full = decided.bytes() + forgotten.bytes() >= BATCH_BYTES_MAX;
-            next = if is_full {
+            let is_full = decisions.bytes() + removals.bytes() >= BATCH_BYTES_MAX;
+            next_request = if is_full {
                 None
             } else {
                 requests.try_recv().ok()
             };
         }
 
-        let bytes = if decided.is_empty() && forgotten.is_empty() {
+        let written_bytes = if decisions.is_empty() && removals.is_empty() {
             0
         } else {
-            decided.bytes() + forgotten.bytes()
+            decisions.bytes() + removals.bytes()
         };
 
         // One sync covers the whole batch. It must complete before any session starts to commit
         // its branches.
-        let outcome = match wal.write(&mut decided) {
-            Ok(_) if waiting.is_empty() => Ok(()),
+        let outcome = match wal.write(&mut decisions) {
+            Ok(_) if pending_replies.is_empty() => Ok(()),
             Ok(_) => wal.sync().map(|_| ()),
             Err(error) => Err(error),
         };
@@ -177,18 +203,18 @@ fn run_writer(mut wal: Wal<OsDirectory>, requests: &Receiver<WriterRequest>) {
             rejected => LogError::Refused(rejected.to_string()),
         });
 
-        decided.clear();
-        for reply in waiting.drain(..) {
+        decisions.clear();
+        for reply in pending_replies.drain(..) {
             // If the session is gone, the next recovery sweep resolves its transaction.
             let _ = reply.send(outcome.clone());
         }
 
         // Removals need no sync: after a crash, recovery finds those transactions finished again.
-        let maintained = wal
-            .write(&mut forgotten)
-            .and_then(|_| maintain_wal(&mut wal, bytes));
-        forgotten.clear();
-        match maintained {
+        let maintenance = wal
+            .write(&mut removals)
+            .and_then(|_| maintain_wal(&mut wal, written_bytes));
+        removals.clear();
+        match maintenance {
             Ok(()) | Err(Error::Full) => {}
             Err(error) => tracing::error!(%error, "maintenance of the decision log failed"),
         }
@@ -255,14 +281,16 @@ mod tests {
         let second = TransactionId::new(1, 2);
         assert_eq!((opened.epoch, opened.decisions.len()), (1, 0));
 
+        // Log two decisions, and remove the first one.
         decide(&opened, first, "wds_0").await;
         decide(&opened, second, "wds_1").await;
         send_request(&opened, WriterRequest::Forget(first));
-        let name = opened.name;
+        let log_id = opened.name;
         drop(opened);
 
+        // The log keeps its ID and the remaining decision, and starts a new epoch.
         let opened = reopen();
-        assert_eq!((opened.epoch, opened.name), (2, name));
+        assert_eq!((opened.epoch, opened.name), (2, log_id));
         assert_eq!(opened.decisions.get(&second).unwrap(), "wds_1");
         assert_eq!(opened.decisions.len(), 1);
     }

@@ -239,6 +239,7 @@ impl DecisionLogs {
         };
 
         shared.release_finished().await;
+        // The logs are acquired concurrently, each with its own timeout.
         let mut opening = JoinSet::new();
         for worker in 0..=WORKER_MASK {
             if worker == shared.own_worker(self) || shared.has_adopted(worker) {

@@ -181,11 +181,14 @@ mod tests {
         let next = TransactionId::new(3, 7);
         let now = Instant::now();
 
+        // The log is in epoch 2. An earlier transaction rolls back unless it was decided, and one
+        // of a later epoch cannot be judged.
         assert_eq!(ledger.resolution_for(old, 2), Resolution::Rollback);
         assert_eq!(ledger.resolution_for(next, 2), Resolution::Unknown);
         ledger.decide(old, participants(&["a", "b"]));
         assert_eq!(ledger.resolution_for(old, 2), Resolution::Commit);
 
+        // A transaction belongs to its session, even after the decision, until it is handed over.
         ledger.begin(current);
         assert_eq!(ledger.resolution_for(current, 2), Resolution::Live);
         ledger.decide(current, participants(&["a"]));
@@ -209,6 +212,7 @@ mod tests {
         );
         ledger.confirm_branch(old, "b", now);
         assert!(ledger.forget_expired(|_| now).is_empty());
+        // While `b` cannot be recovered, its time stands still, and the decision is kept.
         let during_failover = |source: &str| {
             if source == "b" {
                 now

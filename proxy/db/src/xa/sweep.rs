@@ -128,7 +128,7 @@ pub(crate) async fn sweep_shard(
     members: &[&str],
 ) -> Result<SweepReport, BackendError> {
     let name = server.name().clone();
-    let mut sweep = SweepReport::default();
+    let mut report = SweepReport::default();
     let held_logs = logs.all_logs();
 
     // Collect the unfinished transactions before listing the branches. One decided later could be
@@ -147,34 +147,20 @@ pub(crate) async fn sweep_shard(
     for branch in &branches {
         // Only the holder of a branch's log can tell whether a commit was decided.
         let Some(log) = held_logs.iter().find(|log| log.name == branch.log) else {
-            sweep.foreign += u64::from(!logs.belongs_to_peer(branch));
+            report.foreign += u64::from(!logs.belongs_to_peer(branch));
             continue;
         };
 
         let id = branch.id;
         match log.resolution_for(id) {
-            Resolution::Unknown => sweep.foreign += 1,
+            Resolution::Unknown => report.foreign += 1,
             Resolution::Live => {}
             Resolution::Commit => {
-                let outcome = resolve_branch(server, branch, true).await?;
-                if outcome == BranchOutcome::Undone
-                    && members.iter().any(|member| log.has_written(id, member))
-                {
-                    sweep.lost += 1;
-                    tracing::error!(transaction = %id, database = %name, "the server rolled back a branch that was decided to commit");
-                } else if outcome == BranchOutcome::Gone {
-                    sweep.count_absent(log, id, members);
-                } else {
-                    sweep.committed += 1;
-                    tracing::info!(transaction = %id, database = %name, "recovery committed a branch");
-                }
-                members
-                    .iter()
-                    .for_each(|member| log.confirm_branch(id, member));
+                commit_decided_branch(server, branch, log, members, &mut report).await?
             }
             Resolution::Rollback => {
                 resolve_branch(server, branch, false).await?;
-                sweep.rolled_back += 1;
+                report.rolled_back += 1;
                 tracing::info!(transaction = %id, database = %name, "recovery rolled back a branch that has no commit decision");
             }
         }
@@ -186,7 +172,7 @@ pub(crate) async fn sweep_shard(
         for id in unfinished {
             let is_same_transaction = |branch: &Branch| (branch.log, branch.id) == (log.name, id);
             if !branches.iter().any(is_same_transaction) {
-                sweep.count_absent(log, id, members);
+                report.count_absent(log, id, members);
                 members
                     .iter()
                     .for_each(|member| log.confirm_branch(id, member));
@@ -205,15 +191,46 @@ pub(crate) async fn sweep_shard(
         }
     }
 
-    if sweep.inherited > 0 {
+    if report.inherited > 0 {
         tracing::warn!(
             database = %name,
-            branches = sweep.inherited,
+            branches = report.inherited,
             "branches that an earlier run decided to commit are no longer prepared and are assumed committed: verify them if the database failed over in the meantime"
         );
     }
-    sweep.listed = branches;
-    Ok(sweep)
+    report.listed = branches;
+    Ok(report)
+}
+
+/// Commits a branch whose commit decision is in `log`, counts the outcome in `report`, and confirms
+/// the branch for all `members` of the shard.
+async fn commit_decided_branch(
+    server: &mut impl XaServer,
+    branch: &Branch,
+    log: &Decisions,
+    members: &[&str],
+    report: &mut SweepReport,
+) -> Result<(), BackendError> {
+    let name = server.name().clone();
+    let id = branch.id;
+
+    let outcome = resolve_branch(server, branch, true).await?;
+    // A branch that only locked rows is also reported as rolled back, and nothing is lost then.
+    if outcome == BranchOutcome::Undone && members.iter().any(|member| log.has_written(id, member))
+    {
+        report.lost += 1;
+        tracing::error!(transaction = %id, database = %name, "the server rolled back a branch that was decided to commit");
+    } else if outcome == BranchOutcome::Gone {
+        report.count_absent(log, id, members);
+    } else {
+        report.committed += 1;
+        tracing::info!(transaction = %id, database = %name, "recovery committed a branch");
+    }
+
+    members
+        .iter()
+        .for_each(|member| log.confirm_branch(id, member));
+    Ok(())
 }
 
 #[cfg(test)]

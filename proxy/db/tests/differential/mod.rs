@@ -196,21 +196,26 @@ fn run_scenario(name: &str, rules: &str, tables: &str) {
     let Json::Map(storage) = &root.get("storage").unwrap().value else {
         panic!("no storage");
     };
-    let names: Vec<&str> = storage.iter().map(|entry| &*entry.key).collect();
-    let mut pair = ComparedDatabases::new(name, &names, &rules[rules.find("rules:").unwrap()..]);
+    let source_names: Vec<&str> = storage.iter().map(|entry| &*entry.key).collect();
+    let mut pair =
+        ComparedDatabases::new(name, &source_names, &rules[rules.find("rules:").unwrap()..]);
 
     // Rows that need a hint to be routed are omitted on both sides.
-    let mut setup = ComparisonStats::default();
+    let mut setup_stats = ComparisonStats::default();
     tables
         .lines()
-        .for_each(|sql| setup.apply_change(&mut pair, sql));
+        .for_each(|sql| setup_stats.apply_change(&mut pair, sql));
     assert!(
-        setup.rejected.keys().all(|reason| reason.contains("hints")),
+        setup_stats
+            .rejected
+            .keys()
+            .all(|reason| reason.contains("hints")),
         "{:?}",
-        setup.rejected
+        setup_stats.rejected
     );
 
-    let mut count = ComparisonStats::default();
+    // Compare each query of this scenario once for each of its sets of parameters.
+    let mut stats = ComparisonStats::default();
     for line in include_str!("../../../sharding/tests/data/query.jsonl").lines() {
         let case = parse(line, false).unwrap();
         if !case
@@ -230,11 +235,12 @@ fn run_scenario(name: &str, rules: &str, tables: &str) {
                 _ => string_parameter(&node_text(node)),
             };
             let parameters: Vec<Parameter> = run.items().iter().map(parameter).collect();
+            // Only a query without parameters can also use the text protocol.
             for format in [Format::Binary]
                 .into_iter()
                 .chain(parameters.is_empty().then_some(Format::Text))
             {
-                count.compare(
+                stats.compare(
                     &mut pair,
                     &node_text(case.get("sql").unwrap()),
                     &parameters,
@@ -245,7 +251,7 @@ fn run_scenario(name: &str, rules: &str, tables: &str) {
         }
     }
 
-    count.print_and_assert(name);
+    stats.print_and_assert(name);
 }
 
 #[test]
@@ -360,13 +366,14 @@ fn with_parameters(sql: &str) -> (String, Vec<Parameter>) {
 /// Runs the rows, changes and queries that one seed generates. `name` is a database prefix that is
 /// unique among concurrent runs.
 fn run_seed(seed: u64, name: &str) -> ComparisonStats {
-    let mut count = ComparisonStats::default();
+    let mut stats = ComparisonStats::default();
     let mut random = StatementGenerator(seed);
-    let (rules, names) = match seed % 3 {
+    // A third of the seeds keep all shards on one data source.
+    let (rules, source_names) = match seed % 3 {
         0 => (LOCAL_RULES, &["ds_0"][..]),
         _ => (BANK_RULES, &["ds_0", "ds_1", "ds_2"][..]),
     };
-    let mut pair = ComparedDatabases::new(name, names, rules);
+    let mut pair = ComparedDatabases::new(name, source_names, rules);
 
     // ONLY_FULL_GROUP_BY is the default in MySQL 8, but not in MariaDB.
     let grouping = if seed.is_multiple_of(2) {
@@ -374,7 +381,7 @@ fn run_seed(seed: u64, name: &str) -> ComparisonStats {
     } else {
         ""
     };
-    let mut apply_to_both = |sql: &str| count.apply_change(&mut pair, sql);
+    let mut apply_to_both = |sql: &str| stats.apply_change(&mut pair, sql);
     apply_to_both(&format!("SET sql_mode = 'STRICT_TRANS_TABLES,{grouping}'"));
     TABLES.iter().for_each(|table| apply_to_both(table));
     apply_to_both("INSERT INTO currency VALUES ('EUR', 1), ('USD', 2)");
@@ -400,6 +407,7 @@ fn run_seed(seed: u64, name: &str) -> ComparisonStats {
         apply_to_both(&random.random_write());
     }
 
+    // Each query runs as text, as a prepared statement, or as one with its literals as parameters.
     for _ in 0..STATEMENTS_PER_SEED {
         let (sql, is_ordered) = random.random_query();
         let (sql, parameters, format) = match random.below(3) {
@@ -411,31 +419,31 @@ fn run_seed(seed: u64, name: &str) -> ComparisonStats {
             }
         };
 
-        let earlier_count = count.mismatches.len();
-        count.compare(&mut pair, &sql, &parameters, is_ordered, format);
-        for mismatch in &mut count.mismatches[earlier_count..] {
+        let earlier_count = stats.mismatches.len();
+        stats.compare(&mut pair, &sql, &parameters, is_ordered, format);
+        for mismatch in &mut stats.mismatches[earlier_count..] {
             mismatch.insert_str(0, &format!("seed {seed}: "));
             println!("{mismatch}");
         }
     }
-    count
+    stats
 }
 
 #[test]
 #[ignore = "needs a database server to compare with"]
 fn rewritten_statements_keep_their_parameters() {
     let mut pair = ComparedDatabases::new("steps", &["ds_0", "ds_1", "ds_2"], BANK_RULES);
-    let mut count = ComparisonStats::default();
+    let mut stats = ComparisonStats::default();
     for table in TABLES {
-        count.apply_change(&mut pair, table);
+        stats.apply_change(&mut pair, table);
     }
 
     for id in 0..30 {
-        count.apply_change(
+        stats.apply_change(
             &mut pair,
             &format!("INSERT INTO account (id, small) VALUES ({id}, {id} % 7)"),
         );
-        count.apply_change(
+        stats.apply_change(
             &mut pair,
             &format!(
                 "INSERT INTO entry VALUES ({id}, {}, {id} % 11, NULL)",
@@ -444,6 +452,7 @@ fn rewritten_statements_keep_their_parameters() {
         );
     }
 
+    // The proxy runs each of these in several steps, which must get the right parameters.
     let statements: [(&str, &[i64]); 6] = [
         (
             "UPDATE entry SET amount = ? WHERE id > ? ORDER BY amount, id LIMIT ?",
@@ -472,12 +481,13 @@ fn rewritten_statements_keep_their_parameters() {
             .iter()
             .map(|&value| integer_parameter(value))
             .collect();
-        count.compare(&mut pair, sql, &parameters, true, Format::Binary);
-        count.compare(&mut pair, "SELECT * FROM entry", &[], false, Format::Text);
+        stats.compare(&mut pair, sql, &parameters, true, Format::Binary);
+        // The statement must also have changed the same rows on both sides.
+        stats.compare(&mut pair, "SELECT * FROM entry", &[], false, Format::Text);
     }
 
-    assert_eq!(count.failed, 0);
-    count.print_and_assert("steps");
+    assert_eq!(stats.failed, 0);
+    stats.print_and_assert("steps");
 }
 
 /// Number of statements per seed.

@@ -1,5 +1,98 @@
 //! Seeded generator of statements on the tables of the bank.
 
+/// The columns of `account`.
+const COLUMNS: [&str; 10] = [
+    "id", "owner", "title", "code", "kind", "balance", "small", "rate", "opened", "clock",
+];
+
+/// Expressions whose values are compared exactly. Groups use only these, because a server may
+/// return any one of several equal strings.
+const EXACT_VALUES: [&str; 12] = [
+    "id",
+    "code",
+    "kind",
+    "balance",
+    "small",
+    "opened",
+    "clock",
+    "id % 5",
+    "YEAR(opened)",
+    "LEFT(code, 1)",
+    "CONCAT(code, id % 2)",
+    "IF(small > 1, kind, code)",
+];
+
+const AGGREGATES: &[&str] = &[
+    "COUNT(*)",
+    "COUNT(owner)",
+    "SUM(small)",
+    "SUM(balance)",
+    "AVG(balance)",
+    "AVG(small)",
+    "MIN(balance)",
+    "MAX(opened)",
+    "MIN(clock)",
+    "MAX(small)",
+    "MIN(code)",
+    "MAX(kind)",
+    "BIT_XOR(small)",
+    "IFNULL(SUM(balance), 0)",
+    "COALESCE(MAX(small), 0) + 2 * COUNT(*)",
+    "SUM(balance) * 2 - 1.5",
+    "COUNT(*) > 3",
+    "SUM(small) <= MAX(id)",
+    "(SUM(id) + 1) * 3",
+    "SUM(rate) - 1",
+    "IFNULL(MIN(balance), -1)",
+    "MAX(id) - 300",
+    "MAX(id)",
+    "MIN(opened)",
+    "AVG(rate)",
+    "AVG(small) * 30000",
+    "SUM(balance) / COUNT(*)",
+    "SUM(balance) / (COUNT(small) - 2) * 3",
+    "SUM(small) / SUM(balance)",
+    "SUM(rate) / COUNT(*)",
+    "ROUND(AVG(balance), 2)",
+    "ROUND(AVG(small) / 7 + 1, 6)",
+    "IF(COUNT(*) > 3, SUM(small), -1)",
+    "SUM(small) / NULLIF(COUNT(*), 2)",
+    "CASE WHEN SUM(balance) > 0 THEN 1 WHEN COUNT(*) > 2 THEN 2.5 END",
+    "CASE WHEN AVG(small) > 66.66666 THEN MAX(id) ELSE COUNT(*) / 3 END",
+    "MAX(small) - MIN(small)",
+    "-MAX(id)",
+    "SUM(id) IS NULL",
+];
+
+const CONDITIONS: &[&str] = &[
+    "1 = 1",
+    "id = 7",
+    "id IN (1, 2, 9)",
+    "id BETWEEN 5 AND 8",
+    "owner = 'A'",
+    "balance > 0",
+    "small IS NULL",
+    "id = 3 OR owner = 'e'",
+    "kind <> 'z'",
+    "id > 1000",
+    "title LIKE 'a%'",
+    "NOT (id < 20)",
+    "id = '4'",
+    "id = 5.0",
+    "opened >= '2026-06-01'",
+    "id < 0",
+];
+
+/// The randomly chosen parts of a query on `account`.
+struct QueryParts {
+    condition: &'static str,
+    /// The direction of the first sort key.
+    direction: &'static str,
+    limit: String,
+    first_expr: &'static str,
+    second_expr: &'static str,
+}
+
 /// A seeded pseudo-random number generator.
 pub struct StatementGenerator(pub u64);
 
@@ -54,89 +147,23 @@ impl StatementGenerator {
 
     /// Returns a query with a deterministic result, and whether that result is ordered.
     pub fn random_query(&mut self) -> (String, bool) {
-        let plain = [
-            "id", "owner", "title", "code", "kind", "balance", "small", "rate", "opened", "clock",
-        ];
+        let parts = self.query_parts();
 
-        // Use only exactly compared values, because a server may return any one of several equal
-        // strings.
-        let exact = [
-            "id",
-            "code",
-            "kind",
-            "balance",
-            "small",
-            "opened",
-            "clock",
-            "id % 5",
-            "YEAR(opened)",
-            "LEFT(code, 1)",
-            "CONCAT(code, id % 2)",
-            "IF(small > 1, kind, code)",
-        ];
+        // The width of each range is the weight of that kind of query.
+        match self.below(41) {
+            36.. => (self.nested_query(), true),
+            34.. => self.distinct_groups_query(parts),
+            30.. => (self.union_query(), true),
+            26.. => (self.cross_shard_query(), true),
+            20.. => (self.alias_query(), true),
+            12.. => (self.join_query(), true),
+            5 | 6 => (self.having_query(parts), true),
+            variant => self.basic_query(variant, parts),
+        }
+    }
 
-        let aggregates = [
-            "COUNT(*)",
-            "COUNT(owner)",
-            "SUM(small)",
-            "SUM(balance)",
-            "AVG(balance)",
-            "AVG(small)",
-            "MIN(balance)",
-            "MAX(opened)",
-            "MIN(clock)",
-            "MAX(small)",
-            "MIN(code)",
-            "MAX(kind)",
-            "BIT_XOR(small)",
-            "IFNULL(SUM(balance), 0)",
-            "COALESCE(MAX(small), 0) + 2 * COUNT(*)",
-            "SUM(balance) * 2 - 1.5",
-            "COUNT(*) > 3",
-            "SUM(small) <= MAX(id)",
-            "(SUM(id) + 1) * 3",
-            "SUM(rate) - 1",
-            "IFNULL(MIN(balance), -1)",
-            "MAX(id) - 300",
-            "MAX(id)",
-            "MIN(opened)",
-            "AVG(rate)",
-            "AVG(small) * 30000",
-            "SUM(balance) / COUNT(*)",
-            "SUM(balance) / (COUNT(small) - 2) * 3",
-            "SUM(small) / SUM(balance)",
-            "SUM(rate) / COUNT(*)",
-            "ROUND(AVG(balance), 2)",
-            "ROUND(AVG(small) / 7 + 1, 6)",
-            "IF(COUNT(*) > 3, SUM(small), -1)",
-            "SUM(small) / NULLIF(COUNT(*), 2)",
-            "CASE WHEN SUM(balance) > 0 THEN 1 WHEN COUNT(*) > 2 THEN 2.5 END",
-            "CASE WHEN AVG(small) > 66.66666 THEN MAX(id) ELSE COUNT(*) / 3 END",
-            "MAX(small) - MIN(small)",
-            "-MAX(id)",
-            "SUM(id) IS NULL",
-        ];
-
-        let conditions = [
-            "1 = 1",
-            "id = 7",
-            "id IN (1, 2, 9)",
-            "id BETWEEN 5 AND 8",
-            "owner = 'A'",
-            "balance > 0",
-            "small IS NULL",
-            "id = 3 OR owner = 'e'",
-            "kind <> 'z'",
-            "id > 1000",
-            "title LIKE 'a%'",
-            "NOT (id < 20)",
-            "id = '4'",
-            "id = 5.0",
-            "opened >= '2026-06-01'",
-            "id < 0",
-        ];
-
-        let condition = self.pick(&conditions);
+    fn query_parts(&mut self) -> QueryParts {
+        let condition = self.pick(CONDITIONS);
         let direction = self.pick(&["", " DESC", " ASC"]);
         let limit = match self.below(4) {
             0 => format!(" LIMIT {}, {}", self.below(9), self.below(20)),
@@ -144,40 +171,92 @@ impl StatementGenerator {
             1 => format!(" LIMIT {}", self.below(20)),
             _ => String::new(),
         };
-        let first_expr = self.pick(&aggregates);
-        let second_expr = self.pick(&aggregates);
+        let first_expr = self.pick(AGGREGATES);
+        let second_expr = self.pick(AGGREGATES);
+        QueryParts {
+            condition,
+            direction,
+            limit,
+            first_expr,
+            second_expr,
+        }
+    }
 
-        match self.below(41) {
-            36.. => (self.nested_query(), true),
-            34.. => {
-                let key = self.pick(&exact);
-                let order = self.pick(&["", " ORDER BY 1", " ORDER BY 2 DESC, 1"]);
-                // MariaDB treats the averages 14 / 2 and 7 / 1 as distinct.
-                let first_expr = if first_expr.starts_with("AVG") {
-                    second_expr
-                } else {
-                    first_expr
-                };
-                let first_expr = if first_expr.starts_with("AVG") {
-                    "MAX(id)"
-                } else {
-                    first_expr
-                };
-                (
-                    format!(
-                        "SELECT DISTINCT {first_expr} x, COUNT(*) y FROM account WHERE {condition} GROUP BY {key}{order}"
-                    ),
-                    !order.is_empty() && !order.ends_with("BY 1"),
-                )
-            }
-            30.. => (self.union_query(), true),
-            26.. => (self.cross_shard_query(), true),
-            20.. => (self.alias_query(), true),
-            12.. => (self.join_query(), true),
+    /// Returns a query for the distinct results of groups, and whether its result is ordered.
+    fn distinct_groups_query(&mut self, parts: QueryParts) -> (String, bool) {
+        let QueryParts {
+            condition,
+            first_expr,
+            second_expr,
+            ..
+        } = parts;
+        let key = self.pick(&EXACT_VALUES);
+        let order = self.pick(&["", " ORDER BY 1", " ORDER BY 2 DESC, 1"]);
+
+        // MariaDB treats the averages 14 / 2 and 7 / 1 as distinct.
+        let first_expr = if first_expr.starts_with("AVG") {
+            second_expr
+        } else {
+            first_expr
+        };
+        let first_expr = if first_expr.starts_with("AVG") {
+            "MAX(id)"
+        } else {
+            first_expr
+        };
+        (
+            format!(
+                "SELECT DISTINCT {first_expr} x, COUNT(*) y FROM account WHERE {condition} GROUP BY {key}{order}"
+            ),
+            !order.is_empty() && !order.ends_with("BY 1"),
+        )
+    }
+
+    /// Returns an ordered query with groups, which HAVING may filter.
+    fn having_query(&mut self, parts: QueryParts) -> String {
+        let QueryParts {
+            condition,
+            direction,
+            limit,
+            first_expr,
+            second_expr,
+        } = parts;
+        let key = self.pick(&EXACT_VALUES);
+        let number = self.below(300) as i64 - 100;
+        let having = match self.below(12) {
+            0 => format!(" HAVING SUM(small) > {number} AND COUNT(*) < 9"),
+            1 => format!(" HAVING x BETWEEN {number} AND 1000.5 AND 1 <= MAX(id)"),
+            2 => format!(" HAVING x > {number} OR COUNT(*) IN (1, 3)"),
+            3 => " HAVING x IS NULL OR NOT AVG(small) > 66.66666".to_owned(),
+            4 => format!(" HAVING x / COUNT(*) <> {number} AND COUNT(DISTINCT small) > 1"),
+            5 => format!(" HAVING {first_expr} > {second_expr}"),
+            6 => format!(" HAVING ROUND(AVG(balance)) NOT BETWEEN {number} AND 100"),
+            _ => String::new(),
+        };
+
+        format!(
+            "SELECT {key} k, SUM(balance) x, {first_expr}, {second_expr} FROM account WHERE {condition} GROUP BY {key}{having} \
+             ORDER BY {key}{direction}{limit}"
+        )
+    }
+
+    /// Returns the query of the template with the number `variant`, and whether its result is
+    /// ordered.
+    fn basic_query(&mut self, variant: u64, parts: QueryParts) -> (String, bool) {
+        let QueryParts {
+            condition,
+            direction,
+            limit,
+            first_expr,
+            second_expr,
+        } = parts;
+
+        match variant {
             0 => (format!("SELECT * FROM account WHERE {condition}"), false),
+            // Sorting by columns that may not be in the result.
             1 | 2 => {
-                let first = self.pick(&plain);
-                let second = self.pick(&plain);
+                let first = self.pick(&COLUMNS);
+                let second = self.pick(&COLUMNS);
                 (
                     format!(
                         "SELECT id, {first} x FROM account WHERE {condition} ORDER BY {first}{direction}, {second}, id{limit}"
@@ -188,45 +267,26 @@ impl StatementGenerator {
             3 => (
                 format!(
                     "SELECT a.* FROM account a WHERE {condition} ORDER BY {}{direction}, id{limit}",
-                    self.pick(&plain)
+                    self.pick(&COLUMNS)
                 ),
                 true,
             ),
+            // Aggregates, without and with groups.
             4 => (
                 format!("SELECT {first_expr}, {second_expr} FROM account WHERE {condition}"),
                 true,
             ),
-            5 | 6 => {
-                let key = self.pick(&exact);
-                let number = self.below(300) as i64 - 100;
-                let having = match self.below(12) {
-                    0 => format!(" HAVING SUM(small) > {number} AND COUNT(*) < 9"),
-                    1 => format!(" HAVING x BETWEEN {number} AND 1000.5 AND 1 <= MAX(id)"),
-                    2 => format!(" HAVING x > {number} OR COUNT(*) IN (1, 3)"),
-                    3 => " HAVING x IS NULL OR NOT AVG(small) > 66.66666".to_owned(),
-                    4 => format!(" HAVING x / COUNT(*) <> {number} AND COUNT(DISTINCT small) > 1"),
-                    5 => format!(" HAVING {first_expr} > {second_expr}"),
-                    6 => format!(" HAVING ROUND(AVG(balance)) NOT BETWEEN {number} AND 100"),
-                    _ => String::new(),
-                };
-                (
-                    format!(
-                        "SELECT {key} k, SUM(balance) x, {first_expr}, {second_expr} FROM account WHERE {condition} GROUP BY {key}{having} \
-                         ORDER BY {key}{direction}{limit}"
-                    ),
-                    true,
-                )
-            }
             7 => (
                 format!(
                     "SELECT COUNT(*) c, {first_expr} FROM account WHERE {condition} GROUP BY {}",
-                    self.pick(&plain)
+                    self.pick(&COLUMNS)
                 ),
                 false,
             ),
+            // DISTINCT rows and DISTINCT aggregates.
             8 => {
-                let first = self.pick(&exact[1..7]);
-                let second = self.pick(&exact[..7]);
+                let first = self.pick(&EXACT_VALUES[1..7]);
+                let second = self.pick(&EXACT_VALUES[..7]);
                 (
                     format!(
                         "SELECT DISTINCT {first}, {second} x FROM account WHERE {condition} ORDER BY {first}{direction}, x{limit}"
@@ -240,11 +300,12 @@ impl StatementGenerator {
                     format!(
                         "SELECT {function}(DISTINCT small){}, COUNT(DISTINCT {}) FROM account WHERE {condition}{limit}",
                         self.pick(&["", " + 1", " / COUNT(*)", ", SUM(small)"]),
-                        self.pick(&plain)
+                        self.pick(&COLUMNS)
                     ),
                     true,
                 )
             }
+            // A join and correlated subqueries on the sharding key.
             10 => (
                 format!(
                     "SELECT a.id, e.amount, c.rate FROM account a LEFT JOIN entry e ON a.id = e.account_id AND e.amount > 5 \
@@ -280,7 +341,7 @@ impl StatementGenerator {
             "IFNULL(small, 9)",
             "code = 'a'",
         ];
-        let sums = [
+        let aggregates = [
             "COUNT(*)",
             "SUM(a.small)",
             "MAX(a.id)",
@@ -294,8 +355,8 @@ impl StatementGenerator {
         let first_expr = self.pick(&values);
         let second_expr = self.pick(&values);
         let third_expr = self.pick(&values);
-        let x = self.pick(&names);
-        let y = self.pick(&names);
+        let first_alias = self.pick(&names);
+        let second_alias = self.pick(&names);
         let condition = self.pick(&[
             "1 = 1",
             "a.id < 40",
@@ -310,20 +371,22 @@ impl StatementGenerator {
             distinct = "";
         }
         let order = match self.below(4) {
-            0 => format!("{x}, 1, 2, 3"),
+            0 => format!("{first_alias}, 1, 2, 3"),
             1 => format!("{second_expr} DESC, 1, 2, 3"),
             2 => "3 DESC, 2, 1".to_owned(),
-            _ => format!("{y} DESC, {x}, 1, 2, 3"),
+            _ => format!("{second_alias} DESC, {first_alias}, 1, 2, 3"),
         };
         let limit = self.pick(&["", " LIMIT 7", " LIMIT 3, 9", " LIMIT 0"]);
 
         match self.below(4) {
+            // Plain rows.
             0 | 1 => format!(
-                "SELECT {distinct}{first_expr} AS {x}, {second_expr} {y}, {third_expr} FROM account a WHERE {condition} ORDER BY {order}{limit}"
+                "SELECT {distinct}{first_expr} AS {first_alias}, {second_expr} {second_alias}, {third_expr} FROM account a WHERE {condition} ORDER BY {order}{limit}"
             ),
+            // Groups.
             2 => {
-                let sum = self.pick(&sums);
-                let other = self.pick(&sums);
+                let sum = self.pick(&aggregates);
+                let other = self.pick(&aggregates);
                 // With DISTINCT, MariaDB 10.11 adds trailing NULL rows to the preceding group.
                 let first_expr = if first_expr == "-balance" {
                     "balance"
@@ -344,6 +407,7 @@ impl StatementGenerator {
                     "SELECT {first_expr} AS x, {sum} AS y, {other} FROM account a WHERE {condition} GROUP BY {first_expr}{having} ORDER BY {order}{limit}"
                 )
             }
+            // A join with a derived table whose columns have the names of real ones.
             _ => {
                 let with = "WITH s AS (SELECT account_id, COUNT(*) n, SUM(amount) t FROM entry GROUP BY account_id)";
                 let from = self.pick(&[
@@ -361,7 +425,7 @@ impl StatementGenerator {
     /// Returns a query that appears to be computable per shard but is not.
     fn cross_shard_query(&mut self) -> String {
         let id = self.below(9);
-        let pair = self.pick(&["x.small = y.small", "x.id = y.id", "x.id = y.small"]);
+        let join_condition = self.pick(&["x.small = y.small", "x.id = y.id", "x.id = y.small"]);
         let key = self.pick(&[
             "a.id",
             "e.account_id",
@@ -369,7 +433,7 @@ impl StatementGenerator {
             "a.id, e.amount",
             "e.account_id, e.currency",
         ]);
-        let join_query = self.pick(&["JOIN", "LEFT JOIN", "RIGHT JOIN"]);
+        let join_kind = self.pick(&["JOIN", "LEFT JOIN", "RIGHT JOIN"]);
         let value = self.pick(&[
             "SUM(a.small) / COUNT(*)",
             "COUNT(*) > 1",
@@ -378,21 +442,24 @@ impl StatementGenerator {
         ]);
 
         match self.below(8) {
+            // Self-joins of a common table expression.
             0 => format!(
-                "WITH s AS (SELECT id, small FROM account) SELECT COUNT(*), SUM(x.id) FROM s x JOIN s y ON {pair}"
+                "WITH s AS (SELECT id, small FROM account) SELECT COUNT(*), SUM(x.id) FROM s x JOIN s y ON {join_condition}"
             ),
             1 => format!(
                 "WITH s AS (SELECT id, small FROM account) SELECT COUNT(*) FROM s x, s y WHERE x.id = {id} AND y.id = 7"
             ),
+            // Groups of a join, by keys that may or may not contain the sharding key.
             2 | 3 => format!(
-                "SELECT {key}, {value} FROM account a {join_query} entry e ON a.id = e.account_id GROUP BY {key} ORDER BY 1, 2, 3 LIMIT {}",
+                "SELECT {key}, {value} FROM account a {join_kind} entry e ON a.id = e.account_id GROUP BY {key} ORDER BY 1, 2, 3 LIMIT {}",
                 self.below(99)
             ),
+            // A window over all shards, below a filter that selects only one shard.
             4 => format!(
                 "SELECT * FROM (SELECT id, ROW_NUMBER() OVER (ORDER BY id) n FROM account) d WHERE d.id = {id}"
             ),
             5 => format!(
-                "SELECT DISTINCT {value} FROM account a {join_query} entry e ON a.id = e.account_id GROUP BY {key} ORDER BY 1, 2"
+                "SELECT DISTINCT {value} FROM account a {join_kind} entry e ON a.id = e.account_id GROUP BY {key} ORDER BY 1, 2"
             ),
             6 => {
                 // GROUP BY prefers the column `id` to the alias.
@@ -402,7 +469,7 @@ impl StatementGenerator {
                 )
             }
             _ => format!(
-                "SELECT COUNT(*), SUM(d.n) FROM (SELECT {key} k, COUNT(*) n FROM account a {join_query} entry e ON a.id = e.account_id GROUP BY {key}) d \
+                "SELECT COUNT(*), SUM(d.n) FROM (SELECT {key} k, COUNT(*) n FROM account a {join_kind} entry e ON a.id = e.account_id GROUP BY {key}) d \
                  JOIN account b ON b.id = d.k"
             ),
         }
@@ -441,7 +508,7 @@ impl StatementGenerator {
 
     /// Returns a query with subqueries or windows.
     fn nested_query(&mut self) -> String {
-        let inner = self.pick(&[
+        let inner_condition = self.pick(&[
             "1 = 1",
             "e.amount > 20",
             "e.account_id = 7",
@@ -460,18 +527,23 @@ impl StatementGenerator {
         let aggregate = self.pick(&["MAX", "AVG", "SUM", "COUNT", "0.5 * AVG", "MIN"]);
         let column = self.pick(&["a.id", "a.small", "a.balance"]);
         let not = self.pick(&["", "NOT "]);
-        let other = self.pick(&["opened", "code", "kind", "clock", "rate", "owner"]);
+        let other_column = self.pick(&["opened", "code", "kind", "clock", "rate", "owner"]);
 
+        // Most variants are a condition with a subquery. The last two are complete queries.
         let condition = match self.below(8) {
-            0 => format!("{column} {not}IN (SELECT {value} FROM entry e WHERE {inner})"),
-            1 => format!("{column} > (SELECT {aggregate}({value}) FROM entry e WHERE {inner})"),
-            2 => format!("{not}EXISTS (SELECT * FROM entry e WHERE {inner})"),
+            0 => format!("{column} {not}IN (SELECT {value} FROM entry e WHERE {inner_condition})"),
+            1 => format!(
+                "{column} > (SELECT {aggregate}({value}) FROM entry e WHERE {inner_condition})"
+            ),
+            2 => format!("{not}EXISTS (SELECT * FROM entry e WHERE {inner_condition})"),
             3 => format!(
-                "{column} >= {} (SELECT {value} FROM entry e WHERE {inner})",
+                "{column} >= {} (SELECT {value} FROM entry e WHERE {inner_condition})",
                 self.pick(&["ALL", "ANY"])
             ),
-            4 => format!("a.{other} {not}IN (SELECT b.{other} FROM account b WHERE b.id < 9)"),
-            5 => format!("a.{other} = (SELECT MAX(b.{other}) FROM account b)"),
+            4 => format!(
+                "a.{other_column} {not}IN (SELECT b.{other_column} FROM account b WHERE b.id < 9)"
+            ),
+            5 => format!("a.{other_column} = (SELECT MAX(b.{other_column}) FROM account b)"),
             6 => {
                 let partition = self.pick(&["PARTITION BY account_id", "PARTITION BY amount", ""]);
                 return format!(
@@ -479,7 +551,7 @@ impl StatementGenerator {
                 );
             }
             _ => {
-                let join_query = self.pick(&["JOIN", "LEFT JOIN", "RIGHT JOIN"]);
+                let join_kind = self.pick(&["JOIN", "LEFT JOIN", "RIGHT JOIN"]);
                 let filter = self.pick(&[
                     "a.id < 9",
                     "b.small > 1",
@@ -488,7 +560,7 @@ impl StatementGenerator {
                 ]);
                 let clause = self.pick(&["WHERE", "AND"]);
                 return format!(
-                    "SELECT a.id, b.id, b.{other} FROM account a {join_query} account b ON a.{other} = b.{other} AND a.id > b.id {clause} {filter} ORDER BY 1, 2"
+                    "SELECT a.id, b.id, b.{other_column} FROM account a {join_kind} account b ON a.{other_column} = b.{other_column} AND a.id > b.id {clause} {filter} ORDER BY 1, 2"
                 );
             }
         };
@@ -550,82 +622,43 @@ impl StatementGenerator {
             "a.id = e.account_id AND e.account_id = 7",
         ];
 
-        let kinds = ["JOIN", "LEFT JOIN", "RIGHT JOIN", "JOIN"];
-        let first = self.pick(&kinds);
-        let second = self.pick(&kinds);
-        let on = self.pick(&join_conditions);
-        let third = match self.below(3) {
+        let join_kinds = ["JOIN", "LEFT JOIN", "RIGHT JOIN", "JOIN"];
+        let first_join = self.pick(&join_kinds);
+        let second_join = self.pick(&join_kinds);
+        let join_condition = self.pick(&join_conditions);
+        let third_join = match self.below(3) {
             0 => String::new(),
             1 => {
-                let (table, by) = third_tables[self.below(third_tables.len() as u64) as usize];
-                format!(" {second} {table} ON {by}")
+                let (table, third_condition) =
+                    third_tables[self.below(third_tables.len() as u64) as usize];
+                format!(" {second_join} {table} ON {third_condition}")
             }
             // Nest a join inside the nullable side.
             _ => {
-                let by = self.pick(&[
+                let third_condition = self.pick(&[
                     "b.id = e.account_id",
                     "b.id = e.account_id AND b.id = 5",
                     "b.id = e.id",
                 ]);
                 let condition = self.pick(&filters);
                 return format!(
-                    "SELECT COUNT(*), SUM(a.id), SUM(e.id), SUM(b.id) FROM account a {first} (entry e {second} account b ON {by}) ON {on} WHERE {condition}"
+                    "SELECT COUNT(*), SUM(a.id), SUM(e.id), SUM(b.id) FROM account a {first_join} (entry e {second_join} account b ON {third_condition}) ON {join_condition} WHERE {condition}"
                 );
             }
         };
 
         let condition = self.pick(&filters);
         format!(
-            "SELECT COUNT(*), SUM(a.id), SUM(e.id), SUM(a.balance) FROM account a {first} entry e ON {on}{third} WHERE {condition}"
+            "SELECT COUNT(*), SUM(a.id), SUM(e.id), SUM(a.balance) FROM account a {first_join} entry e ON {join_condition}{third_join} WHERE {condition}"
         )
     }
 
+    /// Returns a statement that changes rows. Each arm is one equally likely template.
     pub fn random_write(&mut self) -> String {
         let id = self.below(80);
+
         match self.below(19) {
-            16 => format!(
-                "UPDATE account SET small = 4 WHERE id > {id} ORDER BY owner DESC, id LIMIT {}",
-                self.below(9)
-            ),
-            17 => format!(
-                "DELETE FROM entry WHERE id IN (SELECT small FROM account WHERE id < {id}) ORDER BY amount, id LIMIT 2"
-            ),
-            18 => format!(
-                "UPDATE entry SET amount = (SELECT COUNT(*) FROM account WHERE id > {id}) WHERE id < 9"
-            ),
-            6 => format!(
-                "INSERT INTO account (id, small, owner) SELECT id + 600, 5, owner FROM account WHERE id = {id}"
-            ),
-            7 => format!(
-                "INSERT IGNORE INTO account SELECT * FROM account WHERE small = {}",
-                self.below(3)
-            ),
-            8 => format!(
-                "INSERT INTO account (id, small) VALUES ({id}, 1), ({}, 2) ON DUPLICATE KEY UPDATE small = 3, balance = balance + 1",
-                id + 1
-            ),
-            9 => format!(
-                "UPDATE account a JOIN entry e ON a.id = e.account_id SET a.balance = 5 WHERE e.amount = {}",
-                self.below(30)
-            ),
-            10 => format!(
-                "DELETE e FROM entry e JOIN account a ON a.id = e.account_id WHERE a.small = {}",
-                self.below(9)
-            ),
-            11 => format!(
-                "INSERT INTO entry (id, account_id, amount) SELECT id + {}, id, small FROM account WHERE small > 100 AND id < 30",
-                self.0 >> 20
-            ),
-            12 => format!("INSERT INTO account SET small = 4, id = {}", id + 200),
-            13 => format!(
-                "UPDATE currency SET rate = rate + 1 WHERE code = {}",
-                self.pick(&["'EUR'", "'USD'", "'x'"])
-            ),
-            14 => format!("UPDATE account SET id = id WHERE id = {id}"),
-            15 => format!(
-                "DELETE FROM account WHERE id IN (SELECT account_id FROM entry WHERE amount = {})",
-                self.below(30)
-            ),
+            // Simple writes, with and without the sharding key.
             0 => format!(
                 "UPDATE account SET balance = balance + {} WHERE id = {id}",
                 self.below(9)
@@ -641,6 +674,60 @@ impl StatementGenerator {
                 self.account_row(id),
                 self.account_row(id + 100)
             ),
+
+            // INSERT ... SELECT, and upserts.
+            6 => format!(
+                "INSERT INTO account (id, small, owner) SELECT id + 600, 5, owner FROM account WHERE id = {id}"
+            ),
+            7 => format!(
+                "INSERT IGNORE INTO account SELECT * FROM account WHERE small = {}",
+                self.below(3)
+            ),
+            8 => format!(
+                "INSERT INTO account (id, small) VALUES ({id}, 1), ({}, 2) ON DUPLICATE KEY UPDATE small = 3, balance = balance + 1",
+                id + 1
+            ),
+
+            // Writes that join tables.
+            9 => format!(
+                "UPDATE account a JOIN entry e ON a.id = e.account_id SET a.balance = 5 WHERE e.amount = {}",
+                self.below(30)
+            ),
+            10 => format!(
+                "DELETE e FROM entry e JOIN account a ON a.id = e.account_id WHERE a.small = {}",
+                self.below(9)
+            ),
+
+            // The generator's state serves as a new ID.
+            11 => format!(
+                "INSERT INTO entry (id, account_id, amount) SELECT id + {}, id, small FROM account WHERE small > 100 AND id < 30",
+                self.0 >> 20
+            ),
+            12 => format!("INSERT INTO account SET small = 4, id = {}", id + 200),
+
+            // A broadcast table, and an assignment that leaves the sharding key unchanged.
+            13 => format!(
+                "UPDATE currency SET rate = rate + 1 WHERE code = {}",
+                self.pick(&["'EUR'", "'USD'", "'x'"])
+            ),
+            14 => format!("UPDATE account SET id = id WHERE id = {id}"),
+
+            // Writes with subqueries, or with ORDER BY and LIMIT.
+            15 => format!(
+                "DELETE FROM account WHERE id IN (SELECT account_id FROM entry WHERE amount = {})",
+                self.below(30)
+            ),
+            16 => format!(
+                "UPDATE account SET small = 4 WHERE id > {id} ORDER BY owner DESC, id LIMIT {}",
+                self.below(9)
+            ),
+            17 => format!(
+                "DELETE FROM entry WHERE id IN (SELECT small FROM account WHERE id < {id}) ORDER BY amount, id LIMIT 2"
+            ),
+            18 => format!(
+                "UPDATE entry SET amount = (SELECT COUNT(*) FROM account WHERE id > {id}) WHERE id < 9"
+            ),
+
             _ => format!(
                 "INSERT INTO entry VALUES ({}, {id}, {}, 'EUR')",
                 self.0 >> 20,

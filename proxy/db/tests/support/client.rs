@@ -86,7 +86,7 @@ impl TestClient {
             extended_capabilities: handshake.extended_capabilities
                 & (Capabilities::EXTENDED_BULK | Capabilities::EXTENDED_METADATA),
             packet_bytes_max: 1 << 24,
-            charset: 45,
+            charset: 45, // utf8mb4_general_ci
             user: user.as_bytes().to_vec(),
             auth_response: proof,
             database: database.as_bytes().to_vec(),

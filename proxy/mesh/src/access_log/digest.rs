@@ -79,6 +79,8 @@ fn default_directory() -> String {
     format!("{home}/logs/tracelog/mosn")
 }
 
+/// Appends the digest of a finished call to `line`, as a JSON object. `code` is its result as an
+/// HTTP status.
 pub(super) fn write_digest(
     line: &mut String,
     side: CallSide,
@@ -86,13 +88,14 @@ pub(super) fn write_digest(
     code: u16,
     duration: Duration,
 ) {
+    // The entry returns `-` for a missing header.
     let header = |name: &str| match entry.header(name) {
         "-" => String::new(),
         value => value.to_owned(),
     };
 
-    let time = |time| format_timestamp(time).replace('/', "-");
-    let ended = time(entry.started + duration);
+    let format_time = |format_time| format_timestamp(format_time).replace('/', "-");
+    let end_time = format_time(entry.started + duration);
     let method = match header(METHOD) {
         method if method.is_empty() => header("method"),
         method => method,
@@ -100,7 +103,7 @@ pub(super) fn write_digest(
 
     let mut fields = Map::new();
     let mut put = |key: &str, value: String| drop(fields.insert(key.to_owned(), value.into()));
-    put("timestamp", ended.clone());
+    put("timestamp", end_time.clone());
     put(
         "traceId",
         match header(TRACE_ID_HEADER) {
@@ -124,11 +127,11 @@ pub(super) fn write_digest(
     put("baggage", header(BAGGAGE));
     put(
         "mosn.data.timestamp",
-        format!("[{},{ended}]", time(entry.started)),
+        format!("[{},{end_time}]", format_time(entry.started)),
     );
     put("result.code", result_code(code).to_owned());
 
-    let millis = duration.as_millis().to_string();
+    let duration_ms = duration.as_millis().to_string();
     let host = entry.host.clone().unwrap_or_default();
     let peer = entry.peer;
     match side {
@@ -136,7 +139,7 @@ pub(super) fn write_digest(
             put("span.kind", "server".to_owned());
             put("remote.ip", peer.to_string());
             put("remote.app", header(CALLER));
-            put("server.duration", millis);
+            put("server.duration", duration_ms);
         }
         CallSide::Caller => {
             put("span.kind", "client".to_owned());
@@ -145,7 +148,7 @@ pub(super) fn write_digest(
             put("remote.ip", host);
             put("local.client.ip", peer.ip().to_string());
             put("local.client.port", peer.port().to_string());
-            put("client.elapse.time", millis);
+            put("client.elapse.time", duration_ms);
         }
     }
 

@@ -6,7 +6,8 @@ use crate::config::{self, Node, Snapshot, Value};
 pub(super) fn dump_config(snapshot: &Snapshot, query: &[(&str, &str)]) -> Option<String> {
     let tree = &snapshot.tree;
     let server = tree.get("servers").and_then(Node::first);
-    let by_name = |list: Option<&Node>, key: &str| {
+    // Converts a list to an object, in which each item is stored under its value of `key`.
+    let index_by_name = |list: Option<&Node>, key: &str| {
         let items = list.map(Node::items).unwrap_or_default().iter();
         let named = items.filter_map(|item| match &item.get(key)?.value {
             Value::Text(name) => Some((name.clone(), to_json(item))),
@@ -15,33 +16,34 @@ pub(super) fn dump_config(snapshot: &Snapshot, query: &[(&str, &str)]) -> Option
         Json::Object(named.collect::<Map<_, _>>())
     };
 
-    let listeners = by_name(server.and_then(|server| server.get("listeners")), "name");
-    let routers = by_name(
+    let listeners = index_by_name(server.and_then(|server| server.get("listeners")), "name");
+    let routers = index_by_name(
         server.and_then(|server| server.get("routers")),
         "router_config_name",
     );
     let manager = tree.get("cluster_manager");
-    let clusters = by_name(manager.and_then(|manager| manager.get("clusters")), "name");
+    let clusters = index_by_name(manager.and_then(|manager| manager.get("clusters")), "name");
 
-    let rest = || {
-        let mut rest = to_json(tree);
-        if let Some(rest) = rest.as_object_mut() {
-            rest.retain(|key, _| !key.eq_ignore_ascii_case("cluster_manager"));
-            if let Some(Json::Array(servers)) = rest.get_mut("servers") {
+    // The configuration without the listeners, routers and clusters, which are shown separately.
+    let remaining_config = || {
+        let mut remaining_config = to_json(tree);
+        if let Some(remaining_config) = remaining_config.as_object_mut() {
+            remaining_config.retain(|key, _| !key.eq_ignore_ascii_case("cluster_manager"));
+            if let Some(Json::Array(servers)) = remaining_config.get_mut("servers") {
                 for server in servers.iter_mut().filter_map(Json::as_object_mut) {
                     server
                         .retain(|key, _| !matches!(&*key.to_lowercase(), "listeners" | "routers"));
                 }
             }
         }
-        rest
+        remaining_config
     };
 
     let selected = match query {
         [] => {
-            json!({ "mosn_config": rest(), "listener": listeners, "cluster": clusters, "routers": routers })
+            json!({ "mosn_config": remaining_config(), "listener": listeners, "cluster": clusters, "routers": routers })
         }
-        [("mosnconfig", _)] => rest(),
+        [("mosnconfig", _)] => remaining_config(),
         [("alllisteners", _)] => listeners,
         [("allrouters", _)] => routers,
         [("allclusters", _)] => clusters,

@@ -79,6 +79,8 @@ async fn handle_request(
     (StatusCode::from_u16(status).unwrap_or_default(), text)
 }
 
+/// Handles a request to the MOSN-compatible admin API, and returns the status and the body of the
+/// response. An unknown path returns the list of endpoints.
 async fn handle_admin_request(mesh: &Arc<MeshInner>, request: Request) -> (u16, String) {
     let (request, body) = request.into_parts();
     let uri = &request.uri;

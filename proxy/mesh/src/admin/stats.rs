@@ -94,9 +94,11 @@ const LIMIT_COUNTERS: [&str; 9] = [
     "responses_unknown",
 ];
 
+/// Collects the current metrics in MOSN's groups: one for each listener, their total, and for each
+/// cluster its total, its hosts and its health checks.
 fn collect_groups(mesh: &MeshInner) -> Vec<MetricGroup> {
     let mut groups = Vec::new();
-    let mut global = MetricGroup::new("downstream", vec![("proxy", "global".into())]);
+    let mut listener_total = MetricGroup::new("downstream", vec![("proxy", "global".into())]);
     let snapshot = mesh.snapshot();
 
     for listener in snapshot.listeners.values() {
@@ -122,20 +124,21 @@ fn collect_groups(mesh: &MeshInner) -> Vec<MetricGroup> {
             }
         }
 
-        global.merge(&group);
+        listener_total.merge(&group);
         groups.push(group);
     }
-    groups.push(global);
+    groups.push(listener_total);
 
     for cluster in snapshot.all_clusters() {
-        let mut sum = MetricGroup::new("upstream", vec![("cluster", cluster.name.clone())]);
-        add_upstream(&mut sum, &cluster.metrics);
+        let mut cluster_total =
+            MetricGroup::new("upstream", vec![("cluster", cluster.name.clone())]);
+        add_upstream(&mut cluster_total, &cluster.metrics);
         let mut health = MetricGroup::new("healthcheck", vec![("service", cluster.name.clone())]);
-        let mut hosts = Vec::new();
+        let mut host_groups = Vec::new();
         for host in &cluster.members().hosts {
             let group = host_group(&cluster.name, host);
-            sum.merge(&group);
-            hosts.push(group);
+            cluster_total.merge(&group);
+            host_groups.push(group);
             let [attempts, successes] = host.health_check_counts();
             health.add("attempt", attempts);
             health.add("success", successes);
@@ -144,8 +147,8 @@ fn collect_groups(mesh: &MeshInner) -> Vec<MetricGroup> {
             health.add("healty", u64::from(host.is_healthy()));
         }
 
-        groups.push(sum);
-        groups.append(&mut hosts);
+        groups.push(cluster_total);
+        groups.append(&mut host_groups);
         if cluster.health_check.is_some() {
             groups.push(health);
         }
@@ -249,6 +252,7 @@ pub(super) fn render_prometheus(mesh: &MeshInner) -> String {
         }
     }
 
+    // Append the metrics that MOSN does not have.
     let page: String = families.into_values().map(|text| text.0).collect();
     let mut extensions = Text::default();
     extensions.one(

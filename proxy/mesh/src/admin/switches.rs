@@ -24,16 +24,17 @@ pub(super) fn handle_plugin_request(mesh: &MeshInner, query: &[(&str, &str)]) ->
             .push(process);
     }
 
-    let line = |name: &str, plugins: &[Arc<Process>]| {
-        let (enabled, on): (Vec<_>, Vec<_>) =
-            plugins.iter().map(|instance| instance.status()).unzip();
-        let enable = enabled.contains(&true);
-        let on = on.contains(&true);
-        format!("name:{name},enable:{enable},on:{on}\n")
+    // Formats the status of one plugin, which is enabled or running if any of its processes is.
+    let status_line = |name: &str, processes: &[Arc<Process>]| {
+        let (enabled, running): (Vec<_>, Vec<_>) =
+            processes.iter().map(|process| process.status()).unzip();
+        let is_enabled = enabled.contains(&true);
+        let is_running = running.contains(&true);
+        format!("name:{name},enable:{is_enabled},on:{is_running}\n")
     };
 
-    let value = |wanted| query.iter().find(|(key, _)| *key == wanted);
-    let requested = ["enable", "disable", "status"].map(value);
+    let find_parameter = |action| query.iter().find(|(key, _)| *key == action);
+    let requested = ["enable", "disable", "status"].map(find_parameter);
     let Some((action, name)) = requested.into_iter().flatten().next() else {
         let usage = "Usage:\n/plugin?status=all\n/plugin?status=pluginname\n\
             /plugin?enable=pluginname\n/plugin?disable=pluginname\n";
@@ -41,17 +42,19 @@ pub(super) fn handle_plugin_request(mesh: &MeshInner, query: &[(&str, &str)]) ->
     };
 
     if (*action, *name) == ("status", "all") {
-        let lines = plugins.iter().map(|(name, plugins)| line(name, plugins));
+        let lines = plugins
+            .iter()
+            .map(|(name, processes)| status_line(name, processes));
         return (200, lines.collect());
     }
 
-    let Some(plugins) = plugins.get(*name) else {
+    let Some(processes) = plugins.get(*name) else {
         return (400, format!("plugin {name} no register\n"));
     };
     match *action {
-        "status" => return (200, line(name, plugins)),
-        "enable" => plugins.iter().for_each(Process::enable),
-        _ => plugins.iter().for_each(|process| process.disable()),
+        "status" => return (200, status_line(name, processes)),
+        "enable" => processes.iter().for_each(Process::enable),
+        _ => processes.iter().for_each(|process| process.disable()),
     }
     (200, format!("{action} {name} success\n"))
 }

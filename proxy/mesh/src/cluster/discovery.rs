@@ -56,7 +56,7 @@ impl DnsHosts {
     pub(super) fn resolved_hosts(
         &self,
         resolved: &BTreeMap<String, Vec<SocketAddr>>,
-        before: &Members,
+        previous_members: &Members,
     ) -> Vec<DiscoveredHost> {
         let mut hosts = Vec::new();
         for configured in &self.hosts {
@@ -65,35 +65,42 @@ impl DnsHosts {
                 continue;
             }
 
-            let old = before
+            let previous_addresses: Vec<_> = previous_members
                 .hosts
                 .iter()
-                .filter(|old| old.address == configured.address);
-            let old: Vec<_> = old.filter_map(|old| old.addr.clone()).collect();
-            let mut new: Vec<Address> = match resolved.get(&configured.address) {
-                Some(found) if !found.is_empty() => {
-                    found.iter().copied().map(Address::from).collect()
-                }
-                _ => old.clone(),
+                .filter(|host| host.address == configured.address)
+                .filter_map(|host| host.addr.clone())
+                .collect();
+            let mut addresses: Vec<Address> = match resolved.get(&configured.address) {
+                Some(resolved_addresses) if !resolved_addresses.is_empty() => resolved_addresses
+                    .iter()
+                    .copied()
+                    .map(Address::from)
+                    .collect(),
+                _ => previous_addresses.clone(),
             };
 
             if !self.uses_all_addresses {
                 // DNS servers rotate their results, so keep the current address while it is still
                 // listed.
-                if let Some(current_index) = new.iter().position(|addr| old.contains(addr)) {
-                    new.swap(0, current_index);
+                if let Some(current_index) = addresses
+                    .iter()
+                    .position(|addr| previous_addresses.contains(addr))
+                {
+                    addresses.swap(0, current_index);
                 }
-                new.truncate(1);
+                addresses.truncate(1);
             }
 
             let with_address = |addr| DiscoveredHost {
                 addr,
                 ..configured.clone()
             };
-            if new.is_empty() {
+            // A name that has never resolved stays in the list, as a host without an address.
+            if addresses.is_empty() {
                 hosts.push(with_address(None))
             } else {
-                hosts.extend(new.into_iter().map(Some).map(with_address))
+                hosts.extend(addresses.into_iter().map(Some).map(with_address))
             }
         }
         hosts
@@ -201,7 +208,8 @@ impl Cluster {
             && service.name == old.name
             && let Some(list) = old.current_list.borrow().clone()
         {
-            // The previous configuration stays in effect if this one is invalid, so no host leaves yet.
+            // The previous configuration stays in effect if this one is invalid, so no host leaves
+            // yet.
             let existing = before.members.load_full();
             let hosts = self
                 .usable_hosts(service, &list)

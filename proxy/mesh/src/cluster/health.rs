@@ -96,15 +96,16 @@ pub(crate) async fn check_health(current: Weak<()>, cluster: Arc<Cluster>, host:
     };
 
     sleep(check.initial_delay).await;
-    let mut consecutive_changes = 0;
+    let mut contrary_results = 0;
     while current.strong_count() > 0 && !host.is_removed() {
         let is_passing = check.probe_host(&host).await;
         host.record_health_check(is_passing);
 
+        // The state changes only after enough consecutive results have contradicted it.
         if is_passing == host.is_healthy() {
-            consecutive_changes = 0;
+            contrary_results = 0;
         } else {
-            consecutive_changes += 1;
+            contrary_results += 1;
         }
 
         let threshold = if is_passing {
@@ -112,8 +113,8 @@ pub(crate) async fn check_health(current: Weak<()>, cluster: Arc<Cluster>, host:
         } else {
             check.unhealthy_threshold
         };
-        if consecutive_changes >= threshold && host.set_healthy(is_passing) {
-            consecutive_changes = 0;
+        if contrary_results >= threshold && host.set_healthy(is_passing) {
+            contrary_results = 0;
             let cluster = &cluster.name;
             let host = &host.address;
             if is_passing {

@@ -90,6 +90,7 @@ impl OutlierRule {
         let members = cluster.members();
         let (ejected, active): (Vec<_>, Vec<_>) =
             members.hosts.iter().partition(|host| host.is_ejected(now));
+        // Take and reset the request and error counts of the window.
         let counts = active.iter().map(|host| {
             (
                 host.errors.requests.swap(0, Relaxed),
@@ -97,6 +98,7 @@ impl OutlierRule {
             )
         });
 
+        // The limit of ejected hosts includes those that are still ejected from earlier windows.
         let outliers = self.find_outliers(&counts.collect::<Vec<_>>());
         for index in outliers
             .into_iter()

@@ -27,6 +27,64 @@ const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(3);
 const DNS_REFRESH_DEFAULT: Duration = Duration::from_secs(5);
 const WEIGHT_MAX: u32 = 128;
 
+fn read_slow_start(config: &Section<'_>) -> Option<SlowStart> {
+    config.accept_unused(&["mode"]);
+    let positive = |key| config.decimal(key).filter(|value| *value > 0.0);
+    let aggression = positive("aggression");
+    let share_min = positive("min_weight_percent");
+    Some(SlowStart {
+        duration: config.duration("slow_start_duration")?,
+        aggression: aggression.unwrap_or(1.0),
+        share_min: share_min.unwrap_or(0.1),
+    })
+}
+
+/// Parses an entry of `hosts`. If its address is a DNS name, resolves it into `resolved` and
+/// returns a host without an `addr`.
+fn read_host(
+    host: &Section<'_>,
+    is_strict_dns: bool,
+    resolved: &mut BTreeMap<String, Vec<SocketAddr>>,
+) -> Option<DiscoveredHost> {
+    let address = host.required_text("address")?;
+    // The port defaults to 80, as in `mosn/mosn:pkg/upstream/cluster/strict_dns_cluster.go`.
+    let with_port = if is_strict_dns && !address.contains(':') {
+        format!("{address}:80")
+    } else {
+        address.to_owned()
+    };
+    let address = with_port.as_str();
+
+    // A Unix socket is an absolute path, or any path with the prefix `unix:`.
+    let path = address.strip_prefix("unix:").unwrap_or(address);
+    let addr = if path.starts_with('/') || path != address {
+        Some(Address::Unix(path.into()))
+    } else {
+        address.parse().ok().map(Address::Tcp)
+    };
+
+    if addr.is_none() {
+        match resolve_address(address) {
+            Ok(discovered) => drop(resolved.insert(address.to_owned(), discovered)),
+            Err(error) => {
+                host.warn(
+                    "address",
+                    format!("cannot resolve {address}, so it receives no requests: {error}"),
+                );
+            }
+        }
+    }
+
+    Some(DiscoveredHost {
+        address: address.to_owned(),
+        addr,
+        weight: host.number("weight").unwrap_or(1).clamp(1, WEIGHT_MAX),
+        metadata: read_metadata(host, "metadata"),
+        hostname: host.text("hostname").map(str::to_owned),
+        is_plain: host.flag("tls_disable"),
+    })
+}
+
 /// Parses all clusters. Hosts that are unchanged from `previous` keep their connections, health and
 /// counters.
 pub(crate) fn read_clusters(
@@ -61,6 +119,7 @@ pub(crate) fn read_clusters(
         .sections("clusters")
         .iter()
         .for_each(&mut add_cluster);
+    // Each file in this directory defines one more cluster.
     if let Some(directory) = section.text("clusters_configs") {
         match list_config_files(directory) {
             Ok(paths) => {
@@ -86,6 +145,8 @@ struct ClusterReader<'b> {
 }
 
 impl ClusterReader<'_> {
+    /// Parses one cluster. If the previous configuration has a cluster of the same name, the new
+    /// one continues its metrics and reuses its unchanged hosts.
     fn read_cluster(&self, section: &Section<'_>) -> Option<Cluster> {
         let name = section.required_text("name")?.to_owned();
         section.accept_unused(&[
@@ -102,12 +163,12 @@ impl ClusterReader<'_> {
         };
 
         let (source, discovered) = self.read_host_source(section);
-        let existing = previous.map(|previous| previous.members());
-        let existing = existing
+        let previous_members = previous.map(|previous| previous.members());
+        let previous_hosts = previous_members
             .as_ref()
-            .map_or(&[][..], |existing| &existing.hosts);
+            .map_or(&[][..], |members| &members.hosts);
         let hosts = discovered.into_iter().filter_map(|discovered| {
-            let host = host_options.build_host(discovered, existing);
+            let host = host_options.build_host(discovered, previous_hosts);
             host.map_err(|error| section.error("tls_context", error.to_string()))
                 .ok()
         });
@@ -115,17 +176,9 @@ impl ClusterReader<'_> {
 
         let subsets = section.section("lb_subset_config");
         let subsets = subsets.and_then(|subsets| SubsetConfig::read(&subsets));
-        let slow_start = section.section("slow_start").and_then(|config| {
-            config.accept_unused(&["mode"]);
-            let positive = |key| config.decimal(key).filter(|value| *value > 0.0);
-            let aggression = positive("aggression");
-            let share_min = positive("min_weight_percent");
-            Some(SlowStart {
-                duration: config.duration("slow_start_duration")?,
-                aggression: aggression.unwrap_or(1.0),
-                share_min: share_min.unwrap_or(0.1),
-            })
-        });
+        let slow_start = section
+            .section("slow_start")
+            .and_then(|config| read_slow_start(&config));
 
         if let Some(keepalive) = section.section("keepalive") {
             keepalive.accept_unused(&["interval", "timeout"]);
@@ -134,6 +187,7 @@ impl ClusterReader<'_> {
             config.accept_unused(&["choice_count"]);
         }
 
+        // The only group of hosts so far is the one without labels. Routes add theirs later.
         let selections = vec![Metadata::new()];
         let members = Members::new(hosts, subsets.as_ref(), &selections);
         let cluster = Cluster {
@@ -173,6 +227,7 @@ impl ClusterReader<'_> {
             section.accept_unused(&["hosts"]);
             let registry = self.registry.clone();
             let source = match ServiceName::read(section, &registry) {
+                // Without a service name, each call selects the service that it names.
                 Some(pattern) if pattern.name.is_empty() => HostSource::Services {
                     registry,
                     pattern,
@@ -201,50 +256,15 @@ impl ClusterReader<'_> {
 
         let mut resolved = BTreeMap::new();
         for host in section.sections("hosts") {
-            let Some(address) = host.required_text("address") else {
-                continue;
-            };
-            // The port defaults to 80, as in
-            // `mosn/mosn:pkg/upstream/cluster/strict_dns_cluster.go`.
-            let with_port = if dns_hosts.uses_all_addresses && !address.contains(':') {
-                format!("{address}:80")
-            } else {
-                address.to_owned()
-            };
-            let address = with_port.as_str();
-
-            let path = address.strip_prefix("unix:").unwrap_or(address);
-            let addr = if path.starts_with('/') || path != address {
-                Some(Address::Unix(path.into()))
-            } else {
-                address.parse().ok().map(Address::Tcp)
-            };
-
-            if addr.is_none() {
-                match resolve_address(address) {
-                    Ok(discovered) => drop(resolved.insert(address.to_owned(), discovered)),
-                    Err(error) => {
-                        host.warn(
-                            "address",
-                            format!(
-                                "cannot resolve {address}, so it receives no requests: {error}"
-                            ),
-                        );
-                    }
-                }
-            }
-
-            dns_hosts.hosts.push(DiscoveredHost {
-                address: address.to_owned(),
-                addr,
-                weight: host.number("weight").unwrap_or(1).clamp(1, WEIGHT_MAX),
-                metadata: read_metadata(&host, "metadata"),
-                hostname: host.text("hostname").map(str::to_owned),
-                is_plain: host.flag("tls_disable"),
-            });
+            dns_hosts.hosts.extend(read_host(
+                &host,
+                dns_hosts.uses_all_addresses,
+                &mut resolved,
+            ));
         }
 
         let discovered = dns_hosts.resolved_hosts(&resolved, &Members::default());
+        // Only a cluster with DNS names needs to be refreshed.
         if dns_hosts.hosts.iter().all(|host| host.addr.is_some()) {
             (HostSource::File, discovered)
         } else {

@@ -39,9 +39,12 @@ pub(super) enum RegistryLayout {
 }
 
 impl ServiceName {
+    /// Parses the settings with which a `REGISTRY` cluster looks up its service. The name is empty
+    /// if a SOFARPC cluster serves whichever service a call names.
     pub(super) fn read(section: &Section<'_>, registry: &Registry) -> Option<Self> {
         let namespace = section.text("namespace");
         let group = section.text("group");
+        // A namespace or a group exists only in Nacos, so either one selects that registry.
         let uses_sofa_registry = !registry.addresses.is_empty() && namespace.or(group).is_none();
 
         let layout = match section.text("discovery") {

@@ -153,6 +153,10 @@ pub(crate) fn read_address(section: &Section<'_>, key: &str, text: &str) -> Opti
     address
 }
 
+/// Parses a listener. Returns `None` if it is invalid or disabled.
+///
+/// A listener may also define a router, in a `connection_manager` filter. That section is passed to
+/// `add_router`.
 pub(super) fn read_listener(
     section: &Section<'_>,
     shared: &ListenerEnvironment<'_>,
@@ -161,31 +165,12 @@ pub(super) fn read_listener(
     section.accept_unused(&["default_read_buffer_size", "reuseport", "log_path"]);
     section.warn_unsupported("use_original_dst", "transparent interception");
 
-    for filter in section.sections("listener_filters") {
-        let kind = filter.text("type").unwrap_or_default();
-        let feature = if kind == "original_dst" {
-            ": transparent interception is not supported"
-        } else {
-            ""
-        };
-        filter.discard(kind, format!("unknown filter {kind:?} is ignored{feature}"));
-    }
+    discard_listener_filters(section);
 
     let kind = section.text("type").unwrap_or_default();
     let address = section.required_text("address")?;
     let name = section.text("name").unwrap_or(address).to_owned();
-    let network = section.text("network").unwrap_or("tcp");
-    let address = match network {
-        "tcp" => Address::Tcp(read_address(section, "address", address)?),
-        "unix" => Address::Unix(address.into()),
-        _ => {
-            let text =
-                format!("{network} is not supported, only tcp and unix: this listener is disabled");
-            section.warn("network", text);
-            section.ignore_rest();
-            return None;
-        }
-    };
+    let address = read_listen_address(section, address)?;
 
     if !section.flag("bind_port") {
         section.warn("bind_port", "is not true: this listener is disabled");
@@ -205,11 +190,91 @@ pub(super) fn read_listener(
         return None;
     };
 
-    let filters = section.sections("stream_filters");
-    let has_transcoder = filters
+    let filter_sections = section.sections("stream_filters");
+    let has_transcoder = filter_sections
         .iter()
         .any(|filter| filter.text("type") == Some("transcoder"));
+    let Some(mode) = read_mode(chain, shared.environment, has_transcoder, add_router) else {
+        section.warn(
+            "filter_chains",
+            "has neither proxy nor tcp_proxy: this listener is disabled",
+        );
+        return None;
+    };
 
+    let log_sections = section.sections("access_logs");
+    let digest_log = shared
+        .digests
+        .as_ref()
+        .and_then(|digests| digests.for_listener_type(kind));
+    let access_logs = log_sections
+        .iter()
+        .filter_map(AccessLog::read)
+        .chain(digest_log)
+        .collect();
+
+    let tls = read_server_tls(chain, section.flag("inspector"), alpn_protocols(&mode));
+    let filters = read_stream_filters(&filter_sections, &mode, shared.environment);
+
+    // A listener keeps its metrics across reloads.
+    let previous = shared.previous.and_then(|previous| previous.get(&name));
+    Some(Listener {
+        access_logs,
+        address,
+        mode,
+        tls,
+        filters,
+        idle_timeout: section
+            .duration("connection_idle_timeout")
+            .unwrap_or(IDLE_TIMEOUT_DEFAULT),
+        metrics: previous.map_or_else(
+            || ShardedMetrics::new(shared.workers),
+            |previous| previous.metrics.clone(),
+        ),
+        zipkin: shared.zipkin.clone(),
+        name,
+    })
+}
+
+/// Reports each entry of `listener_filters` as ignored, because none is supported.
+fn discard_listener_filters(section: &Section<'_>) {
+    for filter in section.sections("listener_filters") {
+        let kind = filter.text("type").unwrap_or_default();
+        let feature = if kind == "original_dst" {
+            ": transparent interception is not supported"
+        } else {
+            ""
+        };
+        filter.discard(kind, format!("unknown filter {kind:?} is ignored{feature}"));
+    }
+}
+
+/// Parses a listener's `address` according to its `network`.
+fn read_listen_address(section: &Section<'_>, address: &str) -> Option<Address> {
+    let network = section.text("network").unwrap_or("tcp");
+    match network {
+        "tcp" => read_address(section, "address", address).map(Address::Tcp),
+        "unix" => Some(Address::Unix(address.into())),
+        _ => {
+            let text =
+                format!("{network} is not supported, only tcp and unix: this listener is disabled");
+            section.warn("network", text);
+            section.ignore_rest();
+            None
+        }
+    }
+}
+
+/// Parses the network filters of a chain, and returns how the listener handles its connections.
+///
+/// The first `proxy` or `tcp_proxy` filter decides. A `tcp_proxy` after a `proxy` may receive the
+/// connections with an unknown protocol.
+fn read_mode(
+    chain: &Section<'_>,
+    environment: &FilterEnvironment<'_>,
+    has_transcoder: bool,
+    add_router: &mut impl FnMut(&Section<'_>),
+) -> Option<Mode> {
     let mut mode = None;
     let mut falls_back = false;
     for filter in chain.sections("filters") {
@@ -223,11 +288,9 @@ pub(super) fn read_listener(
                 mode = read_proxy(&config, has_transcoder);
             }
             ("tcp_proxy", Some(Mode::Requests { fallback, .. })) if falls_back => {
-                *fallback = read_tcp(&config, shared.environment.clusters)
+                *fallback = read_tcp(&config, environment.clusters)
             }
-            ("tcp_proxy", None) => {
-                mode = read_tcp(&config, shared.environment.clusters).map(Mode::Tcp)
-            }
+            ("tcp_proxy", None) => mode = read_tcp(&config, environment.clusters).map(Mode::Tcp),
             ("proxy" | "tcp_proxy", Some(_)) => {
                 config.discard(
                     kind,
@@ -238,28 +301,33 @@ pub(super) fn read_listener(
             _ => config.discard(kind, format!("unknown filter {kind:?} is ignored")),
         }
     }
+    mode
+}
 
-    let Some(mode) = mode else {
-        section.warn(
-            "filter_chains",
-            "has neither proxy nor tcp_proxy: this listener is disabled",
-        );
-        return None;
-    };
-
-    let alpn: &[&str] = match &mode {
+/// Returns the protocols that a TLS listener offers through ALPN.
+fn alpn_protocols(mode: &Mode) -> &'static [&'static str] {
+    match mode {
         Mode::Requests { accepts, .. } => match accepts.http {
             Some(HttpVersions::Two) => &["h2"],
             Some(HttpVersions::Any) => &["h2", "http/1.1"],
             _ => &[],
         },
         Mode::Tcp(_) => &[],
-    };
+    }
+}
 
+/// Parses the `stream_filters` of a listener, and returns each with its type name.
+fn read_stream_filters(
+    sections: &[Section<'_>],
+    mode: &Mode,
+    environment: &FilterEnvironment<'_>,
+) -> Vec<(String, Arc<dyn Filter>)> {
     let is_tcp = matches!(mode, Mode::Tcp(_));
+    // A fallback that accepts any caller would bypass the filters that restrict access.
     let has_open_fallback =
-        matches!(&mode, Mode::Requests { fallback: Some(tcp), .. } if !tcp.checks_sources());
-    let filters = filters.iter().filter_map(|filter| {
+        matches!(mode, Mode::Requests { fallback: Some(tcp), .. } if !tcp.checks_sources());
+
+    let filters = sections.iter().filter_map(|filter| {
         let kind = filter.required_text("type")?;
         filter.warn_unsupported("go_plugin_config", "loading Go plugins");
         let config = filter.section_or_empty("config")?;
@@ -273,39 +341,14 @@ pub(super) fn read_listener(
 
         Some((
             kind.to_owned(),
-            filter::read_filter(kind, &config, shared.environment)?,
+            filter::read_filter(kind, &config, environment)?,
         ))
     });
-
-    let previous = shared.previous.and_then(|previous| previous.get(&name));
-    let access_logs = section.sections("access_logs");
-    let access_logs = access_logs.iter().filter_map(AccessLog::read);
-    let access_logs = access_logs.chain(
-        shared
-            .digests
-            .as_ref()
-            .and_then(|digests| digests.for_listener_type(kind)),
-    );
-    let access_logs = access_logs.collect();
-
-    Some(Listener {
-        access_logs,
-        address,
-        mode,
-        tls: read_server_tls(chain, section.flag("inspector"), alpn),
-        filters: filters.collect(),
-        idle_timeout: section
-            .duration("connection_idle_timeout")
-            .unwrap_or(IDLE_TIMEOUT_DEFAULT),
-        metrics: previous.map_or_else(
-            || ShardedMetrics::new(shared.workers),
-            |previous| previous.metrics.clone(),
-        ),
-        zipkin: shared.zipkin.clone(),
-        name,
-    })
+    filters.collect()
 }
 
+/// Parses the `proxy` network filter: the protocols that a listener accepts, and its router.
+/// `has_transcoder` tells whether a stream filter can convert HTTP to an RPC protocol.
 fn read_proxy(section: &Section<'_>, has_transcoder: bool) -> Option<Mode> {
     section.accept_unused(&["name", "concurrency_num"]);
     let extend = section.section("extend_config");

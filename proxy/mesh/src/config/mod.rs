@@ -229,6 +229,10 @@ const UNSUPPORTED_KEYS: [(&str, &str); 5] = [
     ),
 ];
 
+/// Builds a snapshot from a parsed configuration, and records its problems in `report`.
+///
+/// Each part is read after the parts that it refers to: the registry, the clusters, the routers and
+/// then the listeners. `previous` is the running configuration, whose state is reused.
 fn read_snapshot(
     report: &DiagnosticReport,
     origin: &Origin,
@@ -242,47 +246,10 @@ fn read_snapshot(
         root.warn_unsupported(key, feature);
     }
 
-    let is_upgrade_disabled = root.flag("disable_upgrade") || root.flag("close_graceful");
-    let upgrade_directory = root
-        .text("uds_dir")
-        .filter(|_| !is_upgrade_disabled)
-        .map(str::to_owned);
-
+    let upgrade_directory = read_upgrade_directory(&root);
     let servers = root.sections("servers");
-    if servers.len() > 1 {
-        root.warn("servers", "only the first entry has an effect");
-        servers[1..].iter().for_each(Section::ignore_rest);
-    }
-    let Some(server) = servers.first() else {
-        root.error(
-            "servers",
-            "is missing: at least one server with a listener is required",
-        );
-        return None;
-    };
-
-    server.accept_unused(&[
-        "mosn_server_name",
-        "default_log_path",
-        "default_log_level",
-        "global_log_roller",
-        "use_netpoll_mode",
-    ]);
-
-    let cores = || thread::available_parallelism().map_or(1, usize::from);
-    let processor = match server.node("processor").map(|node| &node.value) {
-        None | Some(Value::Text(_)) => None,
-        Some(_) => server.number::<usize>("processor"),
-    };
-    let workers = previous.map_or_else(
-        || {
-            processor
-                .filter(|&count| count > 0)
-                .unwrap_or_else(cores)
-                .min(256)
-        },
-        |previous| previous.workers,
-    );
+    let server = select_server(&root, &servers)?;
+    let workers = read_worker_count(server, previous);
 
     let registry = Registry::read(&root, origin, previous.map(|previous| &previous.registry));
     let manager = root.section("cluster_manager");
@@ -327,45 +294,10 @@ fn read_snapshot(
         workers,
     };
 
-    let mut listeners = BTreeMap::new();
-    for section in server.sections("listeners") {
-        if let Some(listener) = read_listener(&section, &listener_environment, &mut add_router)
-            && let Some(duplicate) = listeners.insert(listener.name.clone(), Arc::new(listener))
-        {
-            section.error(
-                "name",
-                format!("duplicate listener name {:?}", duplicate.name),
-            );
-        }
-    }
+    let listeners = read_listeners(server, &listener_environment, &mut add_router);
+    check_listeners(&root, server, &listeners, &routers);
 
-    for listener in listeners.values() {
-        if let Mode::Requests { router, .. } = &listener.mode
-            && !routers.contains_key(router)
-        {
-            let text = format!(
-                "listener {:?}: unknown router {router:?}, so all requests fail with 404",
-                listener.name
-            );
-            root.warn("servers", text);
-        }
-    }
-    for listener in listeners.values() {
-        check_route_filters(server, listener, &routers);
-    }
-
-    if listeners.is_empty() {
-        server.error("listeners", "at least one enabled listener is required");
-    }
-
-    let admin = root.section("admin").and_then(|admin| {
-        let address = admin.section("address")?;
-        let socket = address.section("socket_address")?;
-        let host = socket.text("address").unwrap_or("127.0.0.1");
-        let port: u16 = socket.number("port_value")?;
-        read_address(&socket, "address", &format!("{host}:{port}"))
-    });
-
+    let admin = read_admin_address(&root);
     let metrics = root.section("metrics");
     let prometheus = metrics.as_ref().and_then(read_prometheus);
     // The default is `GracefulTimeout` in `mosn/mosn:pkg/server/server.go`.
@@ -374,6 +306,7 @@ fn read_snapshot(
         .unwrap_or(Duration::from_secs(30));
 
     let plugins = plugins.into_used();
+    // Dropping the sections reports their unread keys, and ends their borrow of `tree`.
     drop((metrics, servers, root));
     Some(Snapshot {
         clusters,
@@ -390,6 +323,116 @@ fn read_snapshot(
         notes: report.notes.take(),
         id: NEXT_ID.fetch_add(1, Relaxed),
     })
+}
+
+/// Returns the directory for hot upgrades, unless those are disabled.
+fn read_upgrade_directory(root: &Section<'_>) -> Option<String> {
+    let is_upgrade_disabled = root.flag("disable_upgrade") || root.flag("close_graceful");
+    root.text("uds_dir")
+        .filter(|_| !is_upgrade_disabled)
+        .map(str::to_owned)
+}
+
+/// Returns the first entry of `servers`, which is the only one that has an effect.
+fn select_server<'s, 'a>(
+    root: &Section<'_>,
+    servers: &'s [Section<'a>],
+) -> Option<&'s Section<'a>> {
+    if servers.len() > 1 {
+        root.warn("servers", "only the first entry has an effect");
+        servers[1..].iter().for_each(Section::ignore_rest);
+    }
+    let Some(server) = servers.first() else {
+        root.error(
+            "servers",
+            "is missing: at least one server with a listener is required",
+        );
+        return None;
+    };
+
+    server.accept_unused(&[
+        "mosn_server_name",
+        "default_log_path",
+        "default_log_level",
+        "global_log_roller",
+        "use_netpoll_mode",
+    ]);
+    Some(server)
+}
+
+/// Returns the number of worker threads, which a reload cannot change.
+fn read_worker_count(server: &Section<'_>, previous: Option<&Snapshot>) -> usize {
+    let cores = || thread::available_parallelism().map_or(1, usize::from);
+    // A string, such as `auto`, selects one worker per core.
+    let processor = match server.node("processor").map(|node| &node.value) {
+        None | Some(Value::Text(_)) => None,
+        Some(_) => server.number::<usize>("processor"),
+    };
+    previous.map_or_else(
+        || {
+            processor
+                .filter(|&count| count > 0)
+                .unwrap_or_else(cores)
+                .min(256)
+        },
+        |previous| previous.workers,
+    )
+}
+
+/// Parses the listeners of a server, and returns the enabled ones by name.
+fn read_listeners(
+    server: &Section<'_>,
+    environment: &ListenerEnvironment<'_>,
+    add_router: &mut impl FnMut(&Section<'_>),
+) -> BTreeMap<String, Arc<Listener>> {
+    let mut listeners = BTreeMap::new();
+    for section in server.sections("listeners") {
+        if let Some(listener) = read_listener(&section, environment, add_router)
+            && let Some(duplicate) = listeners.insert(listener.name.clone(), Arc::new(listener))
+        {
+            section.error(
+                "name",
+                format!("duplicate listener name {:?}", duplicate.name),
+            );
+        }
+    }
+    listeners
+}
+
+/// Checks that there is a listener, and that each one agrees with its router.
+fn check_listeners(
+    root: &Section<'_>,
+    server: &Section<'_>,
+    listeners: &BTreeMap<String, Arc<Listener>>,
+    routers: &BTreeMap<String, Arc<Router>>,
+) {
+    for listener in listeners.values() {
+        if let Mode::Requests { router, .. } = &listener.mode
+            && !routers.contains_key(router)
+        {
+            let text = format!(
+                "listener {:?}: unknown router {router:?}, so all requests fail with 404",
+                listener.name
+            );
+            root.warn("servers", text);
+        }
+    }
+    for listener in listeners.values() {
+        check_route_filters(server, listener, routers);
+    }
+
+    if listeners.is_empty() {
+        server.error("listeners", "at least one enabled listener is required");
+    }
+}
+
+fn read_admin_address(root: &Section<'_>) -> Option<SocketAddr> {
+    let admin = root.section("admin")?;
+    let address = admin.section("address")?;
+    let socket = address.section("socket_address")?;
+    let host = socket.text("address").unwrap_or("127.0.0.1");
+    let port: u16 = socket.number("port_value")?;
+    read_address(&socket, "address", &format!("{host}:{port}"))
 }
 
 /// Reports the filters of routes that do not run, because their listener does not list them.

@@ -42,6 +42,8 @@ impl fmt::Debug for FlowControl {
 }
 
 impl FlowControl {
+    /// Parses the filter: the part of a request that names its resource, the rate limits of the
+    /// resources, and the response to a request that exceeds one.
     pub(super) fn read(section: &Section<'_>) -> Self {
         section.accept_unused(&["app_name", "log_path", "monitor", "callback_name"]);
         let key = match section.text("limit_key_type").unwrap_or("PATH") {
@@ -61,8 +63,9 @@ impl FlowControl {
         let status = action.as_ref().and_then(|action| action.number("status"));
         let body = action.as_ref().and_then(|action| action.text("body"));
 
-        let sections = section.sections("rules");
-        let rules: Vec<_> = sections.iter().filter_map(read_rule).collect();
+        // The rules are converted to the JSON format of `Guard`, which enforces them.
+        let rule_sections = section.sections("rules");
+        let rules: Vec<_> = rule_sections.iter().filter_map(read_rule).collect();
         let guard = Guard::default();
         match Rules::from_json(&json!({ "flow": rules })) {
             Ok((rules, skipped)) => {
@@ -77,7 +80,7 @@ impl FlowControl {
         Self {
             is_enabled: section.flag("global_switch"),
             key,
-            resources: sections
+            resources: rule_sections
                 .iter()
                 .filter_map(|rule| rule.text("resource"))
                 .map(str::to_owned)

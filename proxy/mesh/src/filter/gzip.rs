@@ -57,6 +57,7 @@ impl Gzip {
                 .body
                 .length()
                 .is_none_or(|length| length >= self.bytes_min)
+            // A protocol switch (101) and a byte range (206) must stay unchanged.
             && !matches!(response.status, 101 | 206)
             && headers.get("content-encoding").is_none()
             && !headers.list_contains("cache-control", "no-transform");
@@ -64,6 +65,7 @@ impl Gzip {
             return;
         }
 
+        // Caches must know that the response depends on this header, even if it stays uncompressed.
         if !headers.list_contains("vary", "accept-encoding") {
             headers.push("vary", "accept-encoding");
         }

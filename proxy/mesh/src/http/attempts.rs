@@ -75,6 +75,36 @@ impl Attempt {
             rule.record(self.worker, &self.cluster, &self.host, code);
         }
     }
+
+    /// Adds the address of this attempt's host to a failure.
+    fn with_host_context(&self, failure: Failure) -> Failure {
+        failure.with_context(format_args!("host {}", self.host.address))
+    }
+
+    /// Records that the host has timed out or lost its connection, and returns the failure to
+    /// report.
+    fn record_host_failure(&mut self, failure: Failure) -> Failure {
+        let counter = if failure.cause == Cause::Timeout {
+            Counter::RequestTimeout
+        } else {
+            Counter::RequestRemoteReset
+        };
+        self.record_result(counter, failure.cause.code());
+        self.with_host_context(failure)
+    }
+
+    /// Records an outcome that leads to a retry. Returns the failure to report if no host is left
+    /// for that retry.
+    fn record_retry(&mut self, outcome: &Result<Response, Failure>) -> Failure {
+        match outcome {
+            Ok(response) => {
+                let code = result_code(response);
+                self.record_result(Counter::ResponseFailed, code);
+                self.with_host_context(Failure::new(Cause::Lost, format!("status {code}")))
+            }
+            Err(failure) => Failure::new(Cause::Lost, failure.text.clone()),
+        }
+    }
 }
 
 impl Drop for Attempt {
@@ -88,6 +118,11 @@ impl Drop for Attempt {
             self.host.request_finished(self.latency.unwrap_or(duration));
         }
     }
+}
+
+/// Returns the HTTP status of a response, or the equivalent of the gRPC status in its headers.
+fn result_code(response: &Response) -> u16 {
+    grpc::parse_status(&response.headers).map_or(response.status, grpc::http_status)
 }
 
 impl<'a> RetryingSender<'a> {
@@ -111,14 +146,21 @@ impl<'a> RetryingSender<'a> {
         }
     }
 
-    /// Sends the request whose head `head_for` returns for each host. The caller finishes the returned
-    /// attempt at the end of the response.
+    /// Sends a request to the hosts of the cluster until one responds or no further attempt is
+    /// allowed.
+    ///
+    /// `head_for` returns the request head for each host. The caller finishes the returned attempt
+    /// at the end of the response.
+    ///
+    /// A failed connection and a request that the host did not process are always safe to repeat.
+    /// Any other attempt is repeated only as the retry policy allows.
     pub(crate) async fn send<'h>(
         self,
         head_for: impl Fn(&Host) -> Cow<'h, RequestHead>,
         body: Body,
     ) -> Result<(Response, Attempt), Failure> {
         let mut retries_left = self.retry.as_ref().map_or(0, |policy| policy.count);
+        // The body is retained if it may be sent again. An HTTP/2 host can refuse any stream.
         let (replay, mut body) = if retries_left > 0 || self.version == HttpVersion::Two {
             let replay = Replay::new(body);
             let body = replay.body(ReaderRole::Main).unwrap_or_default();
@@ -128,24 +170,21 @@ impl<'a> RetryingSender<'a> {
         };
 
         let replay_body = || replay.as_ref()?.body(ReaderRole::Main);
-        let mut tried = SmallVec::<[usize; 2]>::new();
+        let mut tried_hosts = SmallVec::<[usize; 2]>::new();
         let mut unprocessed_count = 0;
         let mut retry_permit = None;
-        // The failure to report if no host is left. It is `Lost` once the request may have been executed.
+        // The failure to report if no host is left. It is `Lost` once the request may have been
+        // executed.
         let mut last_failure = Failure::new(Cause::NoHost, "no host is healthy");
 
         loop {
             let started = Instant::now();
-            let Some(host) = self.next_host(&tried, started) else {
+            let Some(host) = self.next_host(&tried_hosts, started) else {
                 return Err(last_failure);
             };
-            tried.push(host.id);
+            tried_hosts.push(host.id);
 
             let mut attempt = self.start_attempt(host, started, retry_permit.take());
-            let with_host_context = |failure: Failure, attempt: &Attempt| {
-                failure.with_context(format_args!("host {}", attempt.host.address))
-            };
-
             let link = self
                 .with_timeout(
                     started,
@@ -167,10 +206,9 @@ impl<'a> RetryingSender<'a> {
                     // The request was never sent, so another host can safely receive it.
                     attempt.host.avoid();
                     attempt.record_result(Counter::ConnectionRetry, Cause::NoHost.code());
-                    (last_failure, retry_permit) = (
-                        with_host_context(Failure::new(last_failure.cause, reason), &attempt),
-                        attempt.retry_permit.take(),
-                    );
+                    last_failure =
+                        attempt.with_host_context(Failure::new(last_failure.cause, reason));
+                    retry_permit = attempt.retry_permit.take();
                     continue;
                 }
                 Ok(Err(ConnectError::Full(resource))) => {
@@ -190,56 +228,27 @@ impl<'a> RetryingSender<'a> {
                 }
                 Err(RequestError::Request(failure)) => return Err(failure),
                 Err(RequestError::Refused) => {
+                    // The same host may receive the request again, and this is not a retry.
                     attempt.result = Counter::ConnectionCloseNotify;
                     unprocessed_count += 1;
-                    let unprocessed_failure = || {
-                        with_host_context(
-                            Failure::new(
-                                last_failure.cause,
-                                "the request was refused without being processed",
-                            ),
-                            &attempt,
-                        )
-                    };
+                    let reason = "the request was refused without being processed";
                     body = replay_body()
                         .filter(|_| unprocessed_count <= UNPROCESSED_RESENDS_MAX)
-                        .ok_or_else(unprocessed_failure)?;
-                    tried.pop();
+                        .ok_or_else(|| {
+                            attempt.with_host_context(Failure::new(last_failure.cause, reason))
+                        })?;
+                    tried_hosts.pop();
                     retry_permit = attempt.retry_permit.take();
                     continue;
                 }
-                Err(RequestError::Host(failure)) => {
-                    let counter = if failure.cause == Cause::Timeout {
-                        Counter::RequestTimeout
-                    } else {
-                        Counter::RequestRemoteReset
-                    };
-                    attempt.record_result(counter, failure.cause.code());
-                    Err(with_host_context(failure, &attempt))
-                }
+                Err(RequestError::Host(failure)) => Err(attempt.record_host_failure(failure)),
             };
 
-            let code = || {
-                outcome.as_ref().ok().map(|response| {
-                    grpc::parse_status(&response.headers).map_or(response.status, grpc::http_status)
-                })
-            };
-            // A host that closes the connection has usually executed the request. MOSN never repeats it.
-            let may_have_changed_state = || {
-                outcome
-                    .as_ref()
-                    .is_err_and(|failure| failure.cause != Cause::Timeout)
-                    && !head_for(&attempt.host).method.is_safe()
-            };
-
-            let wants_retry = retries_left > 0
-                && !may_have_changed_state()
-                && self
-                    .retry
-                    .as_ref()
-                    .is_some_and(|policy| code().is_none_or(|code| policy.is_retryable(code)));
+            let is_safe_method = || head_for(&attempt.host).method.is_safe();
+            let wants_retry = retries_left > 0 && self.is_retryable(&outcome, is_safe_method);
+            // The previous retry's permit is released first, so that the request does not count
+            // twice.
             attempt.retry_permit = None;
-
             let next_attempt = wants_retry
                 .then(replay_body)
                 .flatten()
@@ -248,34 +257,41 @@ impl<'a> RetryingSender<'a> {
                 return outcome.map(|response| (response, attempt));
             };
 
-            last_failure = match code() {
-                Some(code) => {
-                    attempt.record_result(Counter::ResponseFailed, code);
-                    with_host_context(
-                        Failure::new(Cause::Lost, format!("status {code}")),
-                        &attempt,
-                    )
-                }
-                None => Failure::new(
-                    Cause::Lost,
-                    outcome
-                        .err()
-                        .map(|failure| failure.text)
-                        .unwrap_or_default(),
-                ),
-            };
-            (body, retry_permit, retries_left) = (next_body, Some(permit), retries_left - 1);
+            last_failure = attempt.record_retry(&outcome);
+            body = next_body;
+            retry_permit = Some(permit);
+            retries_left -= 1;
 
             // Once all hosts have been tried, allow them again.
-            if self
-                .cluster
-                .members()
-                .hosts_in_group(self.group)
-                .all(|host| tried.contains(&host.id) || !host.is_healthy())
-            {
-                tried.clear();
+            if self.has_tried_all_hosts(&tried_hosts) {
+                tried_hosts.clear();
             }
         }
+    }
+
+    /// Returns whether the retry policy allows another attempt after this outcome.
+    fn is_retryable(
+        &self,
+        outcome: &Result<Response, Failure>,
+        is_safe_method: impl FnOnce() -> bool,
+    ) -> bool {
+        match outcome {
+            // A host that closes the connection has usually executed the request. MOSN never
+            // repeats it.
+            Err(failure) if failure.cause != Cause::Timeout && !is_safe_method() => false,
+            Err(_) => self.retry.is_some(),
+            Ok(response) => self
+                .retry
+                .as_ref()
+                .is_some_and(|policy| policy.is_retryable(result_code(response))),
+        }
+    }
+
+    fn has_tried_all_hosts(&self, tried_hosts: &[usize]) -> bool {
+        self.cluster
+            .members()
+            .hosts_in_group(self.group)
+            .all(|host| tried_hosts.contains(&host.id) || !host.is_healthy())
     }
 
     fn next_host(&self, tried: &[usize], now: Instant) -> Option<Arc<Host>> {

@@ -181,13 +181,15 @@ impl Exchange {
         }
     }
 
-    /// Returns the response. Its body has to be read through [`deliver`](Self::deliver).
+    /// Runs a request through the filters and its route, and returns the response, which is a local
+    /// one after a failure. Its body has to be read through [`deliver`](Self::deliver).
     pub(super) async fn run(&mut self, mut head: RequestHead, mut body: Body) -> Response {
         let caller = &self.caller;
         let record = self
             .record
             .get_or_insert_with(|| RequestRecord::begin(caller));
         let snapshot = caller.worker.snapshot();
+        // Each request uses the listener's current configuration, unless a reload has removed it.
         let listener = snapshot
             .listeners
             .get(&caller.listener.name)
@@ -216,6 +218,8 @@ impl Exchange {
         let result = if let Some(Err(failure)) = caller.tls.as_ref().map(check_tls) {
             Err(failure)
         } else if listener.filters.is_empty() && request.has_plain_path() {
+            // Fast path: without filters and with an unambiguous path, the request is routed
+            // directly.
             let route = router.and_then(|router| router.find_route(&request));
             stage
                 .apply_route(route.map(|route| &**route), &request, body)
@@ -230,6 +234,7 @@ impl Exchange {
         };
         let mut response = result.unwrap_or_else(|failure| failure_response(failure, record));
 
+        // WebAssembly filters see the response in the reverse order of the request.
         for stream in self.filters.wasm.iter().rev() {
             let upstream = record.cluster.as_ref().zip(record.attempt.as_ref());
             stream.set_upstream(
@@ -269,6 +274,8 @@ struct RequestStage<'a> {
 }
 
 impl RequestStage<'_> {
+    /// Runs the filter chain, which also selects the route, and then applies that route. Each
+    /// iteration handles the verdict of one filter.
     async fn filter_and_apply_route(
         &mut self,
         router: Option<&Router>,

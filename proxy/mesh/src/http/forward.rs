@@ -42,6 +42,8 @@ pub(super) struct Forwarding<'a> {
 }
 
 impl Forwarding<'_> {
+    /// Forwards the request as its route and filters specify: sends any mirror copies, transcodes
+    /// it or sends it unchanged, and applies the route's changes to the response headers.
     pub(super) async fn run(
         &self,
         record: &mut RequestRecord,
@@ -128,8 +130,8 @@ impl Forwarding<'_> {
         Ok((cluster, group))
     }
 
-    /// Returns the version of HTTP towards the hosts. A WebSocket uses HTTP/2 only if the configuration
-    /// demands it, because few servers support that.
+    /// Returns the version of HTTP towards the hosts. A WebSocket uses HTTP/2 only if the
+    /// configuration demands it, because few servers support that.
     fn upstream_version(&self) -> HttpVersion {
         let filter_version = self
             .options
@@ -223,6 +225,9 @@ impl Forwarding<'_> {
         head
     }
 
+    /// Sends the request to a cluster with the route's load balancing, timeout and retry settings.
+    /// Stores the admission permit and the final attempt in `record`, which holds them until the
+    /// response has ended.
     async fn send<'h>(
         &self,
         record: &mut RequestRecord,
@@ -282,10 +287,9 @@ impl Forwarding<'_> {
             let cluster = cluster.clone();
             let meter = record.meter.clone();
             let version = self.upstream_version();
-            let (Ok(permit), Some(body)) = (
-                cluster.admit_request(worker.index),
-                replay.body(ReaderRole::Mirror),
-            ) else {
+            let admission = cluster.admit_request(worker.index);
+            let body = replay.body(ReaderRole::Mirror);
+            let Some((permit, body)) = admission.ok().zip(body) else {
                 continue;
             };
 
@@ -295,8 +299,10 @@ impl Forwarding<'_> {
 
             tokio::task::spawn_local(async move {
                 let mut attempts = RetryingSender::new(&worker, &cluster, 0, version);
-                (attempts.host, attempts.timeout, attempts.meter) =
-                    (Some(host), Some((started, time_limit)), meter);
+                attempts.host = Some(host);
+                attempts.timeout = Some((started, time_limit));
+                attempts.meter = meter;
+
                 // The response is discarded. It is read so that the request body keeps flowing.
                 if let Ok((mut response, mut attempt)) =
                     attempts.send(|_| Cow::Borrowed(&head), body).await
@@ -314,6 +320,8 @@ impl Forwarding<'_> {
         replay.body(ReaderRole::Main).unwrap_or_default()
     }
 
+    /// Converts an HTTP request to a gRPC, Dubbo or Bolt call, sends it, and converts the response
+    /// back.
     async fn transcode(
         &self,
         record: &mut RequestRecord,
@@ -333,13 +341,14 @@ impl Forwarding<'_> {
 
         let count_failure = |_: &Failure| self.caller.increment_counter(Counter::TranscodeFailed);
         let head = self.upstream_head(None, None);
-        match timeout(
+        let conversion = timeout(
             time_limit,
             transcoder.convert_request(&head, body, time_limit),
-        )
-        .await
-        .map_err(timed_out)?
-        .inspect_err(count_failure)?
+        );
+        match conversion
+            .await
+            .map_err(timed_out)?
+            .inspect_err(count_failure)?
         {
             Transcoded::Grpc {
                 head,
@@ -372,7 +381,7 @@ impl Forwarding<'_> {
             } => {
                 let (cluster, group) = self.select_cluster(record, &service).await?;
 
-                let send = async |frame: &[u8]| {
+                let send_frame = async |frame: &[u8]| {
                     let (sender, outcome) = oneshot::channel();
                     let mut call = Call::without_caller(service.as_str().into(), record.started);
                     call.group = group;
@@ -398,14 +407,17 @@ impl Forwarding<'_> {
                         .inspect_err(count_failure)
                 };
 
-                let response = send(&frame).await?;
+                let response = send_frame(&frame).await?;
                 if response.status != 400 {
                     return Ok(response);
                 }
 
+                // Status 400 means that the server could not decode the arguments, and has not
+                // executed the call. Try their other encodings, and keep the first response if none
+                // is accepted.
                 let alternatives = transcoder.alternative_frames(&head, json_arguments, time_limit);
                 for alternative in alternatives.filter(|alternative| *alternative != frame) {
-                    let response = send(&alternative).await?;
+                    let response = send_frame(&alternative).await?;
                     if response.status != 400 {
                         return Ok(response);
                     }

@@ -1,7 +1,8 @@
 //! Proxying of HTTP/1, HTTP/2, gRPC and WebSocket.
 //!
 //! `http1` and `http2` translate between a version's wire format and the messages in `message`. An
-//! `exchange` passes a request through the filters to `forward`, whose `attempts` obtain a response.
+//! `exchange` passes a request through the filters to `forward`, whose `attempts` obtain a
+//! response.
 //! Bodies are streams throughout. A WebSocket is a request and a response whose bodies last until
 //! the connection closes.
 
@@ -53,6 +54,7 @@ pub(crate) fn serve_connection(
     let is_http2 = match http {
         HttpVersions::One => false,
         HttpVersions::Two => true,
+        // Without ALPN, an HTTP/2 client is recognized by the start of its connection preface.
         HttpVersions::Any => socket.alpn() == Some(b"h2") || socket.unread().starts_with(b"PRI"),
     };
 

@@ -163,6 +163,8 @@ impl RequestRecord {
 }
 
 impl Drop for RequestRecord {
+    /// Records the end of the request in the metrics, the traces and the access log. This runs on
+    /// drop, so that it also covers a cancelled request.
     fn drop(&mut self) {
         let code = self.result_status();
         let duration = self.started.elapsed();
@@ -186,6 +188,7 @@ impl Drop for RequestRecord {
             duration,
             calls::classify_outcome(failure, has_failed),
         );
+        // A request that the caller has cancelled says nothing about the host.
         if let Some(attempt) = self
             .attempt
             .as_mut()
@@ -239,8 +242,8 @@ impl Drop for RequestRecord {
     }
 }
 
-/// A response body that is being sent to the caller. The record is reported before the end is sent, so a
-/// caller that has its response sees the updated limits and metrics.
+/// A response body that is being sent to the caller. The record is reported before the end is sent,
+/// so a caller that has its response sees the updated limits and metrics.
 pub(super) struct ResponseDelivery<'a> {
     body: Body,
     record: &'a mut Option<RequestRecord>,

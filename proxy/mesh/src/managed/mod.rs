@@ -19,7 +19,8 @@ use crate::{Diagnostic, Mesh, Origin};
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 const FIRST_LIST_TIMEOUT: Duration = Duration::from_millis(300);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// Interval at which a rejected file is tried again. A port or a certificate may have become available.
+/// Interval at which a rejected file is tried again. A port or a certificate may have become
+/// available.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The connection of a proxy to the nodes that manage it.
@@ -51,8 +52,8 @@ struct RejectedConfig {
 }
 
 impl Manager {
-    /// Starts connecting to `nodes`, whose `application` is the proxy's name. The last accepted file
-    /// and the host lists are saved in the directory `state`.
+    /// Starts connecting to `nodes`, whose `application` is the proxy's name. The last accepted
+    /// file and the host lists are saved in the directory `state`.
     ///
     /// # Errors
     ///
@@ -182,6 +183,8 @@ impl Manager {
         });
     }
 
+    /// Saves a newly accepted configuration, reports the proxy's status and problems, and then
+    /// waits for the next change.
     async fn report_and_wait(&mut self, mesh: Option<&Mesh>) {
         // The report follows the save, so that a reported version survives a restart.
         let mut problems = Vec::new();
@@ -216,6 +219,7 @@ impl Manager {
             Some(Some(_)) => {}
         }
 
+        // The errors of a rejected file take precedence over the warnings of the running one.
         let errors = self.rejected.as_ref().map(|rejected| &rejected.errors);
         let warnings = self.accepted.as_ref().map(|accepted| &accepted.warnings);
         problems.extend(

@@ -13,6 +13,7 @@ use diwan_core_net::{Address, LateAnswers, Listening};
 use tokio::sync::mpsc;
 
 use super::{MeshInner, Port};
+use crate::config::Snapshot;
 use crate::rpc::CallerChannels;
 use crate::upgrade::{self, HandoverChannel, HandoverItem, MovedConnection};
 use crate::worker::Worker;
@@ -21,6 +22,15 @@ use crate::worker::Worker;
 const IDENTITY_FILE: &str = "diwan-mesh.identity";
 
 type ListeningSockets = BTreeMap<Address, Listening>;
+
+fn send_item(channel: &mut HandoverChannel, item: &HandoverItem) -> io::Result<()> {
+    match item {
+        HandoverItem::Connection(moved) => channel.send_connection(moved),
+        HandoverItem::Answer(number, response) => channel.send_response(*number, Some(response)),
+        HandoverItem::Answered(number) => channel.send_response(*number, None),
+        HandoverItem::Answers(pending_calls) => channel.send_pending_responses(pending_calls),
+    }
+}
 
 /// Asks the running process, if there is one, for its sockets.
 ///
@@ -81,17 +91,21 @@ impl MeshInner {
 
     /// Adopts a connection, or forwards a response that was pending when its connection was handed
     /// over.
-    fn adopt(&self, moving: HandoverItem, pending_callers: &mut CallerChannels) {
-        match moving {
+    fn adopt(&self, item: HandoverItem, pending_callers: &mut CallerChannels) {
+        match item {
             HandoverItem::Connection(MovedConnection {
                 address,
-                handover_id: number,
+                handover_id,
                 mut connection,
             }) => {
-                if number > 0 {
+                // A nonzero ID announces responses that will follow for this connection.
+                if handover_id > 0 {
                     let (responses, to_write) = mpsc::unbounded_channel();
-                    connection.answers = Some(LateAnswers { number, to_write });
-                    pending_callers.insert(number, responses);
+                    connection.answers = Some(LateAnswers {
+                        number: handover_id,
+                        to_write,
+                    });
+                    pending_callers.insert(handover_id, responses);
                 }
 
                 let state = self.lock();
@@ -103,13 +117,14 @@ impl MeshInner {
                 }
             }
 
-            HandoverItem::Answer(number, response) => {
-                if let Some(responses) = pending_callers.get(&number) {
+            HandoverItem::Answer(handover_id, response) => {
+                if let Some(responses) = pending_callers.get(&handover_id) {
                     let _ = responses.send(response);
                 }
             }
-            HandoverItem::Answered(number) => drop(pending_callers.remove(&number)),
+            HandoverItem::Answered(handover_id) => drop(pending_callers.remove(&handover_id)),
 
+            // An upstream connection with pending calls. Its responses go to the adopted callers.
             HandoverItem::Answers(pending) => {
                 let calls = pending.calls.iter();
                 let callers = calls.filter_map(|call| {
@@ -128,57 +143,47 @@ impl MeshInner {
     ///
     /// Fails if the new process does not accept them. This process then continues to serve.
     fn hand_over(self: &Arc<Self>, mut channel: HandoverChannel) -> io::Result<()> {
-        let sockets = {
-            let state = self.lock();
-            let ports = state
-                .ports
-                .values()
-                .map(|port| (port.listener.address.clone(), &port.socket));
-            let admin_ports = state
-                .admin_ports
-                .iter()
-                .map(|(address, admin_ports)| (Address::Tcp(*address), &admin_ports.socket));
-            let sockets = ports
-                .chain(admin_ports)
-                .map(|(address, socket)| Ok((address, socket.try_clone()?)));
-            sockets.collect::<io::Result<BTreeMap<_, _>>>()?
-        };
+        let sockets = self.clone_listening_sockets()?;
         channel.offer_listeners(&sockets)?;
 
+        // Stop serving. Each port releases its connections into the channel.
         let (ports, snapshot) = {
             let mut state = self.lock();
             state.admin_ports.clear();
             (std::mem::take(&mut state.ports), state.snapshot.clone())
         };
 
-        let (moving_sender, moving) = std::sync::mpsc::channel();
+        let (item_sender, released_items) = std::sync::mpsc::channel();
         let graceful_timeout = snapshot.graceful_timeout;
         for port in ports.into_values() {
-            let moving_sender = moving_sender.clone();
-            self.admin.spawn(0, move || {
-                release_port(port, graceful_timeout, moving_sender)
-            });
+            let item_sender = item_sender.clone();
+            self.admin
+                .spawn(0, move || release_port(port, graceful_timeout, item_sender));
         }
-        drop(moving_sender);
+        drop(item_sender);
 
+        // Pass each item to the new process. After a failure, this process adopts the remaining
+        // items again, without a deadline.
         let mut deadline = Some(Instant::now() + graceful_timeout);
         let mut failure = None;
         let mut pending_callers = CallerChannels::new();
         let mut pending_calls = Vec::new();
         loop {
             let time_left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
-            let next = match (pending_calls.pop(), &failure) {
-                (Some(next), _) => Ok(next),
-                (None, Some(_)) => moving.recv().map_err(|_| RecvTimeoutError::Disconnected),
+            let item = match (pending_calls.pop(), &failure) {
+                (Some(item), _) => Ok(item),
+                (None, Some(_)) => released_items
+                    .recv()
+                    .map_err(|_| RecvTimeoutError::Disconnected),
                 (None, None) => {
-                    moving.recv_timeout(deadline.map_or(FINAL_RESPONSES_TIMEOUT, time_left))
+                    released_items.recv_timeout(deadline.map_or(FINAL_RESPONSES_TIMEOUT, time_left))
                 }
             };
 
             // When the graceful timeout expires, the calls that are still pending move to the new
             // process too.
-            let next = match next {
-                Ok(next) => next,
+            let item = match item {
+                Ok(item) => item,
                 Err(RecvTimeoutError::Disconnected) => break,
                 Err(RecvTimeoutError::Timeout) if deadline.take().is_some() => {
                     pending_calls = self.take_pending_calls();
@@ -188,37 +193,46 @@ impl MeshInner {
             };
 
             if failure.is_none() {
-                let sent = match &next {
-                    HandoverItem::Connection(moved) => channel.send_connection(moved),
-                    HandoverItem::Answer(number, response) => {
-                        channel.send_response(*number, Some(response))
-                    }
-                    HandoverItem::Answered(number) => channel.send_response(*number, None),
-                    HandoverItem::Answers(pending_calls) => {
-                        channel.send_pending_responses(pending_calls)
-                    }
+                let Err(error) = send_item(&mut channel, &item) else {
+                    continue;
                 };
-                let Err(error) = sent else { continue };
-                // The new process has failed, so resume serving on the same sockets.
                 failure = Some(error);
-                let cloned_sockets = sockets.iter().filter_map(|(address, socket)| {
-                    Some((address.clone(), socket.try_clone().ok()?))
-                });
-                self.lock().inherited = cloned_sockets.collect();
-                for diagnostic in self
-                    .apply_snapshot(snapshot.clone())
-                    .err()
-                    .unwrap_or_default()
-                {
-                    tracing::error!("{diagnostic}");
-                }
+                self.resume_serving(&sockets, snapshot.clone());
             }
-            self.adopt(next, &mut pending_callers);
+            self.adopt(item, &mut pending_callers);
         }
 
         match failure {
             Some(error) => Err(error),
             None => channel.send_done(),
+        }
+    }
+
+    /// Returns duplicates of all listening sockets, including those of the admin ports.
+    fn clone_listening_sockets(&self) -> io::Result<ListeningSockets> {
+        let state = self.lock();
+        let ports = state
+            .ports
+            .values()
+            .map(|port| (port.listener.address.clone(), &port.socket));
+        let admin_ports = state
+            .admin_ports
+            .iter()
+            .map(|(address, admin_ports)| (Address::Tcp(*address), &admin_ports.socket));
+        ports
+            .chain(admin_ports)
+            .map(|(address, socket)| Ok((address, socket.try_clone()?)))
+            .collect()
+    }
+
+    /// Serves `snapshot` on the same sockets again, after the new process has failed.
+    fn resume_serving(self: &Arc<Self>, sockets: &ListeningSockets, snapshot: Arc<Snapshot>) {
+        let cloned_sockets = sockets
+            .iter()
+            .filter_map(|(address, socket)| Some((address.clone(), socket.try_clone().ok()?)));
+        self.lock().inherited = cloned_sockets.collect();
+        for diagnostic in self.apply_snapshot(snapshot).err().unwrap_or_default() {
+            tracing::error!("{diagnostic}");
         }
     }
 

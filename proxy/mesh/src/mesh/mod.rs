@@ -136,8 +136,9 @@ impl Mesh {
         let (snapshot, diagnostics) = load_snapshot(&origin, None)?;
         let snapshot = Arc::new(snapshot);
 
-        let fail = |error: io::Error| vec![Diagnostic::error(file, error.to_string())];
-        let workers = Workers::start("diwan-mesh", Some(snapshot.workers)).map_err(fail)?;
+        let to_diagnostics = |error: io::Error| vec![Diagnostic::error(file, error.to_string())];
+        let workers =
+            Workers::start("diwan-mesh", Some(snapshot.workers)).map_err(to_diagnostics)?;
         for index in 0..workers.len() {
             let snapshot = snapshot.clone();
             workers.spawn(index, move || async move { Worker::start(index, snapshot) });
@@ -152,7 +153,8 @@ impl Mesh {
             if let Some((channel, sockets)) =
                 handed_over.map_err(|error| uds_dir_error(file, directory, &error))?
             {
-                (previous_process, inherited) = (Some(channel), sockets);
+                previous_process = Some(channel);
+                inherited = sockets;
             }
         }
 
@@ -169,7 +171,7 @@ impl Mesh {
             origin: Mutex::new(origin.clone()),
             workers,
             upgrade_directory: snapshot.upgrade_directory.clone(),
-            admin: Workers::start("diwan-admin", Some(1)).map_err(fail)?,
+            admin: Workers::start("diwan-admin", Some(1)).map_err(to_diagnostics)?,
             state: Mutex::new(state),
             reloads_failed: AtomicU64::new(0),
             replaced: watch::Sender::new(false),
@@ -183,15 +185,18 @@ impl Mesh {
         // Close the ports that only the previous process had.
         inner.lock().inherited.clear();
 
+        // In a hot upgrade, tell the previous process that this one is serving, and take over its
+        // connections in the background.
         let took_over = previous_process.is_some();
         if let Some(mut channel) = previous_process {
-            channel.send_ready().map_err(fail)?;
+            channel.send_ready().map_err(to_diagnostics)?;
             let inner = inner.clone();
             thread::spawn(move || inner.adopt_connections(channel));
         }
 
+        // Offer the same handover to the next process.
         if let Some(directory) = &snapshot.upgrade_directory {
-            let listener = upgrade::bind_handover_socket(directory).map_err(fail)?;
+            let listener = upgrade::bind_handover_socket(directory).map_err(to_diagnostics)?;
             let inner = Arc::downgrade(&inner);
             thread::spawn(move || handover::offer_upgrade(&inner, &listener));
         }
@@ -324,7 +329,8 @@ impl MeshInner {
         Ok(diagnostics)
     }
 
-    /// Returns a warning if `uds_dir` has changed, and fails if the proxy could not restart with it.
+    /// Returns a warning if `uds_dir` has changed, and fails if the proxy could not restart with
+    /// it.
     fn check_upgrade_directory(
         &self,
         snapshot: &Snapshot,
@@ -344,24 +350,45 @@ impl MeshInner {
         }))
     }
 
-    /// Applies a configuration. Opens all new ports first, and publishes the snapshot to the
-    /// workers only if that succeeds.
+    /// Switches the proxy to a configuration.
+    ///
+    /// The steps that can fail come first, so that a failure leaves the running configuration in
+    /// effect. Ports whose settings have not changed keep their servers and connections.
     fn apply_snapshot(self: &Arc<Self>, snapshot: Arc<Snapshot>) -> Result<(), Vec<Diagnostic>> {
         let mut state = self.lock();
-        let fail = |listener: &Listener, error: io::Error| {
-            let text = format!(
-                "listener {:?}: {}: {error}",
-                listener.name, listener.address
-            );
-            vec![Diagnostic::error(&self.file, text)]
-        };
 
+        let listener_sockets = self.open_listener_sockets(&mut state, &snapshot)?;
+        let admin_sockets = self.open_admin_sockets(&mut state, &snapshot)?;
+
+        // No server starts before all ports are open, because it would accept connections.
+        let mut new_ports = Vec::new();
+        for (listener, socket) in listener_sockets {
+            let port = self
+                .start_server(socket, listener)
+                .map_err(|error| self.listener_error(listener, &error))?;
+            new_ports.push(port);
+        }
+
+        self.publish_snapshot(&mut state, &snapshot);
+        self.replace_ports(&mut state, &snapshot, new_ports);
+        self.replace_admin_ports(&mut state, &snapshot, admin_sockets);
+        state.snapshot = snapshot;
+        Ok(())
+    }
+
+    /// Returns a listening socket for each listener that needs a new server.
+    fn open_listener_sockets<'s>(
+        &self,
+        state: &mut MeshState,
+        snapshot: &'s Snapshot,
+    ) -> Result<Vec<(&'s Arc<Listener>, Listening)>, Vec<Diagnostic>> {
         let mut sockets = Vec::new();
         for (name, listener) in &snapshot.listeners {
-            let old = state.ports.get(name);
-            if old.is_some_and(|port| port.is_reusable_for(listener)) {
+            let current_port = state.ports.get(name);
+            if current_port.is_some_and(|port| port.is_reusable_for(listener)) {
                 continue;
             }
+
             // Reuse the socket of an unchanged address, so that no connection is refused while its
             // server is replaced.
             let same_address_port = state
@@ -375,41 +402,56 @@ impl MeshInner {
                     None => Listening::open(&listener.address),
                 },
             };
-            sockets.push((listener, socket.map_err(|error| fail(listener, error))?));
+            sockets.push((
+                listener,
+                socket.map_err(|error| self.listener_error(listener, &error))?,
+            ));
         }
+        Ok(sockets)
+    }
 
-        let mut pages = Vec::new();
-        for (address, wanted) in configured_admin_ports(&snapshot) {
-            if state
-                .admin_ports
-                .get(&address)
-                .is_none_or(|open| open.endpoints != wanted)
-            {
-                let listen_address = Address::Tcp(address);
-                let inherited = state.inherited.remove(&listen_address);
-                let socket = match state.admin_ports.get(&address) {
-                    Some(open) => open.socket.try_clone(),
-                    None => inherited.map_or_else(|| Listening::open(&listen_address), Ok),
-                };
-                let socket = socket.map_err(|error| {
-                    vec![Diagnostic::error(
-                        &self.file,
-                        format!("cannot open the admin or metrics port {address}: {error}"),
-                    )]
-                })?;
-                pages.push((address, wanted, socket));
+    /// Returns a listening socket for each admin or metrics port that is new or has other
+    /// endpoints.
+    fn open_admin_sockets(
+        &self,
+        state: &mut MeshState,
+        snapshot: &Snapshot,
+    ) -> Result<Vec<(SocketAddr, Endpoints, Listening)>, Vec<Diagnostic>> {
+        let mut sockets = Vec::new();
+        for (address, endpoints) in configured_admin_ports(snapshot) {
+            let current_port = state.admin_ports.get(&address);
+            if current_port.is_some_and(|port| port.endpoints == endpoints) {
+                continue;
             }
-        }
 
-        // No server starts before all ports are open, because it would accept connections.
-        let mut opened = Vec::new();
-        for (listener, socket) in sockets {
-            let port = self
-                .start_server(socket, listener)
-                .map_err(|error| fail(listener, error))?;
-            opened.push((listener.name.clone(), port));
+            let listen_address = Address::Tcp(address);
+            let inherited = state.inherited.remove(&listen_address);
+            let socket = match current_port {
+                Some(port) => port.socket.try_clone(),
+                None => inherited.map_or_else(|| Listening::open(&listen_address), Ok),
+            };
+            let socket = socket.map_err(|error| {
+                vec![Diagnostic::error(
+                    &self.file,
+                    format!("cannot open the admin or metrics port {address}: {error}"),
+                )]
+            })?;
+            sockets.push((address, endpoints, socket));
         }
+        Ok(sockets)
+    }
 
+    fn listener_error(&self, listener: &Listener, error: &io::Error) -> Vec<Diagnostic> {
+        let text = format!(
+            "listener {:?}: {}: {error}",
+            listener.name, listener.address
+        );
+        vec![Diagnostic::error(&self.file, text)]
+    }
+
+    /// Starts the health checks and the discovery of a new snapshot, and passes it to the workers.
+    fn publish_snapshot(&self, state: &mut MeshState, snapshot: &Arc<Snapshot>) {
+        // Replacing the token stops the background tasks of the previous snapshot.
         state.background_token = Arc::default();
         for cluster in snapshot.all_clusters() {
             cluster.activate(&state.background_token);
@@ -418,24 +460,29 @@ impl MeshInner {
                 .spawn(0, move || cluster.run_discovery(current));
         }
         snapshot.mark_removed_hosts(&state.snapshot);
+
         for index in 0..self.workers.len() {
             let snapshot = snapshot.clone();
             self.workers.spawn(index, move || async move {
                 Worker::current().set_snapshot(snapshot);
             });
         }
+    }
 
-        let graceful_timeout = snapshot.graceful_timeout;
+    /// Installs `new_ports`, updates the ports that stay open, and drains those that are removed or
+    /// replaced.
+    fn replace_ports(&self, state: &mut MeshState, snapshot: &Snapshot, new_ports: Vec<Port>) {
         let is_removed = |name: &String, _: &mut Port| !snapshot.listeners.contains_key(name);
         let mut retired_ports: Vec<_> = state
             .ports
             .extract_if(.., is_removed)
             .map(|(_, port)| port)
             .collect();
-        for (name, port) in opened {
-            retired_ports.extend(state.ports.insert(name, port));
+        for port in new_ports {
+            retired_ports.extend(state.ports.insert(port.listener.name.clone(), port));
         }
 
+        // A port that keeps its server gets the new certificates in place.
         for port in state.ports.values_mut() {
             let listener = &snapshot.listeners[&port.listener.name];
             if let (Some(old), Some(new)) = (&port.tls, &listener.tls) {
@@ -444,40 +491,53 @@ impl MeshInner {
             port.listener = listener.clone();
         }
 
+        let graceful_timeout = snapshot.graceful_timeout;
         for port in retired_ports {
             self.workers.spawn(0, move || async move {
                 drop(port.socket);
                 port.server.stop(graceful_timeout).await;
             });
         }
+    }
 
-        let wanted = configured_admin_ports(&snapshot);
-        state
-            .admin_ports
-            .retain(|address, _| wanted.iter().any(|(wanted, _)| wanted == address));
-        for (address, pages, socket) in pages {
-            let (open, closed) = oneshot::channel();
+    /// Serves the admin and metrics ports on `sockets`, and closes those that are no longer
+    /// configured.
+    fn replace_admin_ports(
+        self: &Arc<Self>,
+        state: &mut MeshState,
+        snapshot: &Snapshot,
+        sockets: Vec<(SocketAddr, Endpoints, Listening)>,
+    ) {
+        let configured_ports = configured_admin_ports(snapshot);
+        state.admin_ports.retain(|address, _| {
+            configured_ports
+                .iter()
+                .any(|(configured_address, _)| configured_address == address)
+        });
+
+        for (address, endpoints, socket) in sockets {
+            // Dropping the `AdminPort`, and thus the sender, stops its server.
+            let (stop_sender, stop_receiver) = oneshot::channel();
             let Ok(retained_socket) = socket.try_clone() else {
                 continue;
             };
+
             let mesh = self.clone();
-            let served_endpoints = pages.clone();
+            let served_endpoints = endpoints.clone();
             self.admin.spawn(0, move || async move {
                 tokio::select! {
                     () = admin::serve_admin_port(mesh, served_endpoints, socket) => {}
-                    _ = closed => {}
+                    _ = stop_receiver => {}
                 }
             });
-            let open = AdminPort {
-                endpoints: pages,
-                socket: retained_socket,
-                _open: open,
-            };
-            state.admin_ports.insert(address, open);
-        }
 
-        state.snapshot = snapshot;
-        Ok(())
+            let port = AdminPort {
+                endpoints,
+                socket: retained_socket,
+                _open: stop_sender,
+            };
+            state.admin_ports.insert(address, port);
+        }
     }
 
     fn start_server(&self, socket: Listening, listener: &Arc<Listener>) -> io::Result<Port> {

@@ -54,6 +54,8 @@ pub(crate) fn read_router(
 }
 
 impl RouteParser<'_> {
+    /// Parses a virtual host and its routes. `outer_rules` holds the router's header rules for
+    /// requests and for responses, which apply after those of the virtual host.
     fn read_virtual_host(
         &self,
         section: &Section<'_>,
@@ -99,6 +101,8 @@ impl RouteParser<'_> {
         }
     }
 
+    /// Parses a route: its conditions, its own filters and its action. `outer_rules` holds the
+    /// header rules of its virtual host and router, for requests and for responses.
     fn read_route(
         &self,
         section: &Section<'_>,
@@ -108,6 +112,7 @@ impl RouteParser<'_> {
         let direct = section.section("direct_response");
         let status = direct.as_ref().and_then(|direct| direct.number("status"));
         let matcher = match section.section("match") {
+            // A route that responds with 401 or 403 is an access rule.
             Some(conditions) => Matcher::read(&conditions, matches!(status, Some(401 | 403)))?,
             None => Matcher::default(),
         };
@@ -188,6 +193,7 @@ impl RouteParser<'_> {
         })
     }
 
+    /// Parses the action of a route that forwards requests to clusters.
     fn read_forward(
         &self,
         section: &Section<'_>,
@@ -196,25 +202,39 @@ impl RouteParser<'_> {
     ) -> Option<Forward> {
         let labels = read_metadata(section, "metadata_match");
         let weighted = section.sections("weighted_clusters");
-        let targets = if weighted.is_empty()
-            && !section.has_value("cluster_name")
-            && section.has_value("cluster_variable")
-        {
-            let targets = self.environment.clusters.iter().map(|(name, cluster)| {
-                let target = Target {
-                    name: name.clone(),
-                    group: cluster.group_index(&labels),
-                    cluster: Some(cluster.clone()),
-                };
-                (name.clone(), target)
-            });
-            Targets::Named(
-                read_variable(section, "cluster_variable")?,
-                targets.collect(),
-            )
-        } else if weighted.is_empty() {
-            Targets::One(self.read_target(section, "cluster_name", &labels)?)
-        } else {
+        let targets = self.read_targets(section, &weighted, &labels)?;
+        let retry = section
+            .section("retry_policy")
+            .and_then(|retry| read_retry_policy(&retry));
+        let rewrite = read_rewrite(section, matcher);
+        let hash_policies = section.sections("hash_policy");
+        let hash = hash_policies.iter().find_map(read_hash_key);
+
+        let [request, response] = HeaderRules::read(section);
+        Some(Forward {
+            targets,
+            configured_timeout: section.duration("timeout"),
+            version: section
+                .text("upstream_protocol")
+                .and_then(HttpVersion::parse),
+            retry,
+            rewrite,
+            request_headers: request.followed_by(&outer_rules[0]),
+            response_headers: response.followed_by(&outer_rules[1]),
+            hash,
+            mirror: None,
+        })
+    }
+
+    /// Parses the clusters to which a route forwards: several by weight, the one that a variable
+    /// names, or a single one. `labels` selects a subset of their hosts.
+    fn read_targets(
+        &self,
+        section: &Section<'_>,
+        weighted: &[Section<'_>],
+        labels: &Metadata,
+    ) -> Option<Targets> {
+        if !weighted.is_empty() {
             section.accept_unused(&["cluster_name"]);
             let parts = weighted.iter().filter_map(|part| {
                 let part = part.section("cluster")?;
@@ -233,88 +253,97 @@ impl RouteParser<'_> {
                 );
                 return None;
             }
-            Targets::Weighted { total, parts }
-        };
+            return Some(Targets::Weighted { total, parts });
+        }
 
-        let retry = section.section("retry_policy").and_then(|retry| {
-            let timeout = retry.duration("retry_timeout");
-            if !retry.flag("retry_on") {
-                // MOSN still limits the only attempt.
-                retry.accept_unused(&["num_retries", "status_codes"]);
-                return timeout.map(|_| RetryPolicy {
-                    timeout,
-                    ..RetryPolicy::default()
-                });
-            }
+        if !section.has_value("cluster_name") && section.has_value("cluster_variable") {
+            // The variable may name any cluster, so each one gets a target.
+            let targets = self.environment.clusters.iter().map(|(name, cluster)| {
+                let target = Target {
+                    name: name.clone(),
+                    group: cluster.group_index(labels),
+                    cluster: Some(cluster.clone()),
+                };
+                (name.clone(), target)
+            });
+            return Some(Targets::Named(
+                read_variable(section, "cluster_variable")?,
+                targets.collect(),
+            ));
+        }
 
-            Some(RetryPolicy {
-                count: retry.number("num_retries").unwrap_or(1),
-                timeout,
-                codes: read_status_codes(&retry),
-            })
-        });
-
-        let prefix = match &matcher.path {
-            Some(PathMatch::Prefix(prefix) | PathMatch::Exact(prefix)) => Some(prefix.clone()),
-            _ => None,
-        };
-        let prefix_rewrite = section.text("prefix_rewrite").and_then(|replacement| {
-            if prefix.is_none() {
-                section.warn(
-                    "prefix_rewrite",
-                    "has no effect: the route matches neither a prefix nor a path",
-                );
-            }
-            Some((prefix?, replacement.to_owned()))
-        });
-
-        let regex_rewrite = section.section("regex_rewrite").and_then(|rewrite| {
-            let pattern = rewrite.section("pattern")?;
-            let regex = read_regex(&pattern, "regex", pattern.required_text("regex")?)?;
-            Some((
-                regex,
-                rewrite.text("substitution").unwrap_or_default().to_owned(),
-            ))
-        });
-
-        let text = |key| section.text(key).map(str::to_owned);
-        let rewrite = Rewrite {
-            prefix: prefix_rewrite,
-            regex: regex_rewrite,
-            host: text("host_rewrite"),
-            auto_host: section.flag("auto_host_rewrite"),
-            auto_host_header: text("auto_host_rewrite_header"),
-        };
-
-        let hash = section.sections("hash_policy");
-        let hash = hash.iter().find_map(|policy| {
-            if let Some(header) = policy.section("header") {
-                return Some(HashKey::Header(
-                    header.required_text("key")?.to_ascii_lowercase(),
-                ));
-            }
-            if let Some(cookie) = policy.section("cookie") {
-                cookie.accept_unused(&["path", "ttl"]);
-                return Some(HashKey::Cookie(cookie.required_text("name")?.to_owned()));
-            }
-            policy.section("source_ip").map(|_| HashKey::SourceIp)
-        });
-
-        let [request, response] = HeaderRules::read(section);
-        Some(Forward {
-            targets,
-            configured_timeout: section.duration("timeout"),
-            version: section
-                .text("upstream_protocol")
-                .and_then(HttpVersion::parse),
-            retry,
-            rewrite,
-            request_headers: request.followed_by(&outer_rules[0]),
-            response_headers: response.followed_by(&outer_rules[1]),
-            hash,
-            mirror: None,
-        })
+        self.read_target(section, "cluster_name", labels)
+            .map(Targets::One)
     }
+}
+
+/// Parses a `retry_policy`. Returns `None` if it neither allows retries nor limits an attempt.
+fn read_retry_policy(retry: &Section<'_>) -> Option<RetryPolicy> {
+    let timeout = retry.duration("retry_timeout");
+    if !retry.flag("retry_on") {
+        // MOSN still limits the only attempt.
+        retry.accept_unused(&["num_retries", "status_codes"]);
+        return timeout.map(|_| RetryPolicy {
+            timeout,
+            ..RetryPolicy::default()
+        });
+    }
+
+    Some(RetryPolicy {
+        count: retry.number("num_retries").unwrap_or(1),
+        timeout,
+        codes: read_status_codes(retry),
+    })
+}
+
+/// Parses the changes that a route makes to the path and the host of a request.
+fn read_rewrite(section: &Section<'_>, matcher: &Matcher) -> Rewrite {
+    // `prefix_rewrite` replaces the part of the path that the route has matched.
+    let prefix = match &matcher.path {
+        Some(PathMatch::Prefix(prefix) | PathMatch::Exact(prefix)) => Some(prefix.clone()),
+        _ => None,
+    };
+    let prefix_rewrite = section.text("prefix_rewrite").and_then(|replacement| {
+        if prefix.is_none() {
+            section.warn(
+                "prefix_rewrite",
+                "has no effect: the route matches neither a prefix nor a path",
+            );
+        }
+        Some((prefix?, replacement.to_owned()))
+    });
+
+    let regex_rewrite = section.section("regex_rewrite").and_then(|rewrite| {
+        let pattern = rewrite.section("pattern")?;
+        let regex = read_regex(&pattern, "regex", pattern.required_text("regex")?)?;
+        Some((
+            regex,
+            rewrite.text("substitution").unwrap_or_default().to_owned(),
+        ))
+    });
+
+    let text = |key| section.text(key).map(str::to_owned);
+    Rewrite {
+        prefix: prefix_rewrite,
+        regex: regex_rewrite,
+        host: text("host_rewrite"),
+        auto_host: section.flag("auto_host_rewrite"),
+        auto_host_header: text("auto_host_rewrite_header"),
+    }
+}
+
+/// Parses an entry of `hash_policy`, which names the part of a request that selects its host.
+fn read_hash_key(policy: &Section<'_>) -> Option<HashKey> {
+    if let Some(header) = policy.section("header") {
+        return Some(HashKey::Header(
+            header.required_text("key")?.to_ascii_lowercase(),
+        ));
+    }
+    if let Some(cookie) = policy.section("cookie") {
+        cookie.accept_unused(&["path", "ttl"]);
+        return Some(HashKey::Cookie(cookie.required_text("name")?.to_owned()));
+    }
+    policy.section("source_ip").map(|_| HashKey::SourceIp)
 }
 
 fn read_status_codes(section: &Section<'_>) -> Vec<u16> {

@@ -439,9 +439,9 @@ impl Call {
             return Some(self);
         };
 
-        let in_time = Instant::now() < self.started_at + self.timeout;
-        let is_retried = cause == Cause::Timeout || retry_state.policy.is_retryable(cause.code());
-        if retry_state.attempts_left == 0 || !is_retried || !in_time {
+        let has_time_left = Instant::now() < self.started_at + self.timeout;
+        let is_retryable = cause == Cause::Timeout || retry_state.policy.is_retryable(cause.code());
+        if retry_state.attempts_left == 0 || !is_retryable || !has_time_left {
             return Some(self);
         }
 

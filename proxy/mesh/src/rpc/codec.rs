@@ -40,7 +40,8 @@ pub(crate) trait Codec: Debug + Send + Sync {
     /// Returns a copy of a frame with other editable headers, or `None` if they cannot be replaced.
     fn replace_headers(&self, frame: &[u8], headers: &[(String, String)]) -> Option<Vec<u8>>;
 
-    /// Returns a copy of a frame with a route's header changes, or `None` if the frame stays as it is.
+    /// Returns a copy of a frame with a route's header changes, or `None` if the frame stays as it
+    /// is.
     fn with_headers(&self, frame: &[u8], options: &HeaderOptions) -> Option<Vec<u8>> {
         let mut headers = self.editable_headers(frame);
         options.apply_to_pairs(&mut headers);
@@ -153,6 +154,7 @@ pub(super) fn for_each_frame(
                 Stats::add(&stats.frames_too_large, 1);
                 on_frame(&head, Err(bytes));
 
+                // Discard the frame. The connection skips the part that has not arrived yet.
                 let available = (input.len() - consumed) as u64;
                 if bytes > available {
                     break Ok(Received {

@@ -10,6 +10,7 @@ use super::codec::for_each_frame;
 use super::filters::FilteredRequest;
 use super::request::FrameRequest;
 use super::{Call, Caller, Codec, FrameKind, Head, ReplyTo};
+use crate::cluster::{Cluster, Host};
 use crate::config::{Listener, Snapshot};
 use crate::failure::{Cause, Failure};
 use crate::filter::Mirroring;
@@ -113,6 +114,8 @@ impl Downstream {
         }
     }
 
+    /// Starts the call for a request frame, and passes it through the listener's filters to its
+    /// route.
     fn handle_request(&self, snapshot: &Snapshot, head: &Head, frame: &[u8]) {
         let caller = &self.caller;
         let request = FrameRequest::new(caller, &self.listener, frame, caller.connection.now());
@@ -128,6 +131,7 @@ impl Downstream {
             call.log = self.listener.start_log_entry(caller.codec.name(), &request);
             call
         } else {
+            // A one-way request gets no response, so its call does not refer to the caller.
             caller
                 .metrics
                 .add(caller.worker.index, Counter::RequestTotal, 1);
@@ -144,6 +148,7 @@ impl Downstream {
         }
 
         let router = self.listener.router(snapshot);
+        // Fast path for a listener without filters.
         if self.listener.filters.is_empty() {
             let route = router.and_then(|router| router.find_route(&request));
             return apply_route(
@@ -195,17 +200,14 @@ pub(super) fn apply_route(
     if let Some(mirroring) = mirroring
         && let Some((cluster, group)) = forward.mirror_target()
     {
-        for host in mirroring.mirror_hosts(cluster, group) {
-            let mut mirrored_call = Call::without_caller(call.service.clone(), call.started_at());
-            (mirrored_call.group, mirrored_call.timeout) = (group, forward.timeout());
-            if mirrored_call.admit(worker, cluster).is_ok() {
-                worker
-                    .upstream_for_host(cluster, &host, codec)
-                    .send(mirrored_call, frame);
-            } else {
-                mirrored_call.finish_oneway();
-            }
-        }
+        send_mirror_copies(
+            caller,
+            &call,
+            frame,
+            mirroring.mirror_hosts(cluster, group),
+            (cluster, group),
+            forward.timeout(),
+        );
 
         if mirroring.broadcast {
             return reject(
@@ -229,6 +231,7 @@ pub(super) fn apply_route(
     call.hash = forward.hash.as_ref().and_then(|key| key.hash(request));
     call.response_headers = forward.response_headers.resolve(scope);
     if head.kind == FrameKind::Request {
+        // The timeout in the request takes precedence over the route's.
         call.timeout = head
             .timeout
             .map_or(forward.timeout(), |timeout| timeout + CALLER_TIMEOUT_GRACE)
@@ -259,6 +262,32 @@ pub(super) fn apply_route(
         cluster.wait_for_hosts(wait_max).await;
         call.send(&worker, codec, &cluster, &frame, retry.as_ref());
     });
+}
+
+/// Sends a copy of a request to each of `hosts`, which belong to `cluster` and its `group`. The
+/// responses are discarded.
+fn send_mirror_copies(
+    caller: &Caller,
+    call: &Call,
+    frame: &[u8],
+    hosts: Vec<Arc<Host>>,
+    (cluster, group): (&Arc<Cluster>, usize),
+    timeout: Duration,
+) {
+    let worker = &caller.worker;
+    let codec = caller.codec;
+    for host in hosts {
+        let mut mirrored_call = Call::without_caller(call.service.clone(), call.started_at());
+        mirrored_call.group = group;
+        mirrored_call.timeout = timeout;
+        if mirrored_call.admit(worker, cluster).is_ok() {
+            worker
+                .upstream_for_host(cluster, &host, codec)
+                .send(mirrored_call, frame);
+        } else {
+            mirrored_call.finish_oneway();
+        }
+    }
 }
 
 impl Session for Downstream {

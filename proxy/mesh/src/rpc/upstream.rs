@@ -181,6 +181,7 @@ impl Upstream {
     /// Sends a request, or queues it until the connection is established.
     pub(crate) fn send(self: &Rc<Self>, call: Call, frame: &[u8]) {
         let state = &mut *self.state.borrow_mut();
+        // A request can wait for the connection only within the limits of the queue.
         let pending_permit = match state {
             State::Connecting { bytes, .. } if *bytes <= QUEUE_BYTES_MAX => {
                 self.cluster.borrow().try_acquire(Resource::PendingRequests)
@@ -199,6 +200,8 @@ impl Upstream {
         self.increment(Counter::RequestTotal);
         let is_oneway = call.is_oneway();
         let caller = call.caller().cloned();
+        // A one-way request is finished as soon as it is written. Any other call is tracked under
+        // its new ID.
         let id = if is_oneway && matches!(state, State::Connected(_)) {
             call.finish_oneway();
             self.in_flight.borrow_mut().skip_id()
@@ -217,7 +220,8 @@ impl Upstream {
             id
         };
 
-        let append = |out: &mut Vec<u8>| {
+        // Callers share this connection, so each frame gets an ID that is unique on it.
+        let append_frame = |out: &mut Vec<u8>| {
             let start = out.len();
             out.extend_from_slice(frame);
             self.codec.set_id(&mut out[start..], u64::from(id));
@@ -225,7 +229,8 @@ impl Upstream {
 
         match state {
             State::Connected(connection) => {
-                connection.write(|outbox| append(outbox.buffer()));
+                connection.write(|outbox| append_frame(outbox.buffer()));
+                // Backpressure: stop reading from the caller while the host is not keeping up.
                 if connection.outbox_bytes() > UNSENT_BYTES_MAX
                     && let Some(caller) = caller
                 {
@@ -235,7 +240,7 @@ impl Upstream {
             }
             State::Connecting { queue, bytes } => {
                 let mut frame = Vec::new();
-                append(&mut frame);
+                append_frame(&mut frame);
                 *bytes += frame.len();
                 queue.extend(pending_permit.map(|permit| (id, frame, permit)));
             }
@@ -321,6 +326,7 @@ impl Upstream {
     /// that it has taken over. All other calls fail with an error.
     pub(crate) async fn hand_over_calls(self: Rc<Self>, handover: Sender<HandoverItem>) {
         self.worker.remove_upstream(&self);
+        // The state of a TLS connection cannot move to another process.
         let (release_sender, mut released) = unbounded_channel();
         if self.host.client_tls().is_none()
             && let State::Connected(connection) = &*self.state.borrow()

@@ -101,7 +101,8 @@ pub(super) fn native_path(method: &MethodDescriptor) -> String {
     format!("/{}/{}", method.parent_service().full_name(), method.name())
 }
 
-/// Converts the text of a path or query to the JSON form of a field, if that is not the same string.
+/// Converts the text of a path or query to the JSON form of a field, if that is not the same
+/// string.
 fn convert_text(kind: &Kind, text: &str) -> Option<Json> {
     match (kind, kind.as_message().map(MessageDescriptor::full_name)) {
         (Kind::Bool, _) | (_, Some("google.protobuf.BoolValue")) => {
@@ -136,6 +137,7 @@ fn set_field(
     let mut is_list = false;
     let mut fields = Vec::new();
 
+    // Resolve the name to a path of fields. `kind` and `is_list` end up describing the last one.
     for part in name.splitn(DEPTH_MAX, '.') {
         let field = kind.as_message().and_then(|message| {
             message
@@ -147,6 +149,7 @@ fn set_field(
         fields.push(field);
     }
 
+    // Descend to the value, and create the objects that are missing on the way.
     for field in fields {
         if target.is_null() {
             *target = json!({});
@@ -154,7 +157,8 @@ fn set_field(
         let object = target
             .as_object_mut()
             .ok_or_else(|| invalid_request(format!("{name} is not inside an object")))?;
-        // JSON may spell a field in two ways. Only one may remain, so that the body cannot override the path.
+        // JSON may spell a field in two ways. Only one may remain, so that the body cannot override
+        // the path.
         let by_proto_name = (field.name() != field.json_name())
             .then(|| object.remove(field.name()))
             .flatten();
@@ -167,6 +171,7 @@ fn set_field(
         value = converted;
     }
 
+    // A repeated field collects all values that are given for it.
     match target {
         Json::Array(items) if is_list && !value.is_array() => items.push(value),
         _ if is_list && !value.is_array() => *target = Json::Array(vec![value]),

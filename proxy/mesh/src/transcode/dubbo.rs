@@ -11,6 +11,7 @@ use super::{Transcoded, undecodable_response};
 use crate::failure::Failure;
 use crate::rpc::DUBBO;
 
+/// Encodes a call as a Dubbo request frame.
 pub(super) fn encode_request(call: &Invocation<'_>) -> Transcoded {
     let method = call.method;
     let version = method.version.as_deref().unwrap_or(NO_VERSION);
@@ -22,7 +23,7 @@ pub(super) fn encode_request(call: &Invocation<'_>) -> Transcoded {
     };
 
     let descriptor = jvm_descriptor(call.arguments.iter().map(|(_, class)| class.as_str()));
-    let arguments = |encoder: &mut Encoder<'_>| {
+    let write_arguments = |encoder: &mut Encoder<'_>| {
         encoder.adapt_time_classes();
         call.arguments
             .iter()
@@ -30,27 +31,28 @@ pub(super) fn encode_request(call: &Invocation<'_>) -> Transcoded {
     };
 
     let timeout = call.timeout_ms.to_string();
-    let standard = [
+    let standard_attachments = [
         ("path", &*method.service),
         ("interface", &method.service),
         ("version", version),
         ("timeout", &timeout),
     ];
-    let forwarded = call
+    let forwarded_attachments = call
         .attachments
         .iter()
         .map(|(key, value)| (key.as_str(), value.as_str()));
-    let attachments = forwarded
-        .chain(standard)
+    let attachments = forwarded_attachments
+        .chain(standard_attachments)
         .chain(method.group.as_deref().map(|group| ("group", group)));
 
     let mut frame = Vec::new();
     write_invocation(
         &mut frame,
+        // A two-way request. It gets its real ID when it is sent.
         (0, true),
         &head,
         &descriptor,
-        arguments,
+        write_arguments,
         attachments,
     );
 

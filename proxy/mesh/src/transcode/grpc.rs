@@ -36,6 +36,8 @@ pub(crate) struct GrpcGateway {
 type SelectedBinding<'a> = (&'a Binding, Vec<(&'a str, String)>);
 
 impl GrpcGateway {
+    /// Loads a descriptor set, and builds the bindings from HTTP methods and paths to the methods
+    /// of its services.
     pub(super) fn read(section: &Section<'_>) -> Option<Self> {
         let file = section.required_text("descriptor_set")?;
         let fail = |reason: String| section.error("descriptor_set", format!("{file}: {reason}"));
@@ -48,8 +50,8 @@ impl GrpcGateway {
             .map_err(|error| fail(format!("{error}; {hint}")))
             .ok()?;
 
-        let names = section.strings("services");
-        for name in names
+        let service_names = section.strings("services");
+        for name in service_names
             .iter()
             .filter(|name| pool.get_service_by_name(name).is_none())
         {
@@ -63,10 +65,9 @@ impl GrpcGateway {
         }
 
         let mut bindings = Vec::new();
-        for service in pool
-            .services()
-            .filter(|service| names.is_empty() || names.contains(&service.full_name()))
-        {
+        for service in pool.services().filter(|service| {
+            service_names.is_empty() || service_names.contains(&service.full_name())
+        }) {
             for method in service.methods() {
                 let annotated = Binding::from_annotation(&method)
                     .map_err(|error| fail(error.to_string()))
@@ -80,6 +81,8 @@ impl GrpcGateway {
             }
         }
 
+        // The sorts are stable: the more specific path comes first, and for equal paths, a specific
+        // HTTP method comes before `*`.
         bindings.sort_by_key(|binding| binding.http_method == "*");
         bindings.sort_by(|left, right| left.path.cmp_precedence(&right.path));
         Some(Self { bindings })
@@ -105,7 +108,8 @@ impl GrpcGateway {
             .find_map(|binding| Some((binding, binding.path.capture_variables(&parts)?)))
     }
 
-    /// Rejects a call at `/SERVICE/METHOD` that needs no token there, but would at an annotated path.
+    /// Rejects a call at `/SERVICE/METHOD` that needs no token there, but would at an annotated
+    /// path.
     /// This includes native gRPC calls.
     pub(super) fn check_native_path(&self, request: &dyn Request) -> Result<(), Failure> {
         let path = request.path().unwrap_or_default();
@@ -132,6 +136,8 @@ impl GrpcGateway {
         Ok(())
     }
 
+    /// Converts an HTTP request with a JSON body to a request for the gRPC method that is bound to
+    /// its path. For a client-streaming method, each item of a JSON array becomes a message.
     pub(super) fn convert_request(
         &self,
         original: &RequestHead,
@@ -169,6 +175,7 @@ impl GrpcGateway {
             )
             .map_err(invalid_request)?
             .encode_to_vec();
+            // A gRPC message starts with a compression flag and its length.
             message.extend([&[0][..], &(encoded.len() as u32).to_be_bytes(), &encoded].concat());
             if message.len() > MESSAGE_BYTES_MAX {
                 return Err(Failure::new(
@@ -234,12 +241,14 @@ pub(crate) async fn convert_response(
         is_finished: false,
     };
 
-    let first = poll_fn(|cx| messages.poll_message(cx)).await?;
-    let body = match first {
-        Some(first) if method.is_server_streaming() => {
+    // The first message decides: a stream starts its response now, while a unary call is read to
+    // its end, because its status follows in the trailers.
+    let first_message = poll_fn(|cx| messages.poll_message(cx)).await?;
+    let body = match first_message {
+        Some(first_message) if method.is_server_streaming() => {
             let array = JsonArrayStream {
                 messages,
-                first: Some(first),
+                first: Some(first_message),
             };
             return Ok(Response {
                 status: 200,

@@ -70,6 +70,8 @@ impl fmt::Debug for JavaGateway {
 }
 
 impl JavaGateway {
+    /// Parses the transcoder's configuration: the Java types, and the methods that callers may
+    /// invoke, by their HTTP path.
     pub(super) fn read(section: &Section<'_>, protocol: Protocol) -> Option<Self> {
         let types = section
             .text("types")
@@ -153,6 +155,8 @@ impl JavaGateway {
         })
     }
 
+    /// Converts JSON arguments to the classes of a method's parameters, and encodes the call in the
+    /// transcoder's protocol.
     fn encode_call(
         &self,
         method: &JavaMethod,
@@ -196,8 +200,8 @@ impl JavaGateway {
         }
     }
 
-    /// Rejects markers that name a class outside the types file. A caller that can choose classes can
-    /// attack the server's deserializer.
+    /// Rejects markers that name a class outside the types file. A caller that can choose classes
+    /// can attack the server's deserializer.
     fn check_classes(&self, json: &Json, declared: &str) -> Result<(), Failure> {
         let check = |class: &str| {
             let is_listed = class == declared
@@ -302,18 +306,20 @@ fn interface_name(service: &str) -> &str {
 }
 
 impl JavaMethod {
+    /// Parses an entry of `methods`: a Java method, and the way in which HTTP requests invoke it.
     fn read(section: &Section<'_>, protocol: Protocol, types: &Types) -> Option<Self> {
         let service = section.required_text("service")?;
         let parsed = parse_method(section.required_text("method")?);
-        let (name, declared) = parsed
+        let (name, declared_types) = parsed
             .map_err(|error| section.error("method", error.to_string()))
             .ok()?;
 
+        // The parameter types may be omitted if the types file has only one method of this name.
         let parameter_types = match (
-            declared,
+            declared_types,
             &types.overloads(interface_name(service), name)[..],
         ) {
-            (Some(declared), _) => declared,
+            (Some(declared_types), _) => declared_types,
             (None, [only_signature]) => only_signature.to_vec(),
             (None, _) => {
                 section.error(
@@ -398,25 +404,29 @@ impl JavaMethod {
         body: Option<Json>,
         mut query: Map<String, Json>,
     ) -> Result<Vec<Json>, Failure> {
-        let count = self.parameter_types.len();
+        let parameter_count = self.parameter_types.len();
         let body = body.or_else(|| (!self.parameter_names.is_empty()).then(|| json!({})));
 
+        // A body is an array of all arguments, an object with named arguments, or the only
+        // argument.
         let arguments = match body {
             None => Vec::new(),
             Some(Json::Array(arguments)) => arguments,
             Some(number) if is_exact_number(&number) => vec![number],
-            Some(Json::Object(mut named)) if self.parameter_names.len() == count => {
+            Some(Json::Object(mut named_arguments))
+                if self.parameter_names.len() == parameter_count =>
+            {
                 let arguments = self
                     .parameter_names
                     .iter()
                     .map(|name| {
-                        named
+                        named_arguments
                             .remove(name)
                             .or(query.remove(name))
                             .unwrap_or_default()
                     })
                     .collect();
-                match named.keys().next() {
+                match named_arguments.keys().next() {
                     Some(unknown_name) => {
                         return Err(invalid_request(format!(
                             "unknown parameter {unknown_name:?}"
@@ -428,9 +438,9 @@ impl JavaMethod {
             Some(argument) => vec![argument],
         };
 
-        if arguments.len() != count {
+        if arguments.len() != parameter_count {
             return Err(invalid_request(format!(
-                "{} takes {count} arguments, but the body has {}",
+                "{} takes {parameter_count} arguments, but the body has {}",
                 self.name,
                 arguments.len()
             )));

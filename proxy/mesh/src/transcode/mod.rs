@@ -64,6 +64,8 @@ pub(crate) enum Transcoded {
 }
 
 impl TranscoderRules {
+    /// Parses the `transcoder` filter into a list of transcoders, each with the header that a
+    /// request must have to use it.
     pub(crate) fn read(section: &Section<'_>) -> Self {
         // MOSN can also transcode before routing. Routes here always match the HTTP request.
         section.accept_unused(&["trans"]);
@@ -90,6 +92,7 @@ impl TranscoderRules {
 
             let info = rule.section_or_empty("rule_info")?;
             info.accept_unused(&["description"]);
+            // The type may be omitted if it follows from the upstream protocol.
             let kind_for_protocol = match info.text("upstream_protocol") {
                 Some("Http1") => Some("http2Tohttp"),
                 Some("Http2") => Some("httpTohttp2"),
@@ -108,6 +111,7 @@ impl TranscoderRules {
         });
 
         let mut rules: Vec<_> = rules.collect();
+        // A top-level `type` is the fallback for requests that match no rule.
         rules.extend(
             section
                 .text("type")

@@ -9,8 +9,10 @@ use crate::failure::Failure;
 /// Maximum number of parts in a name such as `filter.page.size`.
 const DEPTH_MAX: usize = 16;
 
-/// Returns the arguments by name, as strings. A name that starts with no parameter's is ignored,
-/// because it may be meant for a filter.
+/// Converts a URL query to arguments by parameter name, with strings as their values. A dotted
+/// name, such as `user.id`, sets a field of an argument.
+///
+/// A name whose first part is not a parameter is ignored, because it may be meant for a filter.
 pub(super) fn query_arguments<'t>(
     query: &str,
     class_of_parameter: impl Fn(&str) -> Option<&'t str>,
@@ -44,6 +46,7 @@ pub(super) fn query_arguments<'t>(
             class = types.field_type(class, field).unwrap_or_default();
         }
 
+        // Only a collection may be given several times.
         match target {
             Json::Null if is_collection(class) => *target = json!([value]),
             Json::Null => *target = value.into(),

@@ -20,6 +20,10 @@ pub(super) const BODY_BYTES_MAX: usize = 8 << 20;
 const CALLOUTS_MAX: usize = 10_000;
 const CALLOUT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
+/// Returns the implementation of the import `name`, or `None` if the proxy has none.
+///
+/// The number that is passed to a method of `call` is the position of an argument in the proxy-wasm
+/// specification. A byte string takes two positions, for its address and its length.
 pub(super) fn find_host_function(name: &str) -> Option<HostFunction> {
     Some(match name {
         "proxy_log" => |host, call| {
@@ -33,6 +37,7 @@ pub(super) fn find_host_function(name: &str) -> Option<HostFunction> {
         "proxy_set_tick_period_milliseconds" => set_tick_period,
         "proxy_set_effective_context" => set_context,
         "proxy_get_configuration" => |host, call| {
+            // Buffer 7 is the plugin's configuration, and buffer 6 that of the virtual machine.
             call.return_bytes(
                 0,
                 buffer_for_kind(host, if host.is_configuring { 7 } else { 6 })?,
@@ -166,7 +171,8 @@ fn set_context(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
     Ok(())
 }
 
-/// Returns the message for a stream or buffer type, which are 0 for the request and 1 for the response.
+/// Returns the message for a stream or buffer type, which are 0 for the request and 1 for the
+/// response.
 fn message_for_kind(host: &mut Host, kind: u32) -> Result<&mut Message, Status> {
     host.stream()?
         .messages
@@ -368,6 +374,9 @@ fn send_local_response(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), S
 }
 
 /// Starts a callout. Its destination is the name of a cluster, as in Envoy, or a URL, as in MOSN.
+///
+/// The arguments are the destination (0), the headers (2), the body (4), the timeout in
+/// milliseconds (8) and the address that receives the callout's token (9).
 fn start_http_callout(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
     let name = String::from_utf8_lossy(call.bytes_argument(0)?);
     let timeout = Some(call.u32_argument(8))
@@ -400,7 +409,8 @@ fn start_http_callout(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), St
         return Err(Status::INTERNAL_FAILURE);
     }
 
-    // A URL determines the host and the path, because MOSN's modules may pass the request's own headers.
+    // A URL determines the host and the path, because MOSN's modules may pass the request's own
+    // headers.
     let has_url = matches!(callout.destination, Destination::Origin(_));
     let is_ignored = |name: &[u8]| {
         name.eq_ignore_ascii_case(b"content-length")
@@ -410,6 +420,7 @@ fn start_http_callout(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), St
     http::apply_to_request(&headers, &mut callout.head);
     callout.body = body.to_vec().into();
 
+    // The callout starts after the callback has returned. The token identifies its response.
     host.next_token = host.next_token.wrapping_add(1);
     host.effects
         .callouts

@@ -23,8 +23,8 @@ use crate::worker::Worker;
 /// Maximum number of instances that were replaced at their memory limit and still have requests.
 const RETIRED_MAX: usize = 4;
 
-/// The current instance of each plugin. An instance that is replaced lives on until its last request
-/// has ended.
+/// The current instance of each plugin. An instance that is replaced lives on until its last
+/// request has ended.
 #[derive(Default)]
 pub(crate) struct Instances {
     current: RefCell<Vec<(Arc<Plugin>, Rc<Instance>)>>,
@@ -84,6 +84,8 @@ impl Instances {
             .map_err(|reason| report_failure(plugin, Some(&properties), &reason))?;
 
         let id = instance.with_host(|host| {
+            // Allocate the next context ID that is not in use. IDs wrap around within the positive
+            // range of an `i32`.
             let mut ids = std::iter::successors(Some(instance.last_context.get()), |id| {
                 Some(id.wrapping_add(1) & i32::MAX as u32)
             })

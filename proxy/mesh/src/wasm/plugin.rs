@@ -71,12 +71,14 @@ impl Plugins {
         }
     }
 
-    /// Parses a filter, and starts its module once to find out whether it accepts the configuration.
+    /// Parses a filter, and starts its module once to find out whether it accepts the
+    /// configuration.
     pub(crate) fn read_filter(
         &self,
         section: &Section<'_>,
         clusters: &Clusters,
     ) -> Option<Arc<Plugin>> {
+        // The module is either one of the global plugins, or defined in the filter itself.
         let program = match section.text("from_wasm_plugin") {
             Some(name) => self.global.get(name).cloned().unwrap_or_else(|| {
                 section.error(
@@ -152,7 +154,8 @@ fn read_string_pairs(section: &Section<'_>) -> Vec<u8> {
 
 impl Program {
     fn read(outer: &Section<'_>, name: Option<&str>) -> Option<Arc<Self>> {
-        // Each worker has one instance, and the engine is always wasmi. MOSN ignores `cpu` and `mem`.
+        // Each worker has one instance, and the engine is always wasmi. MOSN ignores `cpu` and
+        // `mem`.
         outer.accept_unused(&["instance_num"]);
         let section = outer.section_or_empty("vm_config")?;
         section.accept_unused(&["engine", "cpu", "mem"]);
@@ -215,8 +218,8 @@ fn compile_module(bytes: &[u8]) -> Result<Module, String> {
     Ok(module)
 }
 
-/// Resolves a module's imports. A function of the ABI or of WASI that the proxy lacks returns an error
-/// when it is called, because SDKs import functions that a filter never uses.
+/// Resolves a module's imports. A function of the ABI or of WASI that the proxy lacks returns an
+/// error when it is called, because SDKs import functions that a filter never uses.
 fn link_imports(module: &Module, section: &Section<'_>) -> Result<Linker<StoreData>, String> {
     let mut linker = Linker::new(module.engine());
     linker.allow_shadowing(true);

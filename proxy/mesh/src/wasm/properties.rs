@@ -88,6 +88,8 @@ pub(super) fn read_property(host: &Host, path: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
+/// Returns the value of one of Envoy's attributes of a request, or `None` if it is unknown or not
+/// available yet. Numbers are encoded as 64-bit little-endian integers.
 fn read_stream_property(stream: &StreamState, path: &[&str]) -> Option<Vec<u8>> {
     let properties = &stream.properties;
     let [request, response] = &stream.messages;

@@ -1,9 +1,10 @@
 //! Runs the callbacks of a module, and undoes one that traps.
 //!
-//! A trap leaves the module's memory half changed, although other requests still have their state in
-//! it. The sandbox therefore keeps a copy of the memory and a journal of everything that has entered
-//! the module since. WebAssembly is deterministic, so replaying the journal on the copy yields the
-//! state before the failed callback. A replay calls no host function and has no outside effect.
+//! A trap leaves the module's memory half changed, although other requests still have their state
+//! in it. The sandbox therefore keeps a copy of the memory and a journal of everything that has
+//! entered the module since. WebAssembly is deterministic, so replaying the journal on the copy
+//! yields the state before the failed callback. A replay calls no host function and has no outside
+//! effect.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -195,6 +196,9 @@ pub(super) struct StoreData {
 }
 
 /// Executes a host function, or repeats its effects during a replay.
+///
+/// A host function never writes to the module's memory itself. It appends its effects to the
+/// journal, and they are applied from there, so that a first run and a replay take the same path.
 pub(super) fn call_host(
     function: HostFunction,
     mut caller: Caller<'_, StoreData>,
@@ -207,37 +211,14 @@ pub(super) fn call_host(
         .ok_or_else(|| Error::new("the start function calls the host"))?;
     let (bytes, data) = memory.data_and_store_mut(&mut caller);
     let first_step = data.replaying.unwrap_or(data.journal.steps.len());
-    let mut fuel = HOST_CALL_FUEL;
 
     // A replay skips the host function and applies only the steps that the journal has recorded.
-    if data.replaying.is_none() {
-        let to_u64 = |value: &Val| {
-            value
-                .i32()
-                .map(|value| u64::from(value as u32))
-                .or(value.i64().map(|value| value as u64))
-        };
-        let arguments =
-            std::array::from_fn(|index| arguments.get(index).and_then(to_u64).unwrap_or(0));
+    let fuel = match data.replaying {
+        None => HOST_CALL_FUEL + record_host_call(function, arguments, bytes, data)?,
+        Some(_) => HOST_CALL_FUEL,
+    };
 
-        let journal_bytes_before = data.journal.bytes.len();
-        let mut call = HostCall {
-            arguments,
-            memory: bytes,
-            journal: &mut data.journal,
-            bytes_read: Cell::new(0),
-        };
-        let status = function(&mut data.host, &mut call)
-            .err()
-            .unwrap_or(Status(0));
-
-        fuel += (call.bytes_read.get() + call.journal.bytes.len() - journal_bytes_before) as u64;
-        data.journal.steps.push(JournalStep::Return(status));
-        if data.journal.size() > JOURNAL_BYTES + 2 * data.host.plugin.program.memory_bytes_max {
-            return Err(TrapCode::OutOfFuel.into());
-        }
-    }
-
+    // The steps of this call end with its return value.
     let count = data
         .journal
         .steps
@@ -258,24 +239,7 @@ pub(super) fn call_host(
         let (address, bytes) = match caller.data().journal.steps[index].clone() {
             JournalStep::Write { address, bytes } => (address, bytes),
             JournalStep::Allocate { out, bytes } => {
-                let allocator = allocator.ok_or_else(|| {
-                    Error::new("the module exports neither proxy_on_memory_allocate nor malloc")
-                })?;
-                let address = if bytes.is_empty() {
-                    0
-                } else {
-                    allocator.call(&mut caller, bytes.len() as u32)?
-                };
-                if address == 0 && !bytes.is_empty() {
-                    return Err(TrapCode::GrowthOperationLimited.into());
-                }
-
-                memory.write(&mut caller, out[0] as usize, &address.to_le_bytes())?;
-                memory.write(
-                    &mut caller,
-                    out[1] as usize,
-                    &(bytes.len() as u32).to_le_bytes(),
-                )?;
+                let address = allocate_in_module(&mut caller, memory, allocator, bytes.len(), out)?;
                 (address, bytes)
             }
             JournalStep::Return(Status::EXIT) => return Err(Error::i32_exit(0)),
@@ -298,6 +262,73 @@ pub(super) fn call_host(
     Ok(())
 }
 
+/// Runs a host function, and records its effects and its status in the journal. Returns the number
+/// of bytes that it has read and written, each of which costs fuel.
+fn record_host_call(
+    function: HostFunction,
+    arguments: &[Val],
+    memory: &[u8],
+    data: &mut StoreData,
+) -> Result<u64, Error> {
+    let to_u64 = |value: &Val| {
+        value
+            .i32()
+            .map(|value| u64::from(value as u32))
+            .or(value.i64().map(|value| value as u64))
+    };
+    let arguments = std::array::from_fn(|index| arguments.get(index).and_then(to_u64).unwrap_or(0));
+
+    let journal_bytes_before = data.journal.bytes.len();
+    let mut call = HostCall {
+        arguments,
+        memory,
+        journal: &mut data.journal,
+        bytes_read: Cell::new(0),
+    };
+    let status = function(&mut data.host, &mut call)
+        .err()
+        .unwrap_or(Status(0));
+
+    let transferred_bytes = call.bytes_read.get() + call.journal.bytes.len() - journal_bytes_before;
+    data.journal.steps.push(JournalStep::Return(status));
+
+    // A callback that fills the journal beyond its limit is treated like one that runs too long.
+    if data.journal.size() > JOURNAL_BYTES + 2 * data.host.plugin.program.memory_bytes_max {
+        return Err(TrapCode::OutOfFuel.into());
+    }
+    Ok(transferred_bytes as u64)
+}
+
+/// Allocates `length` bytes with the module's allocator, and returns their address. Also stores the
+/// address at `out[0]` and the length at `out[1]`, where the module expects them.
+fn allocate_in_module(
+    caller: &mut Caller<'_, StoreData>,
+    memory: Memory,
+    allocator: Option<TypedFunc<u32, u32>>,
+    length: usize,
+    out: [u32; 2],
+) -> Result<u32, Error> {
+    let allocator = allocator.ok_or_else(|| {
+        Error::new("the module exports neither proxy_on_memory_allocate nor malloc")
+    })?;
+    let address = if length == 0 {
+        0
+    } else {
+        allocator.call(&mut *caller, length as u32)?
+    };
+    if address == 0 && length > 0 {
+        return Err(TrapCode::GrowthOperationLimited.into());
+    }
+
+    memory.write(&mut *caller, out[0] as usize, &address.to_le_bytes())?;
+    memory.write(
+        &mut *caller,
+        out[1] as usize,
+        &(length as u32).to_le_bytes(),
+    )?;
+    Ok(address)
+}
+
 /// An instantiated module.
 struct Guest {
     store: Store<StoreData>,
@@ -308,6 +339,8 @@ struct Guest {
 }
 
 impl Guest {
+    /// Instantiates the plugin's module within its limits, and looks up its memory, allocator,
+    /// globals and callbacks.
     fn new(host: Host) -> Result<Self, Error> {
         let program = host.plugin.program.clone();
         let limits = StoreLimitsBuilder::new()
@@ -337,6 +370,7 @@ impl Guest {
             .find_map(|name| instance.get_typed_func(&store, name).ok());
         store.data_mut().exports = Some((memory, allocator));
 
+        // A checkpoint must include the mutable globals, which are exported under generated names.
         let globals = (0..).map_while(|index| {
             instance.get_global(&store, &format!("{}{index}", globals::EXPORT_NAME_PREFIX))
         });
@@ -397,26 +431,38 @@ impl Sandbox {
         let plugin = host.plugin.clone();
         let mut guest =
             Guest::new(host).map_err(|error| StartError::Instantiate(describe_error(&error)))?;
-        let root = plugin.root_context;
+        let root_context = plugin.root_context;
         let is_reactor = guest.callbacks[Callback::Initialize as usize].is_some();
 
+        // A WASI reactor is initialized with `_initialize`, and a WASI command with `_start`.
         let entry: &[_] = if is_reactor {
             &[Callback::Initialize, Callback::Main]
         } else {
             &[Callback::Start]
         };
-        let steps = [
-            (Callback::ContextCreate, root, 0),
-            (Callback::VmStart, root, plugin.program.configuration.len()),
-            (Callback::Configure, root, plugin.configuration.len()),
+        // Each call has a context ID, and the size of the configuration that it may read.
+        let setup_calls = [
+            (Callback::ContextCreate, root_context, 0),
+            (
+                Callback::VmStart,
+                root_context,
+                plugin.program.configuration.len(),
+            ),
+            (
+                Callback::Configure,
+                root_context,
+                plugin.configuration.len(),
+            ),
         ];
 
-        for (callback, context, size) in entry.iter().map(|entry| (*entry, 0, 0)).chain(steps) {
+        for (callback, context, size) in entry.iter().map(|entry| (*entry, 0, 0)).chain(setup_calls)
+        {
             guest.store.data_mut().host.is_configuring = callback == Callback::Configure;
             let reason = match guest.run(callback, [context, size as u32, 0, 0, 0]) {
                 Ok(Some(0)) if matches!(callback, Callback::VmStart | Callback::Configure) => {
                     "it returned false".to_owned()
                 }
+                // `_start` may end by exiting, which is not a failure.
                 Err(error) if callback != Callback::Start || error.i32_exit_status().is_none() => {
                     describe_error(&error)
                 }
@@ -477,6 +523,7 @@ impl Sandbox {
             .fuel
             .for_callback(body_bytes);
 
+        // The journal records the call, so that a replay can repeat it.
         let steps = &mut store.data_mut().journal.steps;
         let steps_before_call = steps.len();
         steps.push(JournalStep::Call(callback, arguments));
@@ -490,6 +537,7 @@ impl Sandbox {
         let journal = &mut store.data_mut().journal;
         journal.fuel_used += fuel - fuel_left;
 
+        // Undo a failed call. Otherwise, take a new checkpoint once a replay would be too costly.
         if let Err(error) = &result {
             journal.steps.truncate(steps_before_call);
             self.is_exhausted |= error.as_trap_code() == Some(TrapCode::GrowthOperationLimited);
@@ -522,11 +570,12 @@ impl Sandbox {
         journal.bytes.shrink_to(2 * JOURNAL_BYTES);
     }
 
-    /// Rebuilds the module's state from the copy and the journal. It needs a new instance, because a
-    /// memory cannot shrink.
+    /// Rebuilds the module's state from the copy and the journal. It needs a new instance, because
+    /// a memory cannot shrink.
     fn restore_checkpoint(&mut self) -> Result<(), Error> {
         let mut guest = Guest::new(Host::for_validation(self.host().plugin.clone()))?;
 
+        // Restore the memory and the globals. A memory grows in pages of 2^16 bytes.
         let missing_bytes = self
             .checkpoint
             .0
@@ -542,6 +591,7 @@ impl Sandbox {
             global.set(&mut guest.store, value.clone())?;
         }
 
+        // Replay the callbacks. Each one advances `replaying` past the steps of its host calls.
         let journal = std::mem::take(&mut self.guest.store.data_mut().journal);
         guest.store.set_fuel(journal.fuel_used.saturating_mul(2))?;
         guest.store.data_mut().journal = journal;
@@ -561,6 +611,7 @@ impl Sandbox {
                 .unwrap_or(usize::MAX);
         }
 
+        // The new instance continues with the real host state instead of its temporary one.
         std::mem::swap(&mut guest.store.data_mut().host, self.host());
         self.guest = guest;
         self.save_checkpoint();

@@ -91,8 +91,8 @@ impl Stream {
         })
     }
 
-    /// Passes the headers of a message to the module, and waits until they may continue. As in Envoy,
-    /// the module sees no body while it pauses the headers.
+    /// Passes the headers of a message to the module, and waits until they may continue. As in
+    /// Envoy, the module sees no body while it pauses the headers.
     pub(crate) async fn on_headers(
         &self,
         side: Side,
@@ -139,8 +139,8 @@ impl Stream {
         };
         *body = Body::streaming(filtered, length);
 
-        // A declared length goes out with the headers, so those wait until it is known whether the module
-        // changes the body. The headers of an open-ended stream do not wait.
+        // A declared length goes out with the headers, so those wait until it is known whether the
+        // module changes the body. The headers of an open-ended stream do not wait.
         let first_chunk = poll_fn(|cx| match body.poll_first(cx) {
             Poll::Pending if length.is_none() => Poll::Ready(Ok(())),
             other => other,
@@ -206,13 +206,13 @@ impl FilteredBody {
 
         let data = match chunk {
             Some(Chunk::Trailers(trailers)) => {
-                let count = trailers.len();
+                let trailer_count = trailers.len();
                 self.has_trailers = true;
                 stream.with_message(side, |message| message.trailers = trailers);
                 stream.run_callback(
                     side,
                     [Callback::RequestTrailers, Callback::ResponseTrailers],
-                    count,
+                    trailer_count,
                     true,
                     0,
                 );
@@ -222,11 +222,12 @@ impl FilteredBody {
             None => bytes::Bytes::new(),
         };
 
-        let size = stream.with_message(side, |message| {
+        // The module sees all data that it has not released yet.
+        let buffered_bytes = stream.with_message(side, |message| {
             message.body.extend_from_slice(&data);
             message.body.len()
         });
-        if size > BODY_BYTES_MAX {
+        if buffered_bytes > BODY_BYTES_MAX {
             let cause = if side == Side::Request {
                 Cause::Status(413)
             } else {
@@ -241,17 +242,20 @@ impl FilteredBody {
         stream.run_callback(
             side,
             [Callback::RequestBody, Callback::ResponseBody],
-            size,
+            buffered_bytes,
             is_last,
-            size as u64,
+            buffered_bytes as u64,
         );
         Ok(())
     }
 }
 
 impl BodySource for FilteredBody {
+    /// Returns the next chunk that the module has released. While the module pauses the message,
+    /// further input is passed to it and buffered.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<NextChunk> {
         loop {
+            // The module has released the whole body, so only the trailers may be left.
             if matches!(self.stage, Stage::Released) {
                 let trailers = || {
                     self.stream.with_message(self.side, |message| {
@@ -278,6 +282,8 @@ impl BodySource for FilteredBody {
                     return Poll::Ready(Ok(Some(Chunk::Data(data.into()))));
                 }
             } else if let Stage::Ended(timer) = &mut self.stage {
+                // The module has paused at the end of the body. Wait a limited time for it to
+                // resume.
                 ready!(
                     timer
                         .get_or_insert_with(|| Box::pin(sleep(PAUSE_TIMEOUT)))

@@ -97,6 +97,7 @@ impl Interval {
         Ok(index.and_then(|index| self.target_for_interval(targets, index)))
     }
 
+    /// Marks the targets whose interval overlaps the range of keys from `low` to `high`.
     pub(super) fn targets_for_range(
         &self,
         targets: &[Arc<str>],
@@ -105,7 +106,7 @@ impl Interval {
     ) -> Result<Vec<bool>, ShardKeyError> {
         let mut selected = vec![false; targets.len()];
 
-        let first = match low {
+        let first_index = match low {
             Bound::Included(key) | Bound::Excluded(key) => self
                 .interval_index(self.parse_key(key).map_err(ShardKeyError::Invalid)?)
                 .unwrap_or(0),
@@ -121,18 +122,20 @@ impl Interval {
             Bound::Unbounded => None,
         };
 
-        for index in first.. {
+        // Visit the intervals in order. A target belongs to one if its name ends with that suffix.
+        for index in first_index.. {
             let Some(start) = self.interval_start(index) else {
                 break;
             };
-            let is_after = match end {
+            let starts_after_range = match end {
                 Some((end, is_included)) => start > end || start == end && !is_included,
                 None => false,
             };
-            if is_after || self.to.is_some_and(|to| start > to) {
+            if starts_after_range || self.to.is_some_and(|to| start > to) {
                 break;
             }
-            if index - first > INTERVALS_MAX {
+            // The range has too many intervals to list, so any target may match.
+            if index - first_index > INTERVALS_MAX {
                 return Ok(vec![true; targets.len()]);
             }
 

@@ -165,17 +165,21 @@ impl Algorithm {
             Bound::Unbounded => Ok(None),
         };
 
-        let numbers: Vec<u64> = match self {
+        let shard_numbers: Vec<u64> = match self {
             Self::Interval(interval) => return interval.targets_for_range(targets, low, high),
+            // These algorithms do not preserve the order of keys.
             Self::Inline(_) | Self::HashModulo { .. } => return Ok(vec![true; targets.len()]),
             Self::Modulo { count, cut, .. } => {
                 let key = |bound| match bound {
                     Bound::Included(key) | Bound::Excluded(key) => modulo_key(key, (0, 0)).ok(),
                     Bound::Unbounded => None,
                 };
+                // The keys can be listed only if the range has both bounds and the whole key is
+                // used.
                 let (Some(low), Some(high), (0, 0)) = (key(low), key(high), *cut) else {
                     return Ok(vec![true; targets.len()]);
                 };
+                // A range with as many keys as there are shards covers all of them.
                 if high.saturating_sub(low) >= i128::from(*count) - 1 {
                     return Ok(vec![true; targets.len()]);
                 }
@@ -192,7 +196,7 @@ impl Algorithm {
         };
 
         let mut selected = vec![false; targets.len()];
-        for number in numbers {
+        for number in shard_numbers {
             let mut number = number.to_string();
             if let Self::Modulo { padding, .. } = self {
                 let padding = *padding;

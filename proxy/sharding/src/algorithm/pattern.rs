@@ -65,17 +65,17 @@ impl DateTimePattern {
     /// Parses a value, ignoring characters beyond the pattern's length. A shorter value is accepted
     /// if it still has the pattern's month, day and hour fields.
     pub(super) fn parse(&self, value: &str) -> Option<DateTime> {
-        let length = self.text.chars().count();
-        let value: String = value.chars().take(length).collect();
-        let is_shorter = value.chars().count() < length;
-        let truncated = if is_shorter {
+        let pattern_length = self.text.chars().count();
+        let value: String = value.chars().take(pattern_length).collect();
+        let is_shorter = value.chars().count() < pattern_length;
+        let truncated_pattern = if is_shorter {
             let text: String = self.text.chars().take(value.chars().count()).collect();
             Some(Self::read(&text).ok()?)
         } else {
             None
         };
 
-        let pattern = truncated.as_ref().unwrap_or(self);
+        let pattern = truncated_pattern.as_ref().unwrap_or(self);
         if ['H', 'd', 'M']
             .iter()
             .any(|&field| self.has_field(field) && !pattern.has_field(field))
@@ -83,6 +83,7 @@ impl DateTimePattern {
             return None;
         }
 
+        // Fields that the pattern lacks keep these defaults.
         let mut year = 1970i16;
         let mut month = 1i8;
         let mut day = 1i8;
@@ -107,6 +108,8 @@ impl DateTimePattern {
                         'H' => hour = digits.parse().ok()?,
                         'm' => minute = digits.parse().ok()?,
                         's' => second = digits.parse().ok()?,
+                        // The remaining field is the fraction of a second, which is padded to
+                        // nanoseconds.
                         _ => nanos = format!("{digits:0<9}").get(..9)?.parse().ok()?,
                     }
                 }

@@ -112,6 +112,7 @@ impl RuleChange {
             .map_or(Ok(()), |properties| set_properties(source, properties))
     }
 
+    /// Creates or replaces the rule of one table in the `!SHARDING` node `rule`.
     fn define_table(&self, definition: &Clause, rule: &mut Node) -> Result<(), Rejection> {
         let name = &definition.name;
         let existing = ["tables", "autoTables"]
@@ -133,6 +134,7 @@ impl RuleChange {
             (None, _) => ("", new_node(Value::Null)),
         };
 
+        // Keep the table's other settings, and replace those that the statement defines.
         let former_epoch = key_epoch(&table, rule);
         TABLE_KEYS
             .iter()
@@ -140,12 +142,13 @@ impl RuleChange {
 
         let section = define_nodes(definition, &mut table, rule)?;
         define_key_and_audit(definition, &mut table, rule)?;
-        if let Some(offset) = former_epoch.filter(|_| key_epoch(&table, rule).is_none()) {
+        if let Some(epoch) = former_epoch.filter(|_| key_epoch(&table, rule).is_none()) {
             let reason = format!("without {KEY_EPOCH}, the generated keys of {name} could repeat");
-            let remedy = format!("Add '{KEY_EPOCH}'='{offset}' to the key generator's PROPERTIES");
+            let remedy = format!("Add '{KEY_EPOCH}'='{epoch}' to the key generator's PROPERTIES");
             return Err(Rejection::unsupported(reason, remedy));
         }
 
+        // The table may have moved between `tables` and `autoTables`.
         if !former_section.is_empty() && former_section != section {
             remove_key(entry_mut(rule, former_section), name);
         }
@@ -183,6 +186,7 @@ fn define_nodes(
     table: &mut Node,
     rule: &mut Node,
 ) -> Result<&'static str, Rejection> {
+    // With storage units instead of data nodes, the algorithm determines the physical tables.
     if let Some(units) = definition.find_child("STORAGE_UNITS") {
         definition.check_children(
             "STORAGE_UNITS SHARDING_COLUMN TYPE KEY_GENERATE_STRATEGY AUDIT_STRATEGY",

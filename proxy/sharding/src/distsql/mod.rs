@@ -69,6 +69,7 @@ impl DistSql {
     ///
     /// Fails if the statement starts like a DistSQL statement and is malformed.
     pub fn parse(sql: &[u8], context: &Context) -> Result<Option<Self>, Rejection> {
+        // Fast path: most statements are recognized as ordinary SQL without tokenizing them.
         let first = first_word(sql);
         if !FIRST_WORDS
             .iter()
@@ -83,6 +84,7 @@ impl DistSql {
 
         let mut parser = ClauseParser::new(&lexed, context);
         let statement = if parser.accept("PREVIEW") {
+            // Remove only the keyword, so that a hint in front of it is kept.
             return Ok(Some(Self::Preview(
                 [
                     &sql[..lexed.byte_range(0, 1).start],

@@ -41,6 +41,7 @@ pub fn describe_table_rules(root: &Node) -> Vec<Vec<String>> {
     rows
 }
 
+/// Returns a table's row of `SHOW SHARDING TABLE RULES`, in the order of [`TABLE_RULE_COLUMNS`].
 fn describe_table(
     rule: &Node,
     Entry {
@@ -49,12 +50,14 @@ fn describe_table(
         ..
     }: &Entry,
 ) -> Vec<String> {
+    // A table without a strategy of its own uses the rule's default.
     let strategy = |kind: &str| {
         table
             .get(&format!("{kind}Strategy"))
             .or_else(|| rule.get(&format!("default{kind}Strategy")))
     };
     let setting = |kind: &str, key: &str| strategy(kind)?.get(key);
+    // An auto table has one strategy, which is shown as its table strategy.
     let auto_strategy = table.get("shardingStrategy");
 
     let mut row = vec![

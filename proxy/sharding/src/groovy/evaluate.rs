@@ -26,6 +26,7 @@ impl fmt::Display for Value {
 }
 
 impl Expression {
+    /// Evaluates the expression. The names of `variables` are case-insensitive.
     pub(super) fn evaluate(&self, variables: &[(&str, &Key)]) -> Result<Value, String> {
         match self {
             Self::Constant(value) => Ok(value.clone()),
@@ -44,6 +45,7 @@ impl Expression {
                 Ok(Value::List(items?))
             }
             Self::Unary('!', value) => Ok(Value::Bool(!is_true(&value.evaluate(variables)?))),
+            // The only other unary operator is negation.
             Self::Unary(_, value) => {
                 let zero = Value::Key(Key::Int(0));
                 apply_binary_operator("-", zero, value.evaluate(variables)?)
@@ -70,32 +72,7 @@ impl Expression {
             }
 
             Self::Collect(list, name, body) => {
-                let Value::List(items) = list.evaluate(variables)? else {
-                    return Err("collect needs a list or a range".to_owned());
-                };
-                let mut results = Vec::with_capacity(items.len());
-                for item in &items {
-                    let Value::Key(key) = item else {
-                        return Err(format!("collect cannot be applied to {item}"));
-                    };
-
-                    // A closure that contained another one could run for a very long time.
-                    if variables.iter().any(|(outer, _)| outer.is_empty()) {
-                        return Err("collect cannot be nested".to_owned());
-                    }
-
-                    // The variable with the empty name marks that evaluation is inside a closure.
-                    let inner = [&[(&**name, key), ("", key)], variables].concat();
-                    match body.evaluate(&inner)? {
-                        Value::List(_) => {
-                            return Err(
-                                "the closure of collect must return a single value".to_owned()
-                            );
-                        }
-                        result => results.push(result),
-                    }
-                }
-                Ok(Value::List(results))
+                evaluate_collect(list.evaluate(variables)?, name, body, variables)
             }
 
             Self::As(value, kind) => convert_to_type(value.evaluate(variables)?, kind),
@@ -106,6 +83,7 @@ impl Expression {
                     .collect();
                 let arguments = arguments?;
                 match &**value {
+                    // A capitalized name, such as `Math`, is a class.
                     Self::Variable(class) if class.starts_with(char::is_uppercase) => {
                         call_static_method(class, name, arguments)
                     }
@@ -114,6 +92,40 @@ impl Expression {
             }
         }
     }
+}
+
+/// Evaluates `list.collect { name -> body }`, which applies `body` to each item.
+fn evaluate_collect(
+    list: Value,
+    name: &str,
+    body: &Expression,
+    variables: &[(&str, &Key)],
+) -> Result<Value, String> {
+    let Value::List(items) = list else {
+        return Err("collect needs a list or a range".to_owned());
+    };
+
+    let mut results = Vec::with_capacity(items.len());
+    for item in &items {
+        let Value::Key(key) = item else {
+            return Err(format!("collect cannot be applied to {item}"));
+        };
+
+        // A closure that contained another one could run for a very long time.
+        if variables.iter().any(|(outer, _)| outer.is_empty()) {
+            return Err("collect cannot be nested".to_owned());
+        }
+
+        // The variable with the empty name marks that evaluation is inside a closure.
+        let inner = [&[(name, key), ("", key)], variables].concat();
+        match body.evaluate(&inner)? {
+            Value::List(_) => {
+                return Err("the closure of collect must return a single value".to_owned());
+            }
+            result => results.push(result),
+        }
+    }
+    Ok(Value::List(results))
 }
 
 fn is_true(value: &Value) -> bool {
@@ -126,15 +138,33 @@ fn is_true(value: &Value) -> bool {
     }
 }
 
-/// Ranks numeric types from narrowest to widest. An operation has the type of its wider operand.
-fn numeric_rank(key: &Key) -> Option<u8> {
+/// The numeric types from narrowest to widest. An operation has the type of its wider operand.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum NumericRank {
+    Int,
+    Long,
+    Big,
+    Decimal,
+    Double,
+}
+
+fn numeric_rank(key: &Key) -> Option<NumericRank> {
     match key {
-        Key::Int(_) => Some(0),
-        Key::Long(_) => Some(1),
-        Key::Big(_) => Some(2),
-        Key::Decimal(..) => Some(3),
-        Key::Double(_) => Some(4),
+        Key::Int(_) => Some(NumericRank::Int),
+        Key::Long(_) => Some(NumericRank::Long),
+        Key::Big(_) => Some(NumericRank::Big),
+        Key::Decimal(..) => Some(NumericRank::Decimal),
+        Key::Double(_) => Some(NumericRank::Double),
         Key::Text(_) | Key::Time(_) => None,
+    }
+}
+
+/// Converts the result of an integer operation to the type `rank`. It overflows as in Java.
+fn wrap_integer(value: i128, rank: NumericRank) -> Key {
+    match rank {
+        NumericRank::Int => Key::Int(value as i32),
+        NumericRank::Long => Key::Long(value as i64),
+        _ => Key::Big(value),
     }
 }
 
@@ -167,7 +197,9 @@ fn align_scales(left: &Key, right: &Key) -> Option<(i128, i128, u32)> {
     Some((raise(left, left_scale)?, raise(right, right_scale)?, scale))
 }
 
+/// Applies any binary operator except `&&` and `||`, which evaluate their operands lazily.
 fn apply_binary_operator(operator: &str, left: Value, right: Value) -> Result<Value, String> {
+    // Other values than keys can only be compared for equality, or be appended to a list.
     let (left, right) = match (left, right) {
         (Value::Key(left), Value::Key(right)) => (left, right),
         (Value::List(mut left), right) if operator == "+" => {
@@ -190,35 +222,36 @@ fn apply_binary_operator(operator: &str, left: Value, right: Value) -> Result<Va
     match operator {
         "==" | "!=" | "<" | "<=" | ">" | ">=" => {
             let order = compare_keys(&left, &right)?;
-            return Ok(Value::Bool(match operator {
+            Ok(Value::Bool(match operator {
                 "==" => order.is_eq(),
                 "!=" => order.is_ne(),
                 "<" => order.is_lt(),
                 "<=" => order.is_le(),
                 ">" => order.is_gt(),
                 _ => order.is_ge(),
-            }));
+            }))
         }
-        "&" | "|" | "^" | "<<" | ">>" | ">>>" => {
-            return apply_bitwise_operator(operator, &left, &right)
-                .map(Value::Key)
-                .ok_or_else(make_error);
-        }
-        ".." | "..<" => return expand_range(&left, &right, operator == "..<"),
+        "&" | "|" | "^" | "<<" | ">>" | ">>>" => apply_bitwise_operator(operator, &left, &right)
+            .map(Value::Key)
+            .ok_or_else(make_error),
+        ".." | "..<" => expand_range(&left, &right, operator == "..<"),
         "+" if numeric_rank(&left).is_none() || numeric_rank(&right).is_none() => {
-            return Ok(Value::Key(Key::Text(format!("{left}{right}"))));
+            Ok(Value::Key(Key::Text(format!("{left}{right}"))))
         }
-        _ => {}
+        _ => apply_arithmetic_operator(operator, &left, &right)
+            .map(Value::Key)
+            .ok_or_else(make_error),
     }
+}
 
-    let result_rank = numeric_rank(&left)
-        .zip(numeric_rank(&right))
-        .map(|(left, right)| left.max(right))
-        .ok_or_else(make_error)?;
-    let value = match (operator, result_rank) {
-        (_, 4) => {
-            let left = to_double(&left);
-            let right = to_double(&right);
+/// Applies `+`, `-`, `*`, `/`, `%` or `**`. Returns `None` if an operand is not a number, or if the
+/// result is undefined or too large.
+fn apply_arithmetic_operator(operator: &str, left: &Key, right: &Key) -> Option<Key> {
+    let result_rank = numeric_rank(left)?.max(numeric_rank(right)?);
+    match (operator, result_rank) {
+        (_, NumericRank::Double) => {
+            let left = to_double(left);
+            let right = to_double(right);
             Some(Key::Double(match operator {
                 "+" => left + right,
                 "-" => left - right,
@@ -228,11 +261,11 @@ fn apply_binary_operator(operator: &str, left: Value, right: Value) -> Result<Va
                 _ => left.powf(right),
             }))
         }
-        ("/", _) => divide_as_decimal(&left, &right),
-        (_, 3) => apply_decimal_operator(operator, &left, &right),
+        ("/", _) => divide_as_decimal(left, right),
+        (_, NumericRank::Decimal) => apply_decimal_operator(operator, left, right),
         _ => {
-            let left = to_integer(&left);
-            let right = to_integer(&right);
+            let left = to_integer(left);
+            let right = to_integer(right);
             let value = match operator {
                 "+" => left.checked_add(right),
                 "-" => left.checked_sub(right),
@@ -242,27 +275,25 @@ fn apply_binary_operator(operator: &str, left: Value, right: Value) -> Result<Va
                     .ok()
                     .and_then(|right| left.checked_pow(right)),
             };
-            // Exponentiation widens its result. All other operations overflow as in Java.
-            value.map(|value| match (operator, result_rank) {
-                ("**", _) => Key::from_integer(value),
-                (_, 0) => Key::Int(value as i32),
-                (_, 1) => Key::Long(value as i64),
-                _ => Key::Big(value),
+
+            // Only exponentiation widens its result instead of overflowing.
+            value.map(|value| match operator {
+                "**" => Key::from_integer(value),
+                _ => wrap_integer(value, result_rank),
             })
         }
-    };
-
-    value.map(Value::Key).ok_or_else(make_error)
+    }
 }
 
 /// Applies a bitwise operator. A shift has the type of its left operand, and uses only the low bits
 /// of its distance.
 fn apply_bitwise_operator(operator: &str, left: &Key, right: &Key) -> Option<Key> {
-    let left_rank = numeric_rank(left).filter(|item| *item < 2)?;
-    let right_rank = numeric_rank(right).filter(|item| *item < 2)?;
+    let left_rank = numeric_rank(left).filter(|rank| *rank <= NumericRank::Long)?;
+    let right_rank = numeric_rank(right).filter(|rank| *rank <= NumericRank::Long)?;
     let value = left.long_value()?;
     let operand = right.long_value()?;
-    let is_long = left_rank == 1 || right_rank == 1 && !operator.starts_with(['<', '>']);
+    let is_long = left_rank == NumericRank::Long
+        || right_rank == NumericRank::Long && !operator.starts_with(['<', '>']);
     let distance = operand & if is_long { 63 } else { 31 };
 
     let result = match operator {
@@ -344,7 +375,9 @@ fn compare_keys(left: &Key, right: &Key) -> Result<Ordering, String> {
         _ => {}
     }
 
-    if numeric_rank(left) == Some(4) || numeric_rank(right) == Some(4) {
+    if numeric_rank(left) == Some(NumericRank::Double)
+        || numeric_rank(right) == Some(NumericRank::Double)
+    {
         return to_double(left)
             .partial_cmp(&to_double(right))
             .ok_or_else(make_error);
@@ -468,6 +501,8 @@ fn format_text(arguments: &[Value]) -> Result<Value, String> {
     Ok(Value::Key(Key::Text(text)))
 }
 
+/// Calls a method of a number or a string. Only the methods that are useful for computing a shard's
+/// name are supported.
 fn call_method(value: Value, name: &str, arguments: &[Value]) -> Result<Value, String> {
     let Value::Key(key) = &value else {
         return Err(format!("{value} has no method {name}()"));
@@ -479,72 +514,68 @@ fn call_method(value: Value, name: &str, arguments: &[Value]) -> Result<Value, S
             arguments.len()
         )
     };
-    let text = |text: String| Ok(Value::Key(Key::Text(text)));
-    let number = |index: usize| match arguments.get(index) {
+
+    match (name, arguments) {
+        ("toString", []) => Ok(Value::Key(Key::Text(key.to_string()))),
+        ("hashCode", []) => Ok(Value::Key(Key::Int(key.java_hash_code()))),
+        ("intValue" | "longValue", []) if numeric_rank(key).is_none() => Err(unsupported_error()),
+        ("intValue" | "toInteger", []) => convert_to_type(value, "int"),
+        ("longValue" | "toLong", []) => convert_to_type(value, "long"),
+        ("toBigInteger", []) => convert_to_type(value, "BigInteger"),
+        ("mod", [other]) => apply_binary_operator("%", value, other.clone()),
+        ("abs", []) => call_static_method("Math", "abs", vec![value]),
+        ("intdiv", [Value::Key(divisor)]) => divide_integers(key, divisor)
+            .map(Value::Key)
+            .ok_or_else(unsupported_error),
+        _ => match key {
+            Key::Text(receiver) => call_string_method(receiver, name, arguments)
+                .map(Value::Key)
+                .ok_or_else(unsupported_error),
+            _ => Err(unsupported_error()),
+        },
+    }
+}
+
+/// Implements `intdiv`. Returns `None` unless both operands are integers and the division is
+/// defined.
+fn divide_integers(dividend: &Key, divisor: &Key) -> Option<Key> {
+    let rank = numeric_rank(dividend)?.max(numeric_rank(divisor)?);
+    if rank > NumericRank::Big {
+        return None;
+    }
+    let quotient = to_integer(dividend).checked_div(to_integer(divisor))?;
+    Some(wrap_integer(quotient, rank))
+}
+
+/// Calls a method of `java.lang.String`. Returns `None` for an unknown method or invalid arguments.
+fn call_string_method(receiver: &str, name: &str, arguments: &[Value]) -> Option<Key> {
+    let number_argument = |index: usize| match arguments.get(index) {
         Some(Value::Key(key)) => key.long_value().and_then(|item| usize::try_from(item).ok()),
         _ => None,
     };
-
-    match (name, arguments) {
-        ("toString", []) => return text(key.to_string()),
-        ("hashCode", []) => return Ok(Value::Key(Key::Int(key.java_hash_code()))),
-        ("intValue" | "longValue", []) if numeric_rank(key).is_none() => {
-            return Err(unsupported_error());
-        }
-        ("intValue" | "toInteger", []) => return convert_to_type(value, "int"),
-        ("longValue" | "toLong", []) => return convert_to_type(value, "long"),
-        ("toBigInteger", []) => return convert_to_type(value, "BigInteger"),
-        ("mod", [other]) => return apply_binary_operator("%", value, other.clone()),
-        ("abs", []) => return call_static_method("Math", "abs", vec![value]),
-        ("intdiv", [Value::Key(other)]) => {
-            let is_integer = |key: &Key| numeric_rank(key).is_some_and(|width| width < 3);
-            if !is_integer(key) || !is_integer(other) {
-                return Err(unsupported_error());
-            }
-            let quotient = to_integer(key)
-                .checked_div(to_integer(other))
-                .ok_or_else(unsupported_error)?;
-            return Ok(Value::Key(
-                match numeric_rank(key).max(numeric_rank(other)) {
-                    Some(0) => Key::Int(quotient as i32),
-                    Some(1) => Key::Long(quotient as i64),
-                    _ => Key::Big(quotient),
-                },
-            ));
-        }
-        _ => {}
-    }
-
-    let Key::Text(receiver) = key else {
-        return Err(unsupported_error());
-    };
+    // Java measures lengths and offsets in UTF-16 code units.
     let units: Vec<u16> = receiver.encode_utf16().collect();
 
-    match (name, arguments.len()) {
-        ("length" | "size", 0) => Ok(Value::Key(Key::Int(units.len() as i32))),
-        ("toUpperCase", 0) => text(receiver.to_uppercase()),
-        ("toLowerCase", 0) => text(receiver.to_lowercase()),
-        ("trim", 0) => text(receiver.trim().to_owned()),
+    Some(match (name, arguments.len()) {
+        ("length" | "size", 0) => Key::Int(units.len() as i32),
+        ("toUpperCase", 0) => Key::Text(receiver.to_uppercase()),
+        ("toLowerCase", 0) => Key::Text(receiver.to_lowercase()),
+        ("trim", 0) => Key::Text(receiver.trim().to_owned()),
         ("substring", 1 | 2) => {
-            let from = number(0).ok_or_else(unsupported_error)?;
+            let from = number_argument(0)?;
             let to = if arguments.len() == 2 {
-                number(1)
+                number_argument(1)?
             } else {
-                Some(units.len())
+                units.len()
             };
-            let part = to
-                .and_then(|to| units.get(from..to))
-                .ok_or_else(unsupported_error)?;
-            text(String::from_utf16_lossy(part))
+            Key::Text(String::from_utf16_lossy(units.get(from..to)?))
         }
         ("padLeft", 1 | 2) => {
-            let length = number(0)
-                .filter(|&item| item < 100)
-                .ok_or_else(unsupported_error)?;
+            let length = number_argument(0).filter(|&length| length < 100)?;
             let filler = arguments.get(1).map_or(" ".to_owned(), ToString::to_string);
             let missing = length.saturating_sub(units.len());
-            text(format!("{}{receiver}", filler.repeat(missing)))
+            Key::Text(format!("{}{receiver}", filler.repeat(missing)))
         }
-        _ => Err(unsupported_error()),
-    }
+        _ => return None,
+    })
 }

@@ -301,6 +301,7 @@ impl<'a> ExpressionParser<'a> {
         Ok(items)
     }
 
+    /// Parses an operand: an expression in parentheses, a cast, a list, a literal or a variable.
     fn parse_primary(&mut self) -> Result<Expression, String> {
         if self.accept("(") {
             let value = self.parse_conditional()?;

@@ -291,6 +291,7 @@ mod tests {
             assert_eq!(actual.to_string(), quotient, "{number} / {divisor}");
         }
 
+        // Division fails for a divisor of zero, and for one with too many digits.
         assert!(parse_decimal("1").divide(&parse_decimal("0.00")).is_none());
         assert!(
             parse_decimal("1")

@@ -132,50 +132,33 @@ impl Formula {
 }
 
 impl Operation {
-    fn apply(self, items: Vec<Number>) -> Result<Number, Rejection> {
-        let kind = items
+    /// Applies the operator to its evaluated operands, with MySQL's rules for NULL and for the type
+    /// and precision of the result.
+    fn apply(self, operands: Vec<Number>) -> Result<Number, Rejection> {
+        // By default, the result has the widest type and the most decimals of its operands.
+        let kind = operands
             .iter()
             .map(|item| item.kind)
             .fold(NumberKind::Whole { is_unsigned: false }, NumberKind::max);
-        let decimals_max = items.iter().map(|item| item.decimals).max().unwrap_or(0);
+        let decimals_max = operands.iter().map(|item| item.decimals).max().unwrap_or(0);
 
-        match (self, &items[..]) {
+        match (self, &operands[..]) {
             (Self::Add | Self::Subtract | Self::Multiply | Self::Divide, [left, right]) => {
                 self.calculate(left, right, kind)
             }
 
             (Self::Compare(comparison), [left, right]) => {
-                let has_null = [left, right].map(|operand| operand.value == SortableValue::Null);
-                Ok(Number::from_truth(match (comparison, has_null) {
-                    (Comparison::Same, [true, right]) => Some(right),
-                    (Comparison::Same, [_, true]) => Some(false),
-                    (_, [false, false]) => Some(
-                        comparison.holds(left.displayed_value().compare(&right.displayed_value())),
-                    ),
-                    _ => None,
-                }))
+                Ok(Number::from_truth(compare_numbers(comparison, left, right)))
             }
-
-            (Self::And | Self::Or, _) => {
-                // Three-valued logic: a decisive operand wins; otherwise any NULL makes the result
-                // NULL.
-                let decisive_value = self == Self::Or;
-                let truths = || items.iter().map(Number::truth);
-                Ok(Number::from_truth(match () {
-                    () if truths().any(|truth| truth == Some(decisive_value)) => {
-                        Some(decisive_value)
-                    }
-                    () if truths().any(|truth| truth.is_none()) => None,
-                    () => Some(!decisive_value),
-                }))
-            }
+            (Self::And, _) => Ok(Number::from_truth(combine_truths(&operands, false))),
+            (Self::Or, _) => Ok(Number::from_truth(combine_truths(&operands, true))),
 
             (Self::Not, [item]) => Ok(Number::from_truth(item.truth().map(|truth| !truth))),
             (Self::IsNull, [item]) => {
                 Ok(Number::from_truth(Some(item.value == SortableValue::Null)))
             }
             (Self::First, _) => {
-                let selected = items
+                let selected = operands
                     .into_iter()
                     .find(|item| item.value != SortableValue::Null);
                 Ok(Number::with_common_type(selected, kind, decimals_max))
@@ -184,12 +167,12 @@ impl Operation {
             (Self::Choose, _) => {
                 // Only the result values determine the type, not the conditions.
                 let values = || {
-                    let pairs = items.chunks(2);
+                    let pairs = operands.chunks(2);
                     pairs.filter_map(<[Number]>::last)
                 };
                 let kind = values().map(|item| item.kind).max().unwrap_or(kind);
                 let decimals_max = values().map(|item| item.decimals).max().unwrap_or(0);
-                let selected = items.chunks(2).find_map(|pair| match pair {
+                let selected = operands.chunks(2).find_map(|pair| match pair {
                     [condition, value] => (condition.truth() == Some(true)).then_some(value),
                     rest => rest.first(),
                 });
@@ -200,37 +183,22 @@ impl Operation {
                 ))
             }
 
-            (Self::Round(digits), [item]) => {
-                let value = match &item.value {
-                    SortableValue::Decimal(value) if value.scale() > digits => {
-                        SortableValue::Decimal(value.with_scale(digits))
-                    }
-                    SortableValue::Double(value) => {
-                        let power = 10f64.powi(digits as i32);
-                        let scaled = value.0 * power;
-                        let rounded = scaled.round_ties_even() / power;
-                        let rounded = if scaled.is_finite() { rounded } else { value.0 };
-                        SortableValue::Double(Double(rounded))
-                    }
-                    value => value.clone(),
-                };
-                Ok(Number {
-                    value,
-                    decimals: digits,
-                    ..item.clone()
-                })
-            }
+            (Self::Round(digits), [item]) => Ok(round_number(item, digits)),
 
             _ => Err(malformed_value_error()),
         }
     }
 
+    /// Applies `+`, `-`, `*` or `/` to operands whose common type is `kind`. A NULL operand or a
+    /// division by zero yields NULL, and an overflow is an error.
     fn calculate(
         self,
         left: &Number,
         right: &Number,
         kind: NumberKind,
     ) -> Result<Number, Rejection> {
+        // The type and precision of the result follow MySQL's rules: dividing integers gives a
+        // decimal.
         let (kind, decimals) = match (self, kind) {
             (Self::Divide, NumberKind::Whole { .. } | NumberKind::Decimal) => {
                 (NumberKind::Decimal, left.decimals + DIV_PRECISION_INCREMENT)
@@ -300,6 +268,54 @@ impl Operation {
 
         let value = value.ok_or_else(out_of_range_error)?;
         Ok(Number { value, ..null })
+    }
+}
+
+/// Compares two numbers. The result is unknown if one is NULL, except for `<=>`.
+fn compare_numbers(comparison: Comparison, left: &Number, right: &Number) -> Option<bool> {
+    let has_null = [left, right].map(|operand| operand.value == SortableValue::Null);
+    match (comparison, has_null) {
+        (Comparison::Same, [true, is_right_null]) => Some(is_right_null),
+        (Comparison::Same, [_, true]) => Some(false),
+        (_, [false, false]) => {
+            Some(comparison.holds(left.displayed_value().compare(&right.displayed_value())))
+        }
+        _ => None,
+    }
+}
+
+/// Evaluates AND or OR in three-valued logic. One operand with the `decisive_value` (false for AND,
+/// true for OR) determines the result. Otherwise any NULL makes it unknown.
+fn combine_truths(operands: &[Number], decisive_value: bool) -> Option<bool> {
+    let truths = || operands.iter().map(Number::truth);
+    if truths().any(|truth| truth == Some(decisive_value)) {
+        Some(decisive_value)
+    } else if truths().any(|truth| truth.is_none()) {
+        None
+    } else {
+        Some(!decisive_value)
+    }
+}
+
+/// Implements `ROUND(item, digits)`.
+fn round_number(item: &Number, digits: usize) -> Number {
+    let value = match &item.value {
+        SortableValue::Decimal(value) if value.scale() > digits => {
+            SortableValue::Decimal(value.with_scale(digits))
+        }
+        SortableValue::Double(value) => {
+            let power = 10f64.powi(digits as i32);
+            let scaled = value.0 * power;
+            let rounded = scaled.round_ties_even() / power;
+            let rounded = if scaled.is_finite() { rounded } else { value.0 };
+            SortableValue::Double(Double(rounded))
+        }
+        value => value.clone(),
+    };
+    Number {
+        value,
+        decimals: digits,
+        ..item.clone()
     }
 }
 

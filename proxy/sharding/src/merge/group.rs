@@ -53,6 +53,64 @@ struct Aggregate {
     count: usize,
 }
 
+impl Aggregate {
+    /// Finds the columns of the aggregate at `position`, and of its inputs.
+    fn resolve(
+        position: &ColumnPosition,
+        function: &Function,
+        columns: &[Column],
+    ) -> Result<Self, Rejection> {
+        let index = resolve_position(position, columns)?;
+        let (input_index, count) = match function {
+            Function::Min(weight) | Function::Max(weight) | Function::CountDistinct(weight) => {
+                (comparison_column(index, weight.as_ref(), columns)?, index)
+            }
+            Function::Average(sum, count) => (
+                resolve_position(sum, columns)?,
+                resolve_position(count, columns)?,
+            ),
+            _ => (index, index),
+        };
+
+        Ok(Self {
+            index,
+            function: function.clone(),
+            input_index,
+            count,
+        })
+    }
+}
+
+fn resolve_position(position: &ColumnPosition, columns: &[Column]) -> Result<usize, Rejection> {
+    position.resolve(columns).ok_or_else(|| {
+        Rejection::unsupported(
+            "a column needed for an aggregate is missing from the shard's result",
+            "",
+        )
+    })
+}
+
+/// Returns the result column of a DISTINCT aggregate, or `None` for any other function. For those
+/// aggregates the shards return the argument values, so `column` has the argument's type.
+fn distinct_result_column(function: &Function, column: &Column) -> Option<Column> {
+    /// The `decimals` of a floating-point column without a fixed precision.
+    const NOT_FIXED_DECIMALS: u8 = 31;
+
+    let sum_column = |extra_digits: u8| {
+        if column.is_double() {
+            computed_column(column, kind::DOUBLE, NOT_FIXED_DECIMALS)
+        } else {
+            computed_column(column, kind::NEWDECIMAL, column.decimals + extra_digits)
+        }
+    };
+
+    match function {
+        Function::CountDistinct(_) => Some(computed_column(column, kind::LONGLONG, 0)),
+        Function::SumDistinct => Some(sum_column(0)),
+        Function::AverageDistinct => Some(sum_column(DIV_PRECISION_INCREMENT as u8)),
+        _ => None,
+    }
+}
 struct Group {
     row: Option<Row>,
     totals: Vec<Accumulator>,
@@ -82,12 +140,15 @@ fn group_concat_bytes_max(column: &Column) -> usize {
 
 impl Groups {
     /// Creates the grouping state, or returns `None` if the merge does not group rows.
+    ///
+    /// `columns` describes the rows of the shards. `visible` describes the client's result, and is
+    /// updated to the types of the aggregates.
     pub(super) fn new(
         merge: &RowMerge,
         columns: &[Column],
         visible: &mut [Column],
         format: Format,
-        find: ResolveKeys<'_>,
+        resolve_keys: ResolveKeys<'_>,
     ) -> Result<Option<Self>, Rejection> {
         let (grouping, keys) = match &merge.grouping {
             Grouping::None => return Ok(None),
@@ -96,59 +157,13 @@ impl Groups {
             Grouping::Unsorted(keys) => (GroupingKind::Unsorted, &keys[..]),
         };
 
-        let missing = || {
-            Rejection::unsupported(
-                "a column needed for an aggregate is missing from the shard's result",
-                "",
-            )
-        };
-
         let mut results = columns.to_vec();
         let mut functions = Vec::new();
         for (position, function) in &merge.functions {
-            let index = position.resolve(columns).ok_or_else(missing)?;
-            let column = &columns[index];
-            let find = |position: &ColumnPosition| position.resolve(columns).ok_or_else(missing);
-            let mut input_index = index;
-            let mut count = index;
-
-            match function {
-                Function::Min(weight) | Function::Max(weight) | Function::CountDistinct(weight) => {
-                    input_index = comparison_column(index, weight.as_ref(), columns)?;
-                }
-                Function::Average(sum, number) => {
-                    (input_index, count) = (find(sum)?, find(number)?)
-                }
-                _ => {}
-            }
-
-            let decimals = |extra_digits: u8| {
-                if column.is_double() {
-                    31
-                } else {
-                    column.decimals + extra_digits
-                }
-            };
-            let wide_type = if column.is_double() {
-                kind::DOUBLE
-            } else {
-                kind::NEWDECIMAL
-            };
-
-            match function {
-                // For DISTINCT aggregates, the shards return the argument values, so the column
-                // type must be changed to that of the aggregate's result.
-                Function::CountDistinct(_) => {
-                    results[index] = computed_column(column, kind::LONGLONG, 0)
-                }
-                Function::SumDistinct => {
-                    results[index] = computed_column(column, wide_type, decimals(0))
-                }
-                Function::AverageDistinct => {
-                    results[index] =
-                        computed_column(column, wide_type, decimals(DIV_PRECISION_INCREMENT as u8))
-                }
-                _ => {}
+            let aggregate = Aggregate::resolve(position, function, columns)?;
+            let index = aggregate.index;
+            if let Some(result_column) = distinct_result_column(function, &columns[index]) {
+                results[index] = result_column;
             }
 
             if let Some(visible_column) = visible.get_mut(index) {
@@ -157,29 +172,21 @@ impl Groups {
                 visible_column.name = name;
             }
 
-            functions.push(Aggregate {
-                index,
-                function: function.clone(),
-                input_index,
-                count,
-            });
+            functions.push(aggregate);
         }
 
         let order = match grouping {
-            GroupingKind::Unsorted => find(&merge.order)?,
+            GroupingKind::Unsorted => resolve_keys(&merge.order)?,
             GroupingKind::All | GroupingKind::Sorted => Vec::new(),
         };
         let mut formulas = Vec::new();
         for (position, formula) in &merge.formulas {
-            formulas.push((
-                position.resolve(columns).ok_or_else(missing)?,
-                formula.clone(),
-            ));
+            formulas.push((resolve_position(position, columns)?, formula.clone()));
         }
 
         Ok(Some(Self {
             grouping,
-            keys: find(keys)?,
+            keys: resolve_keys(keys)?,
             functions,
             columns: columns.to_vec(),
             results,
@@ -222,6 +229,7 @@ impl Groups {
             return Ok((finished, bytes));
         }
 
+        // Unsorted input: all groups stay in memory until the end.
         let (mut group, mut bytes) = match self.groups_by_key.remove(&key) {
             Some(group) => (group, 0),
             None => (
@@ -230,6 +238,7 @@ impl Groups {
             ),
         };
         bytes += self.accumulate(&mut group, &row)?;
+        // A group's first row supplies the values of the columns that are not aggregates.
         if group.row.is_none() {
             bytes += row.payload.len();
             group.row = Some(row);
@@ -339,8 +348,8 @@ impl Groups {
                 // counts and divide once at the end.
                 Accumulator::Average(sum, count) => {
                     *sum = add_values(sum, &value);
-                    if let SortableValue::Integer(text_part) = read(aggregate.count)? {
-                        *count += text_part;
+                    if let SortableValue::Integer(shard_count) = read(aggregate.count)? {
+                        *count += shard_count;
                     }
                 }
 
@@ -373,7 +382,7 @@ impl Groups {
         let null_row = || vec![None; self.columns.len()];
         let mut values = group.row.map_or_else(null_row, |row| row.values());
 
-        for (aggregate, total) in self.functions.iter().zip(group.totals) {
+        for (aggregate, accumulator) in self.functions.iter().zip(group.totals) {
             let column = &self.results[aggregate.index];
             let average = |sum: SortableValue, count: i128| match sum {
                 _ if count <= 0 => SortableValue::Null,
@@ -386,7 +395,7 @@ impl Groups {
                 }
             };
 
-            let value = match total {
+            let value = match accumulator {
                 // A single server might have truncated this result, and the exact limit is unknown
                 // here. Reject it instead of returning a different value.
                 Accumulator::Text(Some(text)) if text.len() > group_concat_bytes_max(column) => {
@@ -419,11 +428,16 @@ impl Groups {
             values[aggregate.index] = column.encode_value(&value, self.format);
         }
 
-        // An expression such as `SUM(a) / COUNT(*)` cannot be merged from per-shard results, so
-        // recompute it from the merged aggregates.
+        self.apply_formulas(&mut values)?;
+        Ok(values)
+    }
+
+    /// Recomputes the expressions on aggregates in a group's `values`. An expression such as
+    /// `SUM(a) / COUNT(*)` cannot be merged from per-shard results.
+    fn apply_formulas(&self, values: &mut [Option<Vec<u8>>]) -> Result<(), Rejection> {
         for (index, formula) in &self.formulas {
             let value = match formula
-                .evaluate(&|position| self.read_operand(&values, position))?
+                .evaluate(&|position| self.read_operand(values, position))?
                 .into_value()
             {
                 SortableValue::Decimal(value) => SortableValue::Decimal(
@@ -440,8 +454,7 @@ impl Groups {
             }
             values[*index] = column.encode_value(&value, self.format);
         }
-
-        Ok(values)
+        Ok(())
     }
 
     /// Returns the client's row for a group, or `None` if HAVING rejects it.

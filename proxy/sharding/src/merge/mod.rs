@@ -257,6 +257,47 @@ fn malformed_row_error(part: usize) -> Rejection {
     )
 }
 
+/// Returns columns that can hold the values of every part.
+fn common_columns(columns: &[Vec<Column>]) -> Result<Vec<Column>, Rejection> {
+    let mut common = columns.first().cloned().unwrap_or_default();
+    for (part, part_columns) in columns.iter().enumerate() {
+        let mut pairs = common.iter_mut().zip(part_columns);
+        let is_alike = pairs.all(|(column, part_column)| column.widen(part_column));
+        if part_columns.len() != common.len() || !is_alike {
+            return Err(Rejection::unsupported(
+                format!("parts 0 and {part} of the query returned different column types"),
+                "Use the same column types in all shards and UNION branches",
+            ));
+        }
+    }
+    Ok(common)
+}
+
+/// Returns the first `visible_count` columns, with the table and column names that the client
+/// expects.
+fn visible_columns(merge: &RowMerge, common: &[Column], visible_count: usize) -> Vec<Column> {
+    let mut visible = common[..visible_count].to_vec();
+    for column in &mut visible {
+        for (physical, logical) in &merge.tables {
+            for table in [&mut column.table, &mut column.original_table] {
+                if table.eq_ignore_ascii_case(physical.as_bytes()) {
+                    *table = logical.clone().into_bytes();
+                }
+            }
+        }
+    }
+
+    for (position, name) in &merge.names {
+        if let Some(column) = position
+            .resolve(common)
+            .and_then(|index| visible.get_mut(index))
+        {
+            column.name.clone_from(name);
+        }
+    }
+    visible
+}
+
 impl Merger {
     /// Creates a merger. `columns` holds each part's column definitions, and `bytes_max` limits the
     /// memory for buffered rows.
@@ -270,25 +311,18 @@ impl Merger {
         format: Format,
         bytes_max: usize,
     ) -> Result<Self, Rejection> {
-        let mut common = columns.first().cloned().unwrap_or_default();
-        for (part, part_columns) in columns.iter().enumerate() {
-            let mut pairs = common.iter_mut().zip(part_columns);
-            let is_alike = pairs.all(|(column, part_columns)| column.widen(part_columns));
-            if part_columns.len() != common.len() || !is_alike {
-                return Err(Rejection::unsupported(
-                    format!("parts 0 and {part} of the query returned different column types"),
-                    "Use the same column types in all shards and UNION branches",
-                ));
-            }
-        }
+        let common = common_columns(columns)?;
 
-        let part_columns = |columns: &Vec<Column>| {
-            let mut pairs = columns.iter().zip(&common);
-            let has_other_type =
-                pairs.any(|(column, common_columns)| column.kind != common_columns.kind);
-            (format == Format::Binary && has_other_type).then(|| columns.clone())
-        };
-        let columns_to_convert = columns.iter().map(part_columns).collect();
+        // Binary rows are encoded by type, so those of a part with other types must be converted.
+        let columns_to_convert = columns
+            .iter()
+            .map(|part_columns| {
+                let mut pairs = part_columns.iter().zip(&common);
+                let has_other_type =
+                    pairs.any(|(column, common_column)| column.kind != common_column.kind);
+                (format == Format::Binary && has_other_type).then(|| part_columns.clone())
+            })
+            .collect();
 
         let visible_count = common.len().saturating_sub(merge.hidden);
         // Duplicates are detected by comparing row bytes. Reject columns whose collation could make
@@ -299,34 +333,17 @@ impl Merger {
             }
         }
 
-        let mut visible = common[..visible_count].to_vec();
-        for column in &mut visible {
-            for (physical, logical) in &merge.tables {
-                for table in [&mut column.table, &mut column.original_table] {
-                    if table.eq_ignore_ascii_case(physical.as_bytes()) {
-                        *table = logical.clone().into_bytes();
-                    }
-                }
-            }
-        }
-        for (position, name) in &merge.names {
-            if let Some(column) = position
-                .resolve(&common)
-                .and_then(|index| visible.get_mut(index))
-            {
-                column.name.clone_from(name);
-            }
-        }
+        let mut visible = visible_columns(merge, &common, visible_count);
 
-        let keys = |keys: &[SortKey]| -> Result<Vec<ResolvedKey>, Rejection> {
+        let resolve_keys = |keys: &[SortKey]| -> Result<Vec<ResolvedKey>, Rejection> {
             keys.iter()
                 .map(|key| key.resolve(&common, visible_count))
                 .collect()
         };
-        let groups = Groups::new(merge, &common, &mut visible, format, &keys)?;
+        let groups = Groups::new(merge, &common, &mut visible, format, &resolve_keys)?;
         // Unsorted groups are sorted after aggregation, so the input order does not matter.
         let order = match merge.grouping {
-            Grouping::None | Grouping::Sorted(_) => keys(&merge.order)?,
+            Grouping::None | Grouping::Sorted(_) => resolve_keys(&merge.order)?,
             Grouping::All | Grouping::Unsorted(_) => Vec::new(),
         };
 
@@ -445,69 +462,84 @@ impl Merger {
                 },
             };
 
-            if let Some(report) = &mut self.report {
-                if let Some((_, row)) = next {
-                    report.add_row(row.values());
-                    continue;
-                }
-                return Ok(report.pop_row().map_or(Step::Done, |values| {
-                    let values: Vec<_> = values.iter().map(Option::as_deref).collect();
-                    Step::Row(row::encode_row(&values, &self.columns, self.format))
-                }));
-            }
-
-            // Renaming changes the order and creates duplicates, so all rows are collected before
-            // the first one is returned.
-            if self.renames_values {
+            // Each kind of merge returns a step, or `None` if it needs the next row first.
+            let step = if let Some(report) = &mut self.report {
                 match next {
-                    Some((_, row)) => self.collect_renamed_row(&row)?,
-                    None => match self.renamed_rows.pop_first() {
-                        Some(values) if self.apply_offset_and_limit() => {
-                            let values: Vec<_> = values.iter().map(Option::as_deref).collect();
-                            return Ok(Step::Row(row::encode_row(
-                                &values,
-                                &self.columns,
-                                self.format,
-                            )));
-                        }
-                        Some(_) => {}
+                    Some((_, row)) => {
+                        report.add_row(row.values());
+                        None
+                    }
+                    None => Some(
+                        report
+                            .pop_row()
+                            .map_or(Step::Done, |values| self.row_step(&values)),
+                    ),
+                }
+            } else if self.renames_values {
+                self.step_renamed(next)?
+            } else if let Some(groups) = &mut self.groups {
+                let (finished, added_bytes) = match next {
+                    Some((_, row)) => groups.add_row(row)?,
+                    None => match groups.next_row()? {
+                        Some(row) => (Some(row), 0),
                         None => return Ok(Step::Done),
                     },
+                };
+                self.reserve_memory(added_bytes)?;
+                match finished {
+                    Some(row) => self.filter_row(0, row)?,
+                    None => None,
                 }
-                continue;
-            }
-
-            let Some(groups) = &mut self.groups else {
-                match next {
-                    None => return Ok(Step::Done),
-                    Some((part, row)) => {
-                        let row = match &self.describe_names {
-                            Some(names) => self.with_logical_names(&row, names),
-                            None => row.into_visible_payload(&self.columns, self.format),
-                        };
-                        if self.is_first_occurrence(part, &row)? && self.apply_offset_and_limit() {
-                            return Ok(Step::Row(row));
-                        }
-                        continue;
-                    }
-                }
+            } else {
+                self.step_ungrouped(next)?
             };
 
-            let (finished, added_bytes) = match next {
-                Some((_, row)) => groups.add_row(row)?,
-                None => match groups.next_row()? {
-                    Some(row) => (Some(row), 0),
-                    None => return Ok(Step::Done),
-                },
-            };
-            self.reserve_memory(added_bytes)?;
-            if let Some(row) = finished
-                && self.is_first_occurrence(0, &row)?
-                && self.apply_offset_and_limit()
-            {
-                return Ok(Step::Row(row));
+            if let Some(step) = step {
+                return Ok(step);
             }
         }
+    }
+
+    /// Handles the next row of a result whose values are renamed, or the end of the input. Renaming
+    /// changes the order and creates duplicates, so all rows are collected before the first one is
+    /// returned.
+    fn step_renamed(&mut self, next: Option<(usize, Row)>) -> Result<Option<Step>, Rejection> {
+        if let Some((_, row)) = next {
+            self.collect_renamed_row(&row)?;
+            return Ok(None);
+        }
+
+        Ok(match self.renamed_rows.pop_first() {
+            Some(values) => self
+                .apply_offset_and_limit()
+                .then(|| self.row_step(&values)),
+            None => Some(Step::Done),
+        })
+    }
+
+    /// Handles the next row of a result without groups, or the end of the input.
+    fn step_ungrouped(&mut self, next: Option<(usize, Row)>) -> Result<Option<Step>, Rejection> {
+        let Some((part, row)) = next else {
+            return Ok(Some(Step::Done));
+        };
+
+        let row = match &self.describe_names {
+            Some(names) => self.with_logical_names(&row, names),
+            None => row.into_visible_payload(&self.columns, self.format),
+        };
+        self.filter_row(part, row)
+    }
+
+    /// Returns the step that outputs a row, unless it is a duplicate or is skipped by the offset.
+    fn filter_row(&mut self, part: usize, row: Vec<u8>) -> Result<Option<Step>, Rejection> {
+        let is_output = self.is_first_occurrence(part, &row)? && self.apply_offset_and_limit();
+        Ok(is_output.then_some(Step::Row(row)))
+    }
+
+    /// Returns the step that outputs a row with these values.
+    fn row_step(&self, values: &[Option<Vec<u8>>]) -> Step {
+        let values: Vec<_> = values.iter().map(Option::as_deref).collect();
+        Step::Row(row::encode_row(&values, &self.columns, self.format))
     }
 
     /// Returns false if the row is a duplicate that must be removed.
@@ -686,7 +718,8 @@ pub(crate) fn comparison_column(
     columns: &[Column],
 ) -> Result<usize, Rejection> {
     let column = &columns[index];
-    // A string has the binary collation if `character_set_results` is binary, so prefer its sort key.
+    // A string has the binary collation if `character_set_results` is binary, so prefer its sort
+    // key.
     if column.has_plain_order()
         && weight.is_none_or(|weight| !weight.is_instant && !column.is_string())
     {

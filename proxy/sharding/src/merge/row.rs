@@ -20,6 +20,7 @@ impl Row {
     pub(crate) fn read(payload: Vec<u8>, columns: &[Column], format: Format) -> Option<Self> {
         let mut rest = &payload[..];
         let mut values = Vec::with_capacity(columns.len());
+        // Returns the position in `payload` of a value that ends where `rest` starts.
         let range_of_value = |value: &[u8], rest: &[u8]| {
             let end = payload.len() - rest.len();
             end - value.len()..end

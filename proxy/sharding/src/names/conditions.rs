@@ -30,10 +30,10 @@ impl<'s> NameResolver<'s, '_> {
 
             ExpressionKind::Or(items) => {
                 // An OR constrains a column only if every branch constrains that same column.
-                let column = items
+                let columns: Option<Vec<_>> = items
                     .iter()
-                    .map(|item| self.column_equal_to_constants(item, block));
-                let columns: Option<Vec<_>> = column.collect();
+                    .map(|item| self.column_equal_to_constants(item, block))
+                    .collect();
                 if let Some((first, rest)) = columns.as_deref().and_then(<[_]>::split_first)
                     && rest.iter().all(|other| other == first)
                 {
@@ -45,12 +45,14 @@ impl<'s> NameResolver<'s, '_> {
                 self.record_comparison(*comparison, sides, block, scope);
             }
 
+            // The first item is the left side of IN, and the others are its list.
             ExpressionKind::In(items) => match &items[0].kind {
                 ExpressionKind::Column(column) => {
                     if let Some(column) = self.resolve_in_block(block, column) {
                         self.add_constraint(column, Constraint::Values(&items[1..]), scope);
                     }
                 }
+                // `(a, b) IN ((1, 2), ...)` constrains each column to its position in the rows.
                 ExpressionKind::Row(columns) => {
                     for (index, column) in columns.iter().enumerate() {
                         let ExpressionKind::Column(column) = &column.kind else {
@@ -121,6 +123,8 @@ impl<'s> NameResolver<'s, '_> {
         }
     }
 
+    /// Records what a comparison implies: an equality of two columns links them, and a comparison
+    /// with a value constrains the column.
     fn record_comparison(
         &mut self,
         comparison: Comparison,
@@ -135,6 +139,8 @@ impl<'s> NameResolver<'s, '_> {
                 let second = self.resolve_column(block, second);
                 if let (Comparison::Equal, Some(first), Some(second)) = (comparison, first, second)
                 {
+                    // A resolved column is a member and a name. It may belong to an outer block, if
+                    // this is a correlated subquery.
                     let is_own = |member: usize| self.members[member].block == block;
                     match (is_own(first.0), is_own(second.0)) {
                         (true, true) => {
@@ -147,6 +153,7 @@ impl<'s> NameResolver<'s, '_> {
                 }
             }
 
+            // `(a, b) = (1, 2)` is treated like an IN list with one row.
             (ExpressionKind::Row(first), ExpressionKind::Row(_))
                 if comparison == Comparison::Equal =>
             {

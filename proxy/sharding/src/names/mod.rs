@@ -244,6 +244,7 @@ impl<'s, 'l> NameResolver<'s, 'l> {
             .table
             .map(|index| self.lexed.unquoted_name(index).to_lowercase());
 
+        // Search the block's tables, and then those of each enclosing block.
         loop {
             let members = || {
                 let members = self.members.iter().enumerate();
@@ -466,22 +467,23 @@ pub(crate) fn locate_table<'s>(
         );
     }
 
-    let lower = name.to_lowercase();
-    if rules.broadcast.contains(&lower) {
+    let lowercase_name = name.to_lowercase();
+    if rules.broadcast.contains(&lowercase_name) {
         return (
             TableLocation::Broadcast,
             (0..rules.sources.len()).find_map(|source| table_in_source(source, name)),
         );
     }
 
-    let named = rules
+    let single_table_rule = rules
         .single
         .iter()
-        .find(|pattern| pattern.table.as_ref() == Some(&lower));
-    if let Some(source) = named.and_then(|pattern| pattern.source) {
+        .find(|pattern| pattern.table.as_ref() == Some(&lowercase_name));
+    if let Some(source) = single_table_rule.and_then(|pattern| pattern.source) {
         return (TableLocation::Single(source), table_in_source(source, name));
     }
 
+    // No rule places the table, so it is wherever the schemas contain it.
     let mut candidates = (0..rules.sources.len())
         .filter_map(|source| Some((source, table_in_source(source, name)?)));
     match (candidates.next(), candidates.next()) {

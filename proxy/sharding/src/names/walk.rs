@@ -6,7 +6,7 @@ use super::{
     QueryBlock, SharedColumn, TableLocation, TableMention,
 };
 use crate::syntax::{
-    Expression, ExpressionKind, ItemValue, JoinKind, OrderItem, Query, QueryBody, Select,
+    Expression, ExpressionKind, ItemValue, Join, JoinKind, OrderItem, Query, QueryBody, Select,
     SelectItem, Span, TableName, TableSource,
 };
 
@@ -22,16 +22,17 @@ impl<'s> NameResolver<'s, '_> {
             trace.queries.push((query, role));
         }
 
+        // The tables of a WITH clause are in scope until the end of this query.
         let outer_common_count = self.common_tables.len();
-        for common in &query.with {
-            let name = self.lexed.unquoted_name(common.name).to_lowercase();
+        for common_table in &query.with {
+            let name = self.lexed.unquoted_name(common_table.name).to_lowercase();
             let span = Span {
-                from: common.name,
-                to: common.query.span.to + 1,
+                from: common_table.name,
+                to: common_table.query.span.to + 1,
             };
 
             // A recursive table must be in scope while its own query is analysed.
-            if common.recursive {
+            if common_table.recursive {
                 self.common_tables.push(CommonTable {
                     name: name.clone(),
                     span,
@@ -42,11 +43,11 @@ impl<'s> NameResolver<'s, '_> {
                 });
             }
 
-            let blocks = self.analyze_query(&common.query, parent, BlockRole::Derived);
-            let columns = if common.columns.is_empty() {
+            let blocks = self.analyze_query(&common_table.query, parent, BlockRole::Derived);
+            let columns = if common_table.columns.is_empty() {
                 self.output_columns(&blocks)
             } else {
-                common
+                common_table
                     .columns
                     .iter()
                     .map(|&index| Some(self.lexed.unquoted_name(index).to_lowercase()))
@@ -55,13 +56,14 @@ impl<'s> NameResolver<'s, '_> {
             self.common_tables.push(CommonTable {
                 name,
                 span,
-                is_recursive: common.recursive,
+                is_recursive: common_table.recursive,
                 blocks,
                 columns,
                 is_read: false,
             });
         }
 
+        // Each operand of a set operation, such as UNION, has blocks of its own.
         let bodies = std::iter::once(&query.first)
             .chain(query.further_operands.iter().map(|(_, body)| body));
         let mut blocks = Vec::new();
@@ -165,7 +167,8 @@ impl<'s> NameResolver<'s, '_> {
         select.items.iter().map(name).collect()
     }
 
-    /// Analyses the tables of a FROM clause.
+    /// Analyses the tables of a FROM clause, and adds them as members of `block`. `nullable` is
+    /// true on the side of an outer join that can be NULL.
     pub(crate) fn analyze_source(&mut self, source: &'s TableSource, block: usize, nullable: bool) {
         match source {
             TableSource::Nothing => {}
@@ -192,8 +195,8 @@ impl<'s> NameResolver<'s, '_> {
                 columns,
                 is_lateral,
             } => {
-                // Only a LATERAL table can refer to other tables of the same FROM clause. It is evaluated for
-                // each of their rows, like a subquery in an expression.
+                // Only a LATERAL table can refer to other tables of the same FROM clause. It is
+                // evaluated for each of their rows, like a subquery in an expression.
                 let blocks = if *is_lateral {
                     self.analyze_query(query, Some(block), BlockRole::Expression)
                 } else {
@@ -218,68 +221,83 @@ impl<'s> NameResolver<'s, '_> {
                 );
             }
 
-            TableSource::Join(join) => {
-                let (left, right) = match join.kind {
-                    JoinKind::Inner => (nullable, nullable),
-                    JoinKind::Left => (nullable, true),
-                    JoinKind::Right => (true, nullable),
-                };
+            TableSource::Join(join) => self.analyze_join(join, block, nullable),
+        }
+    }
 
-                let first = self.members.len();
-                self.analyze_source(&join.left, block, left);
-                let middle = self.members.len();
-                self.analyze_source(&join.right, block, right);
-                let last = self.members.len();
+    /// Analyses both sides of a join and its conditions.
+    fn analyze_join(&mut self, join: &'s Join, block: usize, nullable: bool) {
+        let (is_left_nullable, is_right_nullable) = match join.kind {
+            JoinKind::Inner => (nullable, nullable),
+            JoinKind::Left => (nullable, true),
+            JoinKind::Right => (true, nullable),
+        };
 
-                let scope = match join.kind {
-                    JoinKind::Inner if nullable => ConditionScope::Matched(first, last),
-                    JoinKind::Inner => ConditionScope::All,
-                    JoinKind::Left => ConditionScope::Matched(middle, last),
-                    JoinKind::Right => ConditionScope::Matched(first, middle),
-                };
-                if let Some(on) = &join.on {
-                    self.analyze_filter(on, block, scope);
-                }
+        // The left side adds the members `first..middle`, and the right side `middle..last`.
+        let first = self.members.len();
+        self.analyze_source(&join.left, block, is_left_nullable);
+        let middle = self.members.len();
+        self.analyze_source(&join.right, block, is_right_nullable);
+        let last = self.members.len();
 
-                let mut shared: Vec<String> = join
-                    .using
-                    .iter()
-                    .map(|&index| self.lexed.unquoted_name(index).to_lowercase())
-                    .collect();
-                if join.natural {
-                    shared = self.natural_join_columns(first, middle, last);
-                }
+        // The conditions of an outer join restrict only the rows of its nullable side.
+        let scope = match join.kind {
+            JoinKind::Inner if nullable => ConditionScope::Matched(first, last),
+            JoinKind::Inner => ConditionScope::All,
+            JoinKind::Left => ConditionScope::Matched(middle, last),
+            JoinKind::Right => ConditionScope::Matched(first, middle),
+        };
+        if let Some(on) = &join.on {
+            self.analyze_filter(on, block, scope);
+        }
 
-                for name in shared {
-                    let find_in = |names: &Self, from: usize, to: usize| {
-                        (from..to).find(|&member| {
-                            names.members[member].block == block
-                                && names.has_column(member, &name) != Some(false)
-                        })
-                    };
-                    if let (Some(left), Some(right)) =
-                        (find_in(self, first, middle), find_in(self, middle, last))
-                    {
-                        self.link_columns((left, &name), (right, &name), scope);
+        let shared_columns = if join.natural {
+            self.natural_join_columns(first, middle, last)
+        } else {
+            join.using
+                .iter()
+                .map(|&index| self.lexed.unquoted_name(index).to_lowercase())
+                .collect()
+        };
+        for name in shared_columns {
+            self.link_shared_column(name, [first, middle, last], block, scope);
+        }
+    }
 
-                        // After an earlier RIGHT JOIN, the name may denote another member's column.
-                        let is_certain = |member: usize, end: usize| {
-                            !self.members[member].nullable
-                                || find_in(self, member + 1, end).is_none()
-                        };
-                        if is_certain(left, middle)
-                            && is_certain(right, last)
-                            && let Some(trace) = &mut self.trace
-                        {
-                            trace.shared_columns.push(SharedColumn {
-                                name,
-                                members: [left, right],
-                                scope,
-                            });
-                        }
-                    }
-                }
-            }
+    /// Records the equality that USING or NATURAL implies for the column `name` of the members
+    /// `first..middle` and `middle..last`.
+    fn link_shared_column(
+        &mut self,
+        name: String,
+        [first, middle, last]: [usize; 3],
+        block: usize,
+        scope: ConditionScope,
+    ) {
+        let find_in = |names: &Self, from: usize, to: usize| {
+            (from..to).find(|&member| {
+                names.members[member].block == block
+                    && names.has_column(member, &name) != Some(false)
+            })
+        };
+        let Some((left, right)) = find_in(self, first, middle).zip(find_in(self, middle, last))
+        else {
+            return;
+        };
+        self.link_columns((left, &name), (right, &name), scope);
+
+        // After an earlier RIGHT JOIN, the name may denote another member's column.
+        let is_certain = |member: usize, end: usize| {
+            !self.members[member].nullable || find_in(self, member + 1, end).is_none()
+        };
+        if is_certain(left, middle)
+            && is_certain(right, last)
+            && let Some(trace) = &mut self.trace
+        {
+            trace.shared_columns.push(SharedColumn {
+                name,
+                members: [left, right],
+                scope,
+            });
         }
     }
 
@@ -303,6 +321,8 @@ impl<'s> NameResolver<'s, '_> {
         shared
     }
 
+    /// Adds a named table to a block: the innermost common table of that name, or else a real
+    /// table.
     fn add_table_member(
         &mut self,
         name: TableName,
@@ -313,9 +333,9 @@ impl<'s> NameResolver<'s, '_> {
         let table_name = self.lexed.unquoted_name(name.name).to_lowercase();
         let alias_name = alias.map(|index| self.lexed.unquoted_name(index).to_lowercase());
 
-        let mut common = self.common_tables.iter_mut().rev();
+        let mut common_tables = self.common_tables.iter_mut().rev();
         if let Some(common) =
-            common.find(|common| name.database.is_none() && common.name == table_name)
+            common_tables.find(|common| name.database.is_none() && common.name == table_name)
         {
             if std::mem::replace(&mut common.is_read, true) {
                 self.repeated_common_table = Some(table_name.clone());
@@ -336,7 +356,7 @@ impl<'s> NameResolver<'s, '_> {
             return self.add_derived_member(name, blocks, columns, block, nullable, false);
         }
 
-        let (place, columns) = self.table_location(name);
+        let (location, columns) = self.table_location(name);
         self.mentions.push(TableMention {
             name,
             member: self.members.len(),
@@ -345,7 +365,7 @@ impl<'s> NameResolver<'s, '_> {
             block,
             name: alias_name.unwrap_or(table_name),
             kind: MemberKind::Table {
-                location: place,
+                location,
                 columns,
                 has_alias: alias.is_some(),
                 name,
@@ -354,6 +374,11 @@ impl<'s> NameResolver<'s, '_> {
         });
     }
 
+    /// Adds a derived table to `block`, and links its columns to those of the tables that it
+    /// selects from, so that a constraint on one side can route the other.
+    ///
+    /// `blocks` are the SELECTs of its query. `is_only_reader` is true if no other part of the
+    /// statement reads its rows.
     fn add_derived_member(
         &mut self,
         name: String,
@@ -374,10 +399,13 @@ impl<'s> NameResolver<'s, '_> {
             nullable,
         });
 
-        let [inner] = blocks[..] else {
+        // The columns of a UNION have several origins, and are not linked.
+        let [inner_block] = blocks[..] else {
             return;
         };
-        let (Some(select), Some(query)) = (self.blocks[inner].select, self.blocks[inner].query)
+        let Some((select, query)) = self.blocks[inner_block]
+            .select
+            .zip(self.blocks[inner_block].query)
         else {
             return;
         };
@@ -392,18 +420,19 @@ impl<'s> NameResolver<'s, '_> {
         for (item, name) in select.items.iter().zip(&columns) {
             let resolved = item
                 .column()
-                .and_then(|column| self.resolve_column(inner, column));
+                .and_then(|column| self.resolve_column(inner_block, column));
             let (Some((source, column)), Some(name)) = (resolved, name) else {
                 continue;
             };
             let is_grouped = select.group.is_empty()
                 || select.group.iter().any(|group| match &group.value.kind {
                     ExpressionKind::Column(group) => {
-                        self.resolve_column(inner, group) == Some((source, column.clone()))
+                        self.resolve_column(inner_block, group) == Some((source, column.clone()))
                     }
                     _ => false,
                 });
 
+            // An inner constraint always holds outside. The opposite direction is the push-down.
             let outer = self.intern_variable(member, name);
             let inner = self.intern_variable(source, &column);
             self.links[inner].push(EqualityLink {

@@ -39,6 +39,8 @@ impl<'s> NameResolver<'s, '_> {
 }
 
 impl<'s> PlanRequest<'s> {
+    /// Plans an UPDATE. It must not move a row to another shard, so an assignment to a shard key
+    /// must either provably keep the shard, or be verified against the stored rows.
     pub(super) fn plan_update(&self, update: &'s Update) -> Result<Plan, Rejection> {
         let mut names = self.name_resolver();
         let block = names.add_block(None, BlockRole::Top);
@@ -46,10 +48,10 @@ impl<'s> PlanRequest<'s> {
         names.analyze_assignments(&update.set, block);
         names.analyze_selection(&update.filter, block);
 
-        let mut targets = Vec::new();
+        let mut target_members = Vec::new();
         for (column, _) in &update.set {
             match names.resolve_column(block, column) {
-                Some((member, _)) => targets.push(member),
+                Some((member, _)) => target_members.push(member),
                 None => {
                     return reject(
                         "cannot determine the table of a column in SET",
@@ -59,14 +61,15 @@ impl<'s> PlanRequest<'s> {
             }
         }
 
-        if let Some(plan) = self.plan_broadcast_change(&names, &targets, &update.filter)? {
+        if let Some(plan) = self.plan_broadcast_change(&names, &target_members, &update.filter)? {
             return Ok(plan);
         }
 
         let placement = self.select_shards(&names)?;
-        self.check_multi_shard_change(&names, &placement, &targets, &update.filter)?;
+        self.check_multi_shard_change(&names, &placement, &target_members, &update.filter)?;
 
-        let mut unproven = Vec::new();
+        // Collect the assignments to shard keys that only the stored rows can show to be harmless.
+        let mut unproven_assignments = Vec::new();
         for assignment @ (column, value) in &update.set {
             if let Err(rejection) =
                 self.check_row_stays_in_shard(&names, &placement, block, column, value)
@@ -76,20 +79,28 @@ impl<'s> PlanRequest<'s> {
                 {
                     return Err(rejection);
                 }
-                unproven.push((assignment, rejection));
+                unproven_assignments.push((assignment, rejection));
             }
         }
 
         match (
             &update.filter.condition,
-            unproven.first().map(|(_, rejection)| rejection.clone()),
+            unproven_assignments
+                .first()
+                .map(|(_, rejection)| rejection.clone()),
         ) {
             (Some(condition), Some(rejection)) => {
-                let keys: Vec<_> = unproven
+                let key_assignments: Vec<_> = unproven_assignments
                     .into_iter()
                     .map(|(assignment, _)| assignment)
                     .collect();
-                self.plan_guarded_update(&names, &placement, (update, condition), &keys, rejection)
+                self.plan_guarded_update(
+                    &names,
+                    &placement,
+                    (update, condition),
+                    &key_assignments,
+                    rejection,
+                )
             }
             _ => self.plan_change(&names, placement, Vec::new(), false),
         }
@@ -115,8 +126,8 @@ impl<'s> PlanRequest<'s> {
         !is_converted && stored_key(&literal, Some(definition), false).is_ok()
     }
 
-    /// Plans an UPDATE that assigns shard keys, as an ORM does when it saves a whole row. A locking read
-    /// verifies that all matching rows already have these values.
+    /// Plans an UPDATE that assigns shard keys, as an ORM does when it saves a whole row. A locking
+    /// read verifies that all matching rows already have these values.
     fn plan_guarded_update(
         &self,
         names: &NameResolver<'s, '_>,
@@ -126,28 +137,33 @@ impl<'s> PlanRequest<'s> {
         rejection: Rejection,
     ) -> Result<Plan, Rejection> {
         let lexed = self.lexed;
-        let range = lexed.byte_range(condition.span.from, condition.span.to);
+        let condition_range = lexed.byte_range(condition.span.from, condition.span.to);
 
-        let comparisons = |prefix: &str| {
-            let mut bits = vec![EditPart::Text(prefix.to_owned())];
+        // Extends the condition to `(condition) AND (key <=> (value) AND ...)`, where `prefix` is
+        // the text between the two parts.
+        let rewriter_with_comparisons = |prefix: &str| {
+            let mut edit_parts = vec![EditPart::Text(prefix.to_owned())];
             for (column, value) in keys {
-                let first = column.database.or(column.table).unwrap_or(column.name);
-                bits.push(EditPart::Copy(lexed.byte_range(first, column.name + 1)));
-                bits.push(EditPart::Text(" <=> (".to_owned()));
-                bits.push(EditPart::Copy(
+                let first_token = column.database.or(column.table).unwrap_or(column.name);
+                edit_parts.push(EditPart::Copy(
+                    lexed.byte_range(first_token, column.name + 1),
+                ));
+                edit_parts.push(EditPart::Text(" <=> (".to_owned()));
+                edit_parts.push(EditPart::Copy(
                     lexed.byte_range(value.span.from, value.span.to),
                 ));
-                bits.push(EditPart::Text(") AND ".to_owned()));
+                edit_parts.push(EditPart::Text(") AND ".to_owned()));
             }
-            bits.pop();
-            bits.push(EditPart::Text("))".to_owned()));
+            // Drop the last `) AND `.
+            edit_parts.pop();
+            edit_parts.push(EditPart::Text("))".to_owned()));
 
             // Session values are part of the table edits, so that the copies also have them.
             let edits = vec![
-                Edit::replace(range.start..range.start, "("),
+                Edit::replace(condition_range.start..condition_range.start, "("),
                 Edit {
-                    range: range.end..range.end,
-                    replacement: bits,
+                    range: condition_range.end..condition_range.end,
+                    replacement: edit_parts,
                 },
             ];
             Ok::<_, Rejection>(Rewriter::new(
@@ -157,30 +173,32 @@ impl<'s> PlanRequest<'s> {
             ))
         };
 
-        // Under READ COMMITTED, a row with another key may appear after the read. The UPDATE skips it.
-        let unchanged = comparisons(") AND (")?;
-        let changed = comparisons(") AND NOT (")?;
+        // Under READ COMMITTED, a row with another key may appear after the read. The UPDATE skips
+        // it.
+        let update_rewriter = rewriter_with_comparisons(") AND (")?;
+        let guard_rewriter = rewriter_with_comparisons(") AND NOT (")?;
         let mut parts = Vec::new();
-        let mut reads = Vec::new();
+        let mut guard_parts = Vec::new();
         for shard in &placement.parts {
             let name = |member: usize| shard.physical_table(self, names, member);
-            parts.push(self.new_part(shard.source, unchanged.write(0..lexed.end, &name)));
+            parts.push(self.new_part(shard.source, update_rewriter.write(0..lexed.end, &name)));
 
+            // The guard looks for a matching row whose key differs from the new value.
             let mut read = Written::default();
             read.push("SELECT 1 FROM ");
-            changed.write_range(
+            guard_rewriter.write_range(
                 lexed.byte_range(update.source_span.from, update.source_span.to),
                 &name,
                 &mut read,
             );
             read.push(" WHERE ");
-            changed.write_range(range.clone(), &name, &mut read);
+            guard_rewriter.write_range(condition_range.clone(), &name, &mut read);
             read.push(" LIMIT 1 FOR UPDATE");
-            reads.push(self.new_part(shard.source, read));
+            guard_parts.push(self.new_part(shard.source, read));
         }
 
         let guard = Some(Box::new(Guard {
-            parts: reads,
+            parts: guard_parts,
             rejection,
         }));
         Ok(Plan {
@@ -260,21 +278,21 @@ impl<'s> PlanRequest<'s> {
             return Ok(None);
         }
 
-        let key = match names.members[0].kind {
+        let primary_key = match names.members[0].kind {
             MemberKind::Table {
                 columns: Some(table),
                 ..
             } => table.primary_key(),
             _ => Vec::new(),
         };
-        if key.is_empty() {
+        if primary_key.is_empty() {
             return reject(
                 "LIMIT may select different rows in each data source",
                 "Give the table a primary key",
             );
         }
 
-        let columns: Vec<String> = key
+        let columns: Vec<String> = primary_key
             .iter()
             .map(|column| quote_identifier(&column.name))
             .collect();
@@ -283,6 +301,7 @@ impl<'s> PlanRequest<'s> {
         } else {
             ","
         };
+        // The last two tokens are `LIMIT n`.
         let start = self
             .lexed
             .byte_range(filter.span.to - 2, filter.span.to)
@@ -301,7 +320,10 @@ impl<'s> PlanRequest<'s> {
         generates_keys: bool,
     ) -> Result<Plan, Rejection> {
         let non_broadcast = names.members.iter().find(|member| {
-            matches!(&member.kind, MemberKind::Table { location: place, .. } if *place != TableLocation::Broadcast)
+            matches!(
+                &member.kind,
+                MemberKind::Table { location, .. } if *location != TableLocation::Broadcast
+            )
         });
         if let Some(non_broadcast) = non_broadcast.filter(|_| self.rules.sources.len() > 1) {
             return reject(
@@ -313,6 +335,7 @@ impl<'s> PlanRequest<'s> {
             );
         }
 
+        // All copies must receive the same values, so inspect each function call.
         edits.extend(self.session_edits()?);
         let calls = (0..self.lexed.tokens.len())
             .filter(|&index| self.rules.sources.len() > 1 && self.lexed.token_is(index + 1, "("));
@@ -365,10 +388,9 @@ impl<'s> PlanRequest<'s> {
             );
         }
 
+        // Each changed row must belong to exactly one of the parts.
         let is_sharded = |member: usize| match &names.members[member].kind {
-            MemberKind::Table {
-                location: place, ..
-            } => place.is_sharded(),
+            MemberKind::Table { location, .. } => location.is_sharded(),
             MemberKind::Derived { .. } => false,
         };
         let has_root = placement.root.is_some_and(|root| targets.contains(&root));
@@ -405,19 +427,25 @@ impl<'s> PlanRequest<'s> {
 
         let table = &self.rules.tables[table];
         let is_key = table.key_columns().contains(&&*name);
-        let is_same = matches!(&value.kind, ExpressionKind::Column(other) if names.resolve_column(block, other) == Some((member, name.clone())));
-        if !is_key || is_same || table.nodes.len() == 1 {
+        let is_self_assignment = match &value.kind {
+            ExpressionKind::Column(other) => {
+                names.resolve_column(block, other) == Some((member, name.clone()))
+            }
+            _ => false,
+        };
+        if !is_key || is_self_assignment || table.nodes.len() == 1 {
             return Ok(());
         }
 
+        // Route the row with the new value of this key and the conditions on its other keys.
         let column = |name: &str| names.member_column_definition(member, name);
-        let route = TableRouter {
+        let router = TableRouter {
             table,
             hint: self.hint,
             constants: self.constants(),
             column: &column,
         };
-        let selected = route.matching_nodes(&|key| {
+        let selected = router.matching_nodes(&|key| {
             if key == name {
                 vec![Constraint::Values(std::slice::from_ref(value))]
             } else {
@@ -428,6 +456,7 @@ impl<'s> PlanRequest<'s> {
         let nodes: Vec<usize> = (0..selected.len())
             .filter(|&index| selected[index])
             .collect();
+        // The row stays only if that yields one node, and the statement runs on just that node.
         let stays_in_shard = match (&nodes[..], &placement.parts[..]) {
             ([node], [part]) => {
                 part.physical_table(self, names, member) == Some(table.nodes[*node].table.clone())

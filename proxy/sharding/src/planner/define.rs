@@ -156,29 +156,10 @@ impl PlanRequest<'_> {
             return self.create_like_parts(definition, template);
         }
 
-        let all_tables = definition.tables.iter().chain(&definition.references);
-        let main_location = self.location(definition.tables[0]);
-        if let Some(index) = definition.copy_or_rename_token {
-            let names_distributed = self.names_distributed_table(index);
-            let is_distributed = matches!(
-                main_location,
-                TableLocation::Sharded(_) | TableLocation::Broadcast
-            ) || names_distributed;
-            if is_distributed && self.rules.sources.len() > 1
-                || main_location.is_sharded()
-                || names_distributed && !definition.is_view
-            {
-                let word = String::from_utf8_lossy(self.lexed.text(index)).into_owned();
-                return reject(
-                    format!(
-                        "{word} is not supported in DDL that involves a sharded or broadcast table"
-                    ),
-                    "List the columns explicitly, and add a rule for the new table",
-                );
-            }
-        }
+        self.check_copy_or_rename(definition)?;
 
         // The first table with several data nodes determines the shards for all others.
+        let all_tables = definition.tables.iter().chain(&definition.references);
         let leading_table = all_tables
             .map(|&name| self.location(name))
             .find_map(|location| match location {
@@ -188,40 +169,9 @@ impl PlanRequest<'_> {
                 _ => None,
             });
 
-        let shards: Vec<DdlTarget> = match (leading_table, main_location) {
-            (Some(table), _) => {
-                let nodes = self.rules.tables[table].nodes.iter().enumerate();
-                let shard = |(index, node): (usize, &crate::rules::DataNode)| DdlTarget {
-                    source: node.source,
-                    node: Some(index),
-                };
-                nodes.map(shard).collect()
-            }
-            (None, main_location) => {
-                let locations = definition.tables.iter().map(|&name| self.location(name));
-                let sharded = locations.clone().find(|location| {
-                    matches!(
-                        location,
-                        TableLocation::Sharded(_) | TableLocation::Single(_)
-                    )
-                });
-
-                // A new view or copy belongs to the data source of the tables that it reads. Temporary
-                // tables are always in the default data source, because the schema does not list them.
-                let read_location = definition
-                    .copy_or_rename_token
-                    .filter(|_| !definition.is_temporary)
-                    .into_iter()
-                    .flat_map(|index| index..self.lexed.tokens.len());
-                let read_location = read_location
-                    .map(|index| self.location_of_token(index))
-                    .find(|location| matches!(location, TableLocation::Single(_)));
-                let sources = self.sources_at(sharded.or(read_location).unwrap_or(main_location));
-                sources
-                    .into_iter()
-                    .map(|source| DdlTarget { source, node: None })
-                    .collect()
-            }
+        let shards = match leading_table {
+            Some(table) => self.sharded_targets(table),
+            None => self.unsharded_targets(definition),
         };
 
         let runs_on_several_shards = shards.len() > 1
@@ -229,24 +179,8 @@ impl PlanRequest<'_> {
                 definition.verb,
                 DdlVerb::Drop | DdlVerb::Alter | DdlVerb::Create | DdlVerb::Truncate
             );
-        for &name in &definition.tables {
-            let location = self.location(name);
-            let is_sharded_alike = match (location, leading_table) {
-                (TableLocation::Sharded(table), Some(leading_table)) => {
-                    self.rules.tables[table].binding == self.rules.tables[leading_table].binding
-                }
-                (TableLocation::Broadcast, None) => true,
-                _ => false,
-            };
-            if runs_on_several_shards && !is_sharded_alike {
-                return reject(
-                    format!(
-                        "{} is not sharded like the other tables of the statement",
-                        self.lexed.unquoted_name(name.name)
-                    ),
-                    "Use a separate statement for each table",
-                );
-            }
+        if runs_on_several_shards {
+            self.check_sharded_alike(definition, leading_table)?;
         }
 
         let mut parts = Vec::new();
@@ -260,29 +194,139 @@ impl PlanRequest<'_> {
             let physical_name = self.physical_name_in_shard(shard, definition.tables[0])?;
             let physical_name = physical_name
                 .unwrap_or_else(|| self.lexed.unquoted_name(definition.tables[0].name).into());
-            for &(index, usage) in &definition.names {
-                let name = self.lexed.unquoted_name(index);
-                let stored =
-                    self.stored_name(&name, usage, definition.tables[0], shard, &physical_name);
-                if stored != name {
-                    let is_plain =
-                        self.lexed.kind(index) == Some(TokenKind::Word) && !stored.contains('-');
-                    edits.push(Edit::replace(
-                        self.lexed.byte_range(index, index + 1),
-                        if is_plain {
-                            stored
-                        } else {
-                            quote_identifier(&stored)
-                        },
-                    ));
-                }
-            }
+            edits.extend(self.stored_name_edits(definition, shard, &physical_name));
 
             parts.push(self.new_part(shard.source, self.edited_statement(edits)));
             tables.push(quote_identifier(&physical_name));
         }
 
         Ok((parts, tables))
+    }
+
+    /// Rejects DDL that copies rows or renames a table, if it involves a sharded table or a table
+    /// with several copies.
+    fn check_copy_or_rename(&self, definition: &DdlStatement) -> Result<(), Rejection> {
+        let Some(index) = definition.copy_or_rename_token else {
+            return Ok(());
+        };
+
+        let main_location = self.location(definition.tables[0]);
+        let names_distributed = self.names_distributed_table(index);
+        let is_distributed = matches!(
+            main_location,
+            TableLocation::Sharded(_) | TableLocation::Broadcast
+        ) || names_distributed;
+        if is_distributed && self.rules.sources.len() > 1
+            || main_location.is_sharded()
+            || names_distributed && !definition.is_view
+        {
+            let word = String::from_utf8_lossy(self.lexed.text(index)).into_owned();
+            return reject(
+                format!(
+                    "{word} is not supported in DDL that involves a sharded or broadcast table"
+                ),
+                "List the columns explicitly, and add a rule for the new table",
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns one target for each data node of a sharded table.
+    fn sharded_targets(&self, table: usize) -> Vec<DdlTarget> {
+        let nodes = self.rules.tables[table].nodes.iter().enumerate();
+        nodes
+            .map(|(index, node)| DdlTarget {
+                source: node.source,
+                node: Some(index),
+            })
+            .collect()
+    }
+
+    /// Returns the data sources of a statement in which no table has several data nodes.
+    fn unsharded_targets(&self, definition: &DdlStatement) -> Vec<DdlTarget> {
+        let mut locations = definition.tables.iter().map(|&name| self.location(name));
+        let fixed_location = locations.find(|location| {
+            matches!(
+                location,
+                TableLocation::Sharded(_) | TableLocation::Single(_)
+            )
+        });
+
+        // A new view or copy belongs to the data source of the tables that it reads. Temporary
+        // tables are always in the default data source, because the schema does not list them.
+        let read_location = definition
+            .copy_or_rename_token
+            .filter(|_| !definition.is_temporary)
+            .into_iter()
+            .flat_map(|index| index..self.lexed.tokens.len());
+        let read_location = read_location
+            .map(|index| self.location_of_token(index))
+            .find(|location| matches!(location, TableLocation::Single(_)));
+
+        let location = fixed_location
+            .or(read_location)
+            .unwrap_or_else(|| self.location(definition.tables[0]));
+        self.sources_at(location)
+            .into_iter()
+            .map(|source| DdlTarget { source, node: None })
+            .collect()
+    }
+
+    /// Verifies that all tables of a statement have the same shards: they are all bound to
+    /// `leading_table`, or are all broadcast tables.
+    fn check_sharded_alike(
+        &self,
+        definition: &DdlStatement,
+        leading_table: Option<usize>,
+    ) -> Result<(), Rejection> {
+        for &name in &definition.tables {
+            let location = self.location(name);
+            let is_sharded_alike = match (location, leading_table) {
+                (TableLocation::Sharded(table), Some(leading_table)) => {
+                    self.rules.tables[table].binding == self.rules.tables[leading_table].binding
+                }
+                (TableLocation::Broadcast, None) => true,
+                _ => false,
+            };
+            if !is_sharded_alike {
+                return reject(
+                    format!(
+                        "{} is not sharded like the other tables of the statement",
+                        self.lexed.unquoted_name(name.name)
+                    ),
+                    "Use a separate statement for each table",
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the edits that replace the names of indexes and constraints by the names that they
+    /// have in the table `physical_name` of a shard.
+    fn stored_name_edits(
+        &self,
+        definition: &DdlStatement,
+        shard: &DdlTarget,
+        physical_name: &str,
+    ) -> Vec<Edit> {
+        let mut edits = Vec::new();
+        for &(index, usage) in &definition.names {
+            let name = self.lexed.unquoted_name(index);
+            let stored = self.stored_name(&name, usage, definition.tables[0], shard, physical_name);
+            if stored != name {
+                let is_plain =
+                    self.lexed.kind(index) == Some(TokenKind::Word) && !stored.contains('-');
+                edits.push(Edit::replace(
+                    self.lexed.byte_range(index, index + 1),
+                    if is_plain {
+                        stored
+                    } else {
+                        quote_identifier(&stored)
+                    },
+                ));
+            }
+        }
+        edits
     }
 
     /// Returns the name of an index or constraint in the physical table `physical_name` of a shard.

@@ -27,6 +27,7 @@ fn moved_rows_condition(table: &ShardedTable, old: &Column, new_type: &str) -> O
     let new_class = TypeClass::from_sql_type(new_type, None);
     let length = type_length(new_type);
 
+    // Between integer types, only the values outside the new range change.
     if let (Some(_), Some((low, high))) = (integer_range(&old.sql_type), integer_range(new_type)) {
         // A negative number has different hash codes as a Java int and as a long.
         let low = if old.class != new_class && table.is_hashed() {
@@ -37,6 +38,7 @@ fn moved_rows_condition(table: &ShardedTable, old: &Column, new_type: &str) -> O
         return Some(format!("{name} < {low} OR {name} > {high}"));
     }
 
+    // A shorter string type truncates long values. Other changes keep all values or may alter any.
     let keeps_values = match (&old.class, &new_class) {
         (TypeClass::Text { .. }, TypeClass::Text { .. }) => {
             return Some(format!("CHAR_LENGTH({name}) > {}", length?));
@@ -74,12 +76,13 @@ impl PlanRequest<'_> {
             return Ok(None);
         }
 
-        let (location, stored) = self.name_resolver().table_location(name);
-        let sharded = self.sharded_table(name);
+        let (location, stored_table) = self.name_resolver().table_location(name);
+        let sharded_table = self.sharded_table(name);
 
+        // A hazard is a change that is harmful only if certain rows exist, which the guard checks.
         let mut hazards = Vec::new();
         for clause in definition.clauses(self.lexed) {
-            match (clause, sharded) {
+            match (clause, sharded_table) {
                 (Clause::Removal(column), Some(table)) => self.check_removal(table, column)?,
                 (Clause::ForeignKey(key), Some(table)) => self.check_foreign_key(table, &key)?,
                 (
@@ -90,15 +93,15 @@ impl PlanRequest<'_> {
                     },
                     _,
                 ) => {
-                    let old =
-                        old_name.and_then(|index| stored?.column(&self.lexed.unquoted_name(index)));
+                    let old_column = old_name
+                        .and_then(|index| stored_table?.column(&self.lexed.unquoted_name(index)));
                     let name = self.lexed.unquoted_name(name).to_lowercase();
                     if let Some(table) =
-                        sharded.filter(|table| table.key_columns().contains(&&*name))
+                        sharded_table.filter(|table| table.key_columns().contains(&&*name))
                     {
-                        hazards.extend(self.key_hazard(table, &name, old, attributes)?);
+                        hazards.extend(self.key_hazard(table, &name, old_column, attributes)?);
                     }
-                    hazards.extend(self.value_hazard(location, &name, old, attributes));
+                    hazards.extend(self.value_hazard(location, &name, old_column, attributes));
                 }
                 _ => {}
             }

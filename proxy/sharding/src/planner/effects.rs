@@ -74,6 +74,8 @@ fn session_variable(lexed: &Lexed<'_>, index: usize) -> Option<SessionValue> {
 }
 
 impl<'a> SessionEffects<'a> {
+    /// Collects the side effects of a statement and the session values that it reads. This uses
+    /// only its tokens, so it also works for a statement that the parser rejects.
     pub(super) fn scan(lexed: &Lexed<'_>, schema: &'a Schema) -> Self {
         let mut effects = Self::default();
         for (index, token) in lexed.tokens.iter().enumerate() {
@@ -94,6 +96,7 @@ impl<'a> SessionEffects<'a> {
                         .values
                         .extend(session_variable(lexed, index).map(|value| (span, value)));
                 }
+                // `NEXT VALUE FOR` advances a sequence.
                 TokenKind::Word
                     if lexed.token_is(index, "NEXT") && lexed.token_is(index + 1, "VALUE") =>
                 {

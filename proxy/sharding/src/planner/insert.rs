@@ -32,6 +32,7 @@ struct InsertTarget<'r, 's> {
 }
 
 impl<'s> PlanRequest<'s> {
+    /// Plans an INSERT or REPLACE, according to the kind of its table and the source of its rows.
     pub(super) fn plan_insert(&self, insert: &'s Insert) -> Result<Plan, Rejection> {
         let mut names = self.name_resolver();
         let block = names.add_block(None, BlockRole::Top);
@@ -84,6 +85,7 @@ impl<'s> PlanRequest<'s> {
             )?
         };
 
+        // With one data node and no key from the proxy, the server determines `LAST_INSERT_ID()`.
         let is_like_single = table.nodes.len() == 1 && plan.generated_key.is_none();
         Ok(if is_like_single {
             plan.with_last_id(self.server_last_id(insert, columns))
@@ -123,6 +125,8 @@ impl<'s> PlanRequest<'s> {
             return Ok(plan.with_last_id(self.server_last_id(insert, columns)));
         }
 
+        // The remaining checks ensure that all copies of a broadcast table get the same rows. They
+        // need several copies and a known schema.
         let Some(table) = columns.filter(|_| self.rules.sources.len() > 1) else {
             return Ok(self
                 .plan_for_all_sources(names, Vec::new(), false)?
@@ -257,6 +261,8 @@ impl InsertTarget<'_, '_> {
         is_readable.then(|| Edit::replace(end..end, list))
     }
 
+    /// Plans `INSERT .. SELECT` into a sharded table. It runs on the shards, so the selected rows
+    /// must be in the shard that receives them, and must already have their keys.
     fn plan_insert_select(
         &self,
         names: &NameResolver<'_, '_>,
@@ -265,7 +271,7 @@ impl InsertTarget<'_, '_> {
         given_columns: &[String],
     ) -> Result<Plan, Rejection> {
         let request = self.request;
-        let generated = self.table.key.as_ref().map(|key| key.column.to_lowercase());
+        let generated_key_column = self.table.key.as_ref().map(|key| key.column.to_lowercase());
         let auto_increment_columns = self
             .columns
             .map(|table| &table.columns[..])
@@ -273,7 +279,7 @@ impl InsertTarget<'_, '_> {
         let auto_increment_columns = auto_increment_columns
             .iter()
             .filter(|column| column.is_auto_increment);
-        let mut generated_columns = generated
+        let mut generated_columns = generated_key_column
             .into_iter()
             .chain(auto_increment_columns.map(|column| column.name.to_lowercase()));
 
@@ -281,13 +287,19 @@ impl InsertTarget<'_, '_> {
             QueryBody::Select(select) => &select.items[..],
             QueryBody::Query(_) => &[],
         };
-        let is_requested = |index: usize| matches!(items.get(index).map(|item| &item.value), Some(ItemValue::Expression(value)) if request.classify_key_value(Some(value), true) == KeyValue::Generated);
+        let requests_generated_value = |index: usize| match items.get(index).map(|item| &item.value)
+        {
+            Some(ItemValue::Expression(value)) => {
+                request.classify_key_value(Some(value), true) == KeyValue::Generated
+            }
+            _ => false,
+        };
 
         if let Some(missing) = generated_columns.find(|column| {
             given_columns
                 .iter()
                 .position(|name| name == column)
-                .is_none_or(is_requested)
+                .is_none_or(requests_generated_value)
         }) && self.table.nodes.len() > 1
         {
             return reject(
@@ -305,23 +317,20 @@ impl InsertTarget<'_, '_> {
         request.plan_change(names, placement, edits, insert.returning.is_some())
     }
 
-    fn plan_insert_values<'e>(
+    /// Plans an INSERT with `VALUES` or `SET` into a sharded table: generates the missing keys,
+    /// routes each row, and writes one statement for the rows of each data node.
+    fn plan_insert_values(
         &self,
         names: &NameResolver<'_, '_>,
         insert: &Insert,
         given_columns: &[String],
-        rows: &[Vec<&'e Expression>],
+        rows: &[Vec<&Expression>],
     ) -> Result<Plan, Rejection> {
         let request = self.request;
         let table = self.table;
         let lexed = request.lexed;
 
-        if names.members.len() > 1 && table.nodes.len() > 1 {
-            return reject(
-                "a subquery in the values of an INSERT into a sharded table is not supported",
-                "Read its value in a separate statement",
-            );
-        }
+        self.check_values(names, given_columns, rows)?;
 
         let key = table.key.as_ref();
         let key_index = key.and_then(|key| {
@@ -329,32 +338,8 @@ impl InsertTarget<'_, '_> {
                 .iter()
                 .position(|column| column.eq_ignore_ascii_case(&key.column))
         });
-
-        self.check_auto_increment(given_columns, rows)?;
-        if given_columns.is_empty() && (table.nodes.len() > 1 || key.is_some()) {
-            return reject(
-                "cannot route a row that has no values",
-                "Provide a value for the shard key",
-            );
-        }
-
-        let is_auto_increment = key
-            .and_then(|key| self.column(&key.column))
-            .is_some_and(|column| column.is_auto_increment);
-        let old_key = |row: &[&'e Expression]| key_index.and_then(|index| row.get(index)).copied();
-        let needs_key = |row: &[&'e Expression]| {
-            request.classify_key_value(old_key(row), is_auto_increment) == KeyValue::Generated
-        };
-
-        let new_keys = match key {
-            Some(key) => request.keys.generate_batch(
-                key.generator,
-                request.context.now_ms,
-                rows.iter().filter(|row| needs_key(row)).count(),
-            )?,
-            None => Vec::new(),
-        };
-        let generated_key = match new_keys.first() {
+        let new_keys = self.generate_keys(rows, key_index)?;
+        let generated_key = match new_keys.iter().flatten().next() {
             Some(Value::Integer(key)) => u64::try_from(*key).ok(),
             _ => None,
         };
@@ -377,11 +362,9 @@ impl InsertTarget<'_, '_> {
             }
 
             let mut key_literal = None;
-            if let Some(key) = key.filter(|_| needs_key(row))
-                && let Some(value) = new_keys.next()
-            {
-                let old = old_key(row);
-                edits.push(self.key_edit(insert, row_index, row, old, &key.column, &value));
+            if let Some((key, value)) = key.zip(new_keys.next().flatten()) {
+                let old_value = key_index.and_then(|index| row.get(index)).copied();
+                edits.push(self.key_edit(insert, row_index, row, old_value, &key.column, &value));
                 key_literal = Some(match value {
                     Value::Text(text) => Literal::Text(text),
                     Value::Integer(value) => Literal::Integer(value),
@@ -389,42 +372,14 @@ impl InsertTarget<'_, '_> {
                 });
             }
 
-            let value = |column: &str| -> Option<Literal> {
-                if let (Some(key_literal), Some(key)) = (&key_literal, key)
-                    && key.column.eq_ignore_ascii_case(column)
-                {
-                    return Some(key_literal.clone());
-                }
-                let index = given_columns.iter().position(|name| name == column)?;
-                request.constants().known_value(row.get(index)?)
-            };
-
-            let column = |name: &str| self.column(name);
-            let route = TableRouter {
-                table,
-                hint: request.hint,
-                constants: request.constants(),
-                column: &column,
-            };
-            let node = route.node_for_row(&value)?;
+            let node = self.route_row(given_columns, row, key_literal.as_ref())?;
             if let Some(Literal::Integer(key)) = key_literal {
                 keys_by_node.entry(node).or_default().push(key.to_string());
             }
-
-            // RETURNING must keep the order of the rows, so only adjacent ones can share a statement.
-            let shard_position = match shards.last() {
-                Some((last, _)) if insert.returning.is_some() && *last == node => {
-                    Ok(shards.len() - 1)
-                }
-                _ if insert.returning.is_some() => Err(shards.len()),
-                _ => shards.binary_search_by_key(&node, |(node, _)| *node),
-            };
-            match shard_position {
-                Ok(index) => shards[index].1.push(row_index),
-                Err(index) => shards.insert(index, (node, vec![row_index])),
-            }
+            add_row_to_shard(&mut shards, node, row_index, insert.returning.is_some());
         }
 
+        // If the keys were appended to the rows, the column list also needs their column.
         if let (Some(key), None, Some(columns)) = (key, key_index, &insert.columns) {
             let end = lexed
                 .byte_range(0, columns.last().map_or(0, |last| last + 1))
@@ -433,33 +388,10 @@ impl InsertTarget<'_, '_> {
         }
 
         let rewriter = Rewriter::new(lexed, table_edits(names), edits);
-        let parts = shards.into_iter().map(|(node, row_indexes)| {
-            let node = &table.nodes[node];
-            let name = |_: usize| Some(node.table.clone());
-            let mut written = Written::default();
-            let InsertRows::Values(value_rows) = &insert.rows else {
-                let written = rewriter.write(0..lexed.end, &name);
-                return request.new_part(node.source, written);
-            };
-
-            let row =
-                |index: usize| lexed.byte_range(value_rows[index].0.from, value_rows[index].0.to);
-            rewriter.write_range(0..row(0).start, &name, &mut written);
-            for (count, &row_index) in row_indexes.iter().enumerate() {
-                if count > 0 {
-                    written.sql.extend(b", ");
-                }
-                rewriter.write_range(row(row_index), &name, &mut written);
-            }
-            rewriter.write_range(
-                row(value_rows.len() - 1).end..lexed.end,
-                &name,
-                &mut written,
-            );
-            request.new_part(node.source, written)
-        });
-
-        let parts: Vec<Part> = parts.collect();
+        let parts: Vec<Part> = shards
+            .iter()
+            .map(|(node, row_indexes)| self.part_with_rows(insert, &rewriter, *node, row_indexes))
+            .collect();
         let merge = if insert.returning.is_some() {
             Merge::Returning
         } else {
@@ -468,6 +400,8 @@ impl InsertTarget<'_, '_> {
 
         let mut plan = request.plan_from_parts(parts, merge, Access::Write);
         plan.generated_key = generated_key;
+
+        // The reported ID depends on the rows that are stored, or else on the last explicit key.
         if request.may_skip_rows(insert) {
             plan.key_probes = keys_by_node
                 .iter()
@@ -480,6 +414,127 @@ impl InsertTarget<'_, '_> {
             plan = plan.with_last_id(LastId::Explicit(last));
         }
         Ok(plan)
+    }
+
+    /// Rejects the rows of an INSERT that cannot be routed or given a key.
+    fn check_values(
+        &self,
+        names: &NameResolver<'_, '_>,
+        given_columns: &[String],
+        rows: &[Vec<&Expression>],
+    ) -> Result<(), Rejection> {
+        let table = self.table;
+        if names.members.len() > 1 && table.nodes.len() > 1 {
+            return reject(
+                "a subquery in the values of an INSERT into a sharded table is not supported",
+                "Read its value in a separate statement",
+            );
+        }
+
+        self.check_auto_increment(given_columns, rows)?;
+        if given_columns.is_empty() && (table.nodes.len() > 1 || table.key.is_some()) {
+            return reject(
+                "cannot route a row that has no values",
+                "Provide a value for the shard key",
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns a new key for each row that needs one, and `None` for the others. The result is
+    /// empty if the table has no key generator. `key_index` is the position of the key in the rows.
+    fn generate_keys(
+        &self,
+        rows: &[Vec<&Expression>],
+        key_index: Option<usize>,
+    ) -> Result<Vec<Option<Value>>, Rejection> {
+        let request = self.request;
+        let Some(key) = &self.table.key else {
+            return Ok(Vec::new());
+        };
+
+        let is_auto_increment = self
+            .column(&key.column)
+            .is_some_and(|column| column.is_auto_increment);
+        let needs_key = |row: &[&Expression]| {
+            let value = key_index.and_then(|index| row.get(index)).copied();
+            request.classify_key_value(value, is_auto_increment) == KeyValue::Generated
+        };
+
+        let key_count = rows.iter().filter(|row| needs_key(row)).count();
+        let mut keys = request
+            .keys
+            .generate_batch(key.generator, request.context.now_ms, key_count)?
+            .into_iter();
+        Ok(rows
+            .iter()
+            .map(|row| if needs_key(row) { keys.next() } else { None })
+            .collect())
+    }
+
+    /// Returns the data node of a row. `new_key` is the key that was generated for it, which may be
+    /// a shard key.
+    fn route_row(
+        &self,
+        given_columns: &[String],
+        row: &[&Expression],
+        new_key: Option<&Literal>,
+    ) -> Result<usize, Rejection> {
+        let request = self.request;
+        let table = self.table;
+        let value = |column: &str| -> Option<Literal> {
+            if let Some((new_key, key)) = new_key.zip(table.key.as_ref())
+                && key.column.eq_ignore_ascii_case(column)
+            {
+                return Some(new_key.clone());
+            }
+            let index = given_columns.iter().position(|name| name == column)?;
+            request.constants().known_value(row.get(index)?)
+        };
+
+        let column = |name: &str| self.column(name);
+        let router = TableRouter {
+            table,
+            hint: request.hint,
+            constants: request.constants(),
+            column: &column,
+        };
+        router.node_for_row(&value)
+    }
+
+    /// Returns the statement for one data node, which has only the rows with these indexes.
+    fn part_with_rows(
+        &self,
+        insert: &Insert,
+        rewriter: &Rewriter<'_>,
+        node: usize,
+        row_indexes: &[usize],
+    ) -> Part {
+        let request = self.request;
+        let lexed = request.lexed;
+        let node = &self.table.nodes[node];
+        let name = |_: usize| Some(node.table.clone());
+        let InsertRows::Values(value_rows) = &insert.rows else {
+            let written = rewriter.write(0..lexed.end, &name);
+            return request.new_part(node.source, written);
+        };
+
+        // Copy the text before the first row, the selected rows, and the text after the last row.
+        let mut written = Written::default();
+        let row = |index: usize| lexed.byte_range(value_rows[index].0.from, value_rows[index].0.to);
+        rewriter.write_range(0..row(0).start, &name, &mut written);
+        for (count, &row_index) in row_indexes.iter().enumerate() {
+            if count > 0 {
+                written.sql.extend(b", ");
+            }
+            rewriter.write_range(row(row_index), &name, &mut written);
+        }
+        rewriter.write_range(
+            row(value_rows.len() - 1).end..lexed.end,
+            &name,
+            &mut written,
+        );
+        request.new_part(node.source, written)
     }
 
     /// Returns the query for the smallest of these generated keys that a data node has stored.
@@ -543,7 +598,7 @@ impl InsertTarget<'_, '_> {
         insert: &Insert,
         row_index: usize,
         row: &[&Expression],
-        old: Option<&Expression>,
+        old_value: Option<&Expression>,
         column: &str,
         value: &Value,
     ) -> Edit {
@@ -555,27 +610,28 @@ impl InsertTarget<'_, '_> {
         };
 
         // Use a placeholder if the row has placeholders, and a literal otherwise.
-        let next = lexed
+        let first_parameter = lexed
             .parameters
             .partition_point(|&index| index < row_tokens.start);
         let has_parameters = lexed
             .parameters
-            .get(next)
+            .get(first_parameter)
             .is_some_and(|&index| index < row_tokens.end);
-        let bit = match (has_parameters, value) {
+        let key_part = match (has_parameters, value) {
             (true, _) => EditPart::Value(value.clone()),
             (false, Value::Text(text)) => EditPart::Text(string_literal(text)),
             (false, Value::Integer(value)) => EditPart::Text(value.to_string()),
             (false, _) => EditPart::Text("NULL".to_owned()),
         };
 
-        if let Some(old) = old {
+        if let Some(old_value) = old_value {
             return Edit {
-                range: range(old),
-                replacement: vec![bit],
+                range: range(old_value),
+                replacement: vec![key_part],
             };
         }
 
+        // The row has no value for the key, so append it, directly after `(` if the row is empty.
         let end = match (&insert.rows, row.last()) {
             (InsertRows::Values(rows), None) => {
                 lexed
@@ -592,7 +648,28 @@ impl InsertTarget<'_, '_> {
         };
         Edit {
             range: end..end,
-            replacement: vec![EditPart::Text(separator), bit],
+            replacement: vec![EditPart::Text(separator), key_part],
         }
+    }
+}
+
+/// Adds a row to the list of its data node in `shards`, which is sorted by node.
+///
+/// With `keeps_order`, which RETURNING requires, only adjacent rows can share a statement, and the
+/// list is in the order of the rows instead.
+fn add_row_to_shard(
+    shards: &mut Vec<(usize, Vec<usize>)>,
+    node: usize,
+    row_index: usize,
+    keeps_order: bool,
+) {
+    let shard_position = match shards.last() {
+        Some((last, _)) if keeps_order && *last == node => Ok(shards.len() - 1),
+        _ if keeps_order => Err(shards.len()),
+        _ => shards.binary_search_by_key(&node, |(node, _)| *node),
+    };
+    match shard_position {
+        Ok(index) => shards[index].1.push(row_index),
+        Err(index) => shards.insert(index, (node, vec![row_index])),
     }
 }

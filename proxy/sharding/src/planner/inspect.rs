@@ -43,6 +43,16 @@ fn literal_pattern(pattern: &[u8]) -> Option<Vec<u8>> {
     Some(text)
 }
 
+/// The rows of `information_schema` that correspond to a SHOW statement.
+struct ShowSource {
+    /// The select list, with the column titles of the SHOW statement.
+    items: String,
+    view: &'static str,
+    condition: String,
+    /// The column to which a LIKE clause applies.
+    like_column: &'static str,
+}
+
 impl PlanRequest<'_> {
     /// Returns whether a SHOW statement has a `FROM` clause that names another database.
     fn names_other_database(&self, inspection: &Inspection) -> bool {
@@ -74,10 +84,60 @@ impl PlanRequest<'_> {
             return None;
         }
 
+        let ShowSource {
+            items,
+            view,
+            condition,
+            like_column,
+        } = self.show_source(inspection, pattern.as_deref())?;
+
+        // LIKE applies to a column of the view. A WHERE clause uses the titles of the SHOW
+        // statement, and so filters the outer query.
+        let mut written = Written::default();
+        written.push(format!(
+            "SELECT * FROM (SELECT {items} FROM information_schema.{view} WHERE {condition}"
+        ));
+
+        let filter = inspection
+            .filter
+            .map(|span| &lexed.sql[lexed.byte_range(span.from, span.to)]);
+        let is_like = inspection
+            .filter
+            .is_some_and(|span| lexed.token_is(span.from, "LIKE"));
+        match pattern.as_deref().and_then(literal_pattern) {
+            // An equality lets the servers read a single table.
+            Some(text) if text.is_ascii() => {
+                written.push(format!(" AND {like_column} = {}", string_literal(&text)))
+            }
+            _ if is_like => written.push(
+                [
+                    format!(" AND {like_column} ").as_bytes(),
+                    filter.unwrap_or_default(),
+                ]
+                .concat(),
+            ),
+            _ => {}
+        }
+
+        written.push(") AS shown ");
+        written.push(filter.filter(|_| !is_like).unwrap_or_default());
+        written.push(if matches!(view, "ROUTINES" | "EVENTS") {
+            " ORDER BY 1, 2"
+        } else {
+            " ORDER BY 1"
+        });
+        Some(written)
+    }
+
+    /// Returns the part of `information_schema` that a SHOW statement lists, or `None` if it needs
+    /// no such query. `pattern` is that of its LIKE clause.
+    fn show_source(&self, inspection: &Inspection, pattern: Option<&[u8]>) -> Option<ShowSource> {
+        let lexed = self.lexed;
+        let kind = inspection.kind;
         let is_this_database =
             |column: &str| format!("{column} = {}", string_literal(self.database.as_bytes()));
-        // The select list, the view, its condition, and the column to which LIKE applies.
-        let (items, view, condition, name) = match kind {
+
+        let (items, view, condition, like_column) = match kind {
             InspectionKind::Tables if inspection.filter.is_some() && pattern.is_none() => {
                 let title = quote_identifier(&format!("Tables_in_{}", self.database));
                 let kind = if lexed.token_is(1, "FULL") {
@@ -143,9 +203,8 @@ impl PlanRequest<'_> {
             }
 
             InspectionKind::Databases => {
-                let suffix = pattern
-                    .as_ref()
-                    .map(|pattern| format!(" ({})", String::from_utf8_lossy(pattern)));
+                let suffix =
+                    pattern.map(|pattern| format!(" ({})", String::from_utf8_lossy(pattern)));
                 let title = quote_identifier(&format!("Database{}", suffix.unwrap_or_default()));
                 (
                     format!("SCHEMA_NAME AS {title}"),
@@ -157,40 +216,12 @@ impl PlanRequest<'_> {
             _ => return None,
         };
 
-        let mut written = Written::default();
-        written.push(format!(
-            "SELECT * FROM (SELECT {items} FROM information_schema.{view} WHERE {condition}"
-        ));
-
-        let filter = inspection
-            .filter
-            .map(|span| &lexed.sql[lexed.byte_range(span.from, span.to)]);
-        let is_like = inspection
-            .filter
-            .is_some_and(|span| lexed.token_is(span.from, "LIKE"));
-        match pattern.as_deref().and_then(literal_pattern) {
-            // An equality lets the servers read a single table.
-            Some(text) if text.is_ascii() => {
-                written.push(format!(" AND {name} = {}", string_literal(&text)))
-            }
-            _ if is_like => written.push(
-                [
-                    format!(" AND {name} ").as_bytes(),
-                    filter.unwrap_or_default(),
-                ]
-                .concat(),
-            ),
-            _ => {}
-        }
-
-        written.push(") AS shown ");
-        written.push(filter.filter(|_| !is_like).unwrap_or_default());
-        written.push(if matches!(view, "ROUTINES" | "EVENTS") {
-            " ORDER BY 1, 2"
-        } else {
-            " ORDER BY 1"
-        });
-        Some(written)
+        Some(ShowSource {
+            items,
+            view,
+            condition,
+            like_column,
+        })
     }
 
     pub(super) fn plan_inspection(&self, inspection: &Inspection) -> Result<Plan, Rejection> {

@@ -123,6 +123,9 @@ impl Keys {
                 let epoch_ms = EPOCH_MS.saturating_add_signed(i64::from(shift_minutes) * 60_000);
                 let now_ms = now_ms.max(epoch_ms);
 
+                // Each millisecond starts with another sequence number, so that keys at a low rate
+                // do not all fall into the same shard. If the sequence is exhausted, borrow the
+                // next millisecond.
                 let (timestamp_ms, sequence, start_sequence) = if now_ms > state.last_ms {
                     let next = state
                         .start_sequence
@@ -147,10 +150,13 @@ impl Keys {
                     ));
                 }
 
-                (state.last_ms, state.sequence, state.start_sequence) =
-                    (timestamp_ms, sequence, start_sequence);
-                let number = u64::from(worker.number);
-                let key = (timestamp_ms - epoch_ms) << 22 | number << 12 | sequence;
+                state.last_ms = timestamp_ms;
+                state.sequence = sequence;
+                state.start_sequence = start_sequence;
+
+                // A key has the timestamp, 10 bits for the worker and 12 bits for the sequence.
+                let worker_id = u64::from(worker.number);
+                let key = (timestamp_ms - epoch_ms) << 22 | worker_id << 12 | sequence;
                 Ok(Value::Integer(i128::from(key)))
             }
         }

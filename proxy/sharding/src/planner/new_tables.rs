@@ -1,4 +1,5 @@
-//! Planning of the DDL that derives a table from another one: CREATE TABLE .. LIKE and RENAME TABLE.
+//! Planning of the DDL that derives a table from another one: CREATE TABLE .. LIKE and RENAME
+//! TABLE.
 
 use std::collections::BTreeMap;
 
@@ -26,6 +27,8 @@ impl PlanRequest<'_> {
         };
 
         let mut targets = self.physical_tables(target);
+        // A new table that no rule places is created where its template is, if the default data
+        // source lacks the template.
         let has_no_location =
             self.location(target) == TableLocation::Unknown && !definition.is_temporary;
         if has_no_location && template_in(targets[0].0).is_none() {
@@ -75,11 +78,11 @@ impl PlanRequest<'_> {
             return Ok(None);
         }
 
-        let mut by_source: BTreeMap<usize, Vec<[String; 2]>> = BTreeMap::new();
+        let mut renames_by_source: BTreeMap<usize, Vec<[String; 2]>> = BTreeMap::new();
         for [old, new] in pairs {
             self.check_rename(old, new)?;
             for ((source, old), (_, new)) in self.stored_tables(old).zip(self.stored_tables(new)) {
-                by_source
+                renames_by_source
                     .entry(source)
                     .or_default()
                     .push([quote_identifier(&old), quote_identifier(&new)]);
@@ -88,12 +91,13 @@ impl PlanRequest<'_> {
 
         let mut parts = Vec::new();
         let mut tables = Vec::new();
-        for (&source, renames) in &by_source {
-            // After a partial failure, a name that only exists afterwards shows which parts are done.
+        for (&source, renames) in &renames_by_source {
+            // After a partial failure, a name that only exists afterwards shows which parts are
+            // done.
             let witness = renames
                 .iter()
                 .find(|[_, new]| renames.iter().all(|[old, _]| old != new));
-            if witness.is_none() && by_source.len() > 1 {
+            if witness.is_none() && renames_by_source.len() > 1 {
                 return Err(Rejection::unsupported(
                     "an exchange of table names across data sources could not be completed after a failure",
                     "Move the last renaming to a separate statement",

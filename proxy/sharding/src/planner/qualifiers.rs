@@ -22,6 +22,7 @@ pub(crate) fn statement_tables<'s>(
     statement: &'s Statement,
     mut names: NameResolver<'s, '_>,
 ) -> Vec<TableName> {
+    // Analysing a statement adds each table that it mentions as a member of `names`.
     let block = names.add_block(None, BlockRole::Top);
     match statement {
         Statement::Query(query) => _ = names.analyze_query(query, None, BlockRole::Top),
@@ -82,14 +83,15 @@ impl Planner {
         };
 
         let identifiers = || (1..lexed.tokens.len()).filter(|&index| lexed.is_identifier(index));
-        let before_dots = identifiers().filter(|&index| lexed.token_is(index + 1, "."));
+        let names_before_dots = identifiers().filter(|&index| lexed.token_is(index + 1, "."));
         let is_command = !matches!(syntax::parse_session_command(&lexed, context), Ok(None));
 
         let Ok(statement) = self.cache.parse(&lexed) else {
-            let after_keywords = identifiers().filter(|&index| {
+            // Without a syntax tree, any name in a position where a database can appear may be one.
+            let names_after_keywords = identifiers().filter(|&index| {
                 !is_command && lexed.token_is_any(index - 1, &["DATABASE", "SCHEMA", "EXISTS"])
             });
-            let qualifiers = before_dots.chain(after_keywords);
+            let qualifiers = names_before_dots.chain(names_after_keywords);
             let mut qualifiers: Vec<_> = qualifiers
                 .map(|index| Qualifier::Possible(lexed.unquoted_name(index)))
                 .collect();
@@ -114,6 +116,7 @@ impl Planner {
             .map(|table| qualifier_of(table.database))
             .collect();
 
+        // Add the databases that are not the qualifier of a table.
         match &*statement {
             Statement::Inspect(inspection) => match (inspection.database, inspection.kind) {
                 (Some(clause), _) => qualifiers.push(qualifier_of(Some(clause.to - 1))),
@@ -126,11 +129,12 @@ impl Planner {
                 ) => qualifiers.push(Qualifier::Default),
                 _ => {}
             },
-            Statement::Define(_) => qualifiers
-                .extend(before_dots.map(|index| Qualifier::Possible(lexed.unquoted_name(index)))),
+            Statement::Define(_) => qualifiers.extend(
+                names_before_dots.map(|index| Qualifier::Possible(lexed.unquoted_name(index))),
+            ),
             // A stored function can have a qualifier, like a table.
             _ => qualifiers.extend(
-                before_dots
+                names_before_dots
                     .filter(|&index| lexed.token_is(index + 3, "("))
                     .map(|index| qualifier_of(Some(index))),
             ),

@@ -56,8 +56,8 @@ impl<'a> PlanRequest<'a> {
         self.alias_edits_where(query, &has_mention)
     }
 
-    /// Returns the edits that add aliases to the select items whose tokens satisfy `is_rewritten` or
-    /// refer to a session value, each with the start of its item.
+    /// Returns the edits that add aliases to the select items whose tokens satisfy `is_rewritten`
+    /// or refer to a session value, each with the start of its item.
     pub(super) fn alias_edits_where(
         &self,
         query: &Query,
@@ -154,6 +154,7 @@ impl<'a> PlanRequest<'a> {
         let mut edits = self.session_edits()?;
         let aliases = self.alias_edits(&names, query);
 
+        // A single shard returns the final result, so only names are replaced.
         if placement.parts.len() == 1 {
             edits.extend(aliases.into_iter().map(|(_, edit)| edit));
             let rewriter = Rewriter::new(self.lexed, table_edits(&names), edits);
@@ -182,10 +183,12 @@ impl<'a> PlanRequest<'a> {
         edits.extend(merge_plan.edits);
         let rewriter = Rewriter::new(self.lexed, table_edits(&names), edits);
 
+        // The queries for one data source can be joined with UNION ALL, which saves round trips.
+        // They must end at their last token, because a trailing comment could hide the next query.
         let may_unite = merge_plan.may_unite && !self.explains && !self.context.locks_reads;
-        let last = self.lexed.byte_range(0, self.lexed.tokens.len()).end;
+        let last_token_end = self.lexed.byte_range(0, self.lexed.tokens.len()).end;
         let range = if may_unite {
-            range.start..range.end.min(last)
+            range.start..range.end.min(last_token_end)
         } else {
             range
         };

@@ -86,8 +86,9 @@ impl<'a> PlanRequest<'a> {
         self.rules.sources.get(source).map_or("", |name| name)
     }
 
-    /// Returns the data source for a statement that all could serve. A plain read avoids `preferred`
-    /// while that is down. Locks and writes never move, because all sessions must agree on them.
+    /// Returns the data source for a statement that all could serve. A plain read avoids
+    /// `preferred` while that is down. Locks and writes never move, because all sessions must agree
+    /// on them.
     pub(super) fn available_source(&self, preferred: usize) -> usize {
         let is_available = |source: &usize| self.schema.is_available(self.source_name(*source));
         let is_plain_read = || {
@@ -161,6 +162,7 @@ impl<'a> PlanRequest<'a> {
         Ok(fixed_source.map(|(source, _)| source))
     }
 
+    /// Returns the data nodes that can have matching rows, for each sharded table of a statement.
     fn route_members(
         &self,
         names: &NameResolver<'a, '_>,
@@ -170,18 +172,19 @@ impl<'a> PlanRequest<'a> {
             let table = &self.rules.tables[table];
             let column =
                 |name: &str| -> Option<&'a Column> { names.member_column_definition(member, name) };
-            let route = TableRouter {
+            let router = TableRouter {
                 table,
                 hint: self.hint,
                 constants: self.constants(),
                 column: &column,
             };
 
-            let selected = route.matching_nodes(&|column| names.constraints_on(member, column));
+            let selected = router.matching_nodes(&|column| names.constraints_on(member, column));
             let nodes: Vec<usize> = (0..selected.len())
                 .filter(|&index| selected[index])
                 .collect();
 
+            // The auditor forbids a statement that reads all shards.
             if table.needs_key
                 && nodes.len() == selected.len()
                 && nodes.len() > 1
@@ -222,6 +225,8 @@ impl<'a> PlanRequest<'a> {
         let fixed_source = self.single_tables_source(names)?;
         let routed = self.route_members(names)?;
 
+        // Without sharded tables, one data source serves the statement. Broadcast tables are
+        // preferably read from the first.
         if routed.is_empty() {
             let is_broadcast = names.members.iter().any(|member| {
                 matches!(
@@ -323,45 +328,28 @@ impl<'a> PlanRequest<'a> {
             ));
         }
 
+        // The root is the table that divides the statement: each result row has one of its rows.
         let is_root = |member_nodes: &&MemberNodes<'_>| {
             member_nodes.nodes.len() > 1 && is_in_every_result_row(names, member_nodes.member)
         };
-        // The target of an INSERT belongs to no SELECT block.
-        let is_target = |member_nodes: &MemberNodes<'_>| {
-            let member = &names.members[member_nodes.member];
-            member.nullable
-                && names.blocks[member.block].select.is_none()
-                && member_nodes.nodes.len() > 1
-        };
 
         let Some(root) = routed.iter().find(is_root) else {
-            if let Some(target) = routed.iter().find(|member_nodes| is_target(member_nodes)) {
-                return Err(Rejection::unsupported(
-                    format!(
-                        "cannot determine the shard of {} for the selected rows",
-                        target.table.name
-                    ),
-                    "Select its shard key from a column of a bound table, or insert the rows with VALUES",
-                ));
-            }
-            return Err(Rejection::unsupported(
-                "a table that spans several shards appears only in a subquery or on the \
-                 nullable side of an outer join",
-                "Add a condition on its shard key, or read it in a separate statement",
-            ));
+            return Err(missing_root_error(names, routed));
         };
 
-        let mut nodes = root.nodes.clone();
+        // Every other table either follows the root from shard to shard, or has a single node. All
+        // such fixed nodes must be in one data source.
+        let mut root_nodes = root.nodes.clone();
         let mut fixed_nodes = Vec::new();
-        let mut colocated = Vec::new();
+        let mut colocated_members = Vec::new();
         for member_nodes in routed {
             if member_nodes.member == root.member {
                 continue;
             }
             if is_colocated(names, root, member_nodes) {
-                colocated.push(member_nodes.member);
+                colocated_members.push(member_nodes.member);
                 if is_in_every_result_row(names, member_nodes.member) {
-                    nodes.retain(|node| member_nodes.nodes.contains(node));
+                    root_nodes.retain(|node| member_nodes.nodes.contains(node));
                 }
                 continue;
             }
@@ -382,12 +370,13 @@ impl<'a> PlanRequest<'a> {
             }
         }
 
-        if nodes.is_empty() {
-            nodes.push(root.nodes[0]);
+        // No row can match, but one shard must still produce the empty result.
+        if root_nodes.is_empty() {
+            root_nodes.push(root.nodes[0]);
         }
 
         if let Some(fixed_source) = fixed_source
-            && let Some(other_node) = nodes
+            && let Some(other_node) = root_nodes
                 .iter()
                 .find(|&&node| root.source(node) != fixed_source)
         {
@@ -403,16 +392,18 @@ impl<'a> PlanRequest<'a> {
         }
 
         let shard = |&node: &usize| {
-            let colocated_members = [root.member].into_iter().chain(colocated.iter().copied());
+            let members = [root.member]
+                .into_iter()
+                .chain(colocated_members.iter().copied());
             Shard {
                 source: root.source(node),
-                nodes: colocated_members
+                nodes: members
                     .map(|member| (member, node))
                     .chain(fixed_nodes.iter().copied())
                     .collect(),
             }
         };
-        let parts: Vec<Shard> = nodes.iter().map(shard).collect();
+        let parts: Vec<Shard> = root_nodes.iter().map(shard).collect();
         Ok(Placement {
             root: (parts.len() > 1).then_some(root.member),
             parts,
@@ -420,6 +411,7 @@ impl<'a> PlanRequest<'a> {
     }
 
     /// Returns any shard that has all tables of the statement, for querying column metadata.
+    /// If `source` is given, the shard must be in that data source.
     pub(super) fn any_shard(
         &self,
         names: &NameResolver<'a, '_>,
@@ -433,6 +425,7 @@ impl<'a> PlanRequest<'a> {
             return None;
         }
 
+        // Try the permitted data sources, the available ones first.
         let fixed_source = fixed_source.or(source);
         let mut sources = Vec::from_iter(
             fixed_source.map_or(0..self.rules.sources.len(), |fixed_source| {
@@ -463,6 +456,8 @@ impl<'a> PlanRequest<'a> {
             })
     }
 
+    /// Returns the rejection for a join of two tables whose matching rows may be in different
+    /// shards. Its remedy names the join condition or the setting that is missing.
     fn not_colocated_error(
         &self,
         names: &NameResolver<'_, '_>,
@@ -513,6 +508,32 @@ impl<'a> PlanRequest<'a> {
             ),
             remedy,
         )
+    }
+}
+
+/// Explains why no table of a statement across shards can be its root.
+fn missing_root_error(names: &NameResolver<'_, '_>, routed: &[MemberNodes<'_>]) -> Rejection {
+    // The target of an INSERT belongs to no SELECT block.
+    let is_target = |member_nodes: &MemberNodes<'_>| {
+        let member = &names.members[member_nodes.member];
+        member.nullable
+            && names.blocks[member.block].select.is_none()
+            && member_nodes.nodes.len() > 1
+    };
+
+    match routed.iter().find(|member_nodes| is_target(member_nodes)) {
+        Some(target) => Rejection::unsupported(
+            format!(
+                "cannot determine the shard of {} for the selected rows",
+                target.table.name
+            ),
+            "Select its shard key from a column of a bound table, or insert the rows with VALUES",
+        ),
+        None => Rejection::unsupported(
+            "a table that spans several shards appears only in a subquery or on the \
+             nullable side of an outer join",
+            "Add a condition on its shard key, or read it in a separate statement",
+        ),
     }
 }
 

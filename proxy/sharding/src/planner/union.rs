@@ -14,7 +14,26 @@ fn reject<T>(reason: impl Into<String>, remedy: &str) -> Result<T, Rejection> {
     Err(Rejection::unsupported(reason, remedy))
 }
 
+/// Returns the ORDER BY and LIMIT clauses that each part of a UNION needs for its merge. If
+/// duplicates are removed, the number of rows that a part must supply is unknown.
+fn order_and_limit_clauses(merge: &RowMerge, removes_duplicates: bool) -> String {
+    let mut suffix = String::new();
+    for (key_index, key) in merge.order.iter().enumerate() {
+        if let ColumnPosition::Start(index) = key.position {
+            let separator = if key_index == 0 { " ORDER BY" } else { "," };
+            let direction = if key.descending { " DESC" } else { "" };
+            suffix += &format!("{separator} {}{direction}", index + 1);
+        }
+    }
+    if !removes_duplicates && let Some(count) = merge.limit {
+        suffix += &format!(" LIMIT {}", merge.offset.saturating_add(count));
+    }
+    suffix
+}
+
 impl<'a> PlanRequest<'a> {
+    /// Plans a UNION. Unless it fits into one shard, each branch is planned as a query of its own,
+    /// and the merger combines the rows of all their parts.
     pub(super) fn plan_union(&self, query: &'a Query) -> Result<RewrittenParts, Rejection> {
         let mut names = self.name_resolver();
         names.analyze_query(query, None, BlockRole::Top);
@@ -36,7 +55,7 @@ impl<'a> PlanRequest<'a> {
 
         // Duplicates are removed up to the last UNION. Rows of a later UNION ALL are kept.
         let is_union = |(set, _): &(SetOperator, QueryBody)| *set == SetOperator::Union;
-        let last_distinct = query
+        let last_distinct_branch = query
             .further_operands
             .iter()
             .rposition(is_union)
@@ -57,15 +76,15 @@ impl<'a> PlanRequest<'a> {
         let mut parts = Vec::new();
         let bodies = std::iter::once(&query.first)
             .chain(query.further_operands.iter().map(|(_, body)| body));
-        for (number, body) in bodies.enumerate() {
+        for (branch_index, body) in bodies.enumerate() {
             let QueryBody::Query(inner) = body else {
                 return reject("this UNION is not supported across shards", remedy);
             };
 
             let (branch_parts, branch_merge) = self
                 .rewrite_for_shards(inner, self.lexed.byte_range(inner.span.from, inner.span.to))?;
-            let is_plain = branch_merge.as_ref().is_none_or(RowMerge::is_concatenation);
-            if !is_plain
+            let is_concatenation = branch_merge.as_ref().is_none_or(RowMerge::is_concatenation);
+            if !is_concatenation
                 || !inner.order.is_empty()
                 || inner.limit.is_some()
                 || !inner.further_operands.is_empty()
@@ -82,32 +101,20 @@ impl<'a> PlanRequest<'a> {
                     .unwrap_or_default(),
             );
             parts.extend(branch_parts);
-            if last_distinct == Some(number) {
+            if last_distinct_branch == Some(branch_index) {
                 merge.distinct_parts = parts.len();
             }
         }
 
-        let first = first_select(query).filter(|select| is_star_free(select));
+        let first_branch = first_select(query).filter(|select| is_star_free(select));
         for order in &query.order {
-            merge.order.push(self.union_sort_key(first, order)?);
+            merge.order.push(self.union_sort_key(first_branch, order)?);
         }
         if let Some(limit) = query.limit {
             (merge.offset, merge.limit) = self.evaluate_limit(limit)?;
         }
 
-        let mut suffix = String::new();
-        for (number, key) in merge.order.iter().enumerate() {
-            if let ColumnPosition::Start(index) = key.position {
-                let separator = if number == 0 { " ORDER BY" } else { "," };
-                let direction = if key.descending { " DESC" } else { "" };
-                suffix += &format!("{separator} {}{direction}", index + 1);
-            }
-        }
-        if last_distinct.is_none()
-            && let Some(count) = merge.limit
-        {
-            suffix += &format!(" LIMIT {}", merge.offset.saturating_add(count));
-        }
+        let suffix = order_and_limit_clauses(&merge, last_distinct_branch.is_some());
 
         for (_, written) in &mut parts {
             written.sql.extend(suffix.as_bytes());
@@ -122,6 +129,7 @@ impl<'a> PlanRequest<'a> {
         order: &OrderItem,
     ) -> Result<SortKey, Rejection> {
         let items = first.map(|select| &select.items[..]).unwrap_or_default();
+        // The item is a position, which starts at 1, or the name of exactly one select item.
         let index = match (self.constants().value(&order.value), &order.value.kind) {
             (Some(Literal::Integer(number)), _) => usize::try_from(number)
                 .ok()

@@ -125,6 +125,8 @@ impl PlanRequest<'_> {
             return self.plan_passthrough(0);
         }
 
+        // Without a syntax tree, any identifier may be a table or a stored program. All that are
+        // known must be in the same data source.
         let mut common_source = None;
         for index in (0..lexed.tokens.len()).filter(|&index| lexed.is_identifier(index)) {
             let program = self.schema.program_source(&lexed.unquoted_name(index));
@@ -142,6 +144,7 @@ impl PlanRequest<'_> {
             common_source = source;
         }
 
+        // A FLUSH without tables concerns all servers. `WITH READ LOCK` stays with its connection.
         if common_source.is_none() && lexed.token_is(0, "FLUSH") {
             let plan = self.plan_from_parts(
                 self.parts_for_all_sources(&self.edited_statement(Vec::new())),
@@ -196,35 +199,40 @@ impl PlanRequest<'_> {
     fn plan_database_statement(&self) -> Option<Result<Plan, Rejection>> {
         let lexed = self.lexed;
         let is_show = lexed.token_is(0, "SHOW") && lexed.token_is(1, "CREATE");
-        let keyword = 1 + usize::from(is_show);
-        if !lexed.token_is_any(keyword, &["DATABASE", "SCHEMA"]) {
+        let keyword_index = 1 + usize::from(is_show);
+        if !lexed.token_is_any(keyword_index, &["DATABASE", "SCHEMA"]) {
             return None;
         }
 
-        let is_conditional = lexed.token_is(keyword + 1, "IF");
-        let name = keyword + if is_conditional { 4 } else { 1 };
-        let is_named = self.is_own_database(name);
+        let is_conditional = lexed.token_is(keyword_index + 1, "IF");
+        // `IF NOT EXISTS` has three tokens.
+        let name_index = keyword_index + if is_conditional { 4 } else { 1 };
+        let names_own_database = self.is_own_database(name_index);
 
+        // ALTER applies to each physical database. Without a name, it uses the connection's
+        // default.
         if lexed.token_is(0, "ALTER")
-            && (is_named
-                || lexed.token_is_any(name, &["DEFAULT", "CHARACTER", "CHARSET", "COLLATE"]))
+            && (names_own_database
+                || lexed.token_is_any(name_index, &["DEFAULT", "CHARACTER", "CHARSET", "COLLATE"]))
         {
-            let edit = is_named.then(|| Edit::replace(lexed.byte_range(name, name + 1), ""));
+            let edit = names_own_database
+                .then(|| Edit::replace(lexed.byte_range(name_index, name_index + 1), ""));
             let parts = self.parts_for_all_sources(&self.edited_statement(Vec::from_iter(edit)));
             return Some(Ok(self.plan_from_parts(parts, Merge::Same, Access::Define)));
         }
 
-        if !is_named || !is_show && !lexed.token_is(0, "CREATE") {
+        if !names_own_database || !is_show && !lexed.token_is(0, "CREATE") {
             return None;
         }
 
+        // SHOW builds the definition with the logical name. CREATE finds that the database exists.
         Some(if is_show {
             let condition = if is_conditional {
                 "/*!32312 IF NOT EXISTS*/ "
             } else {
                 ""
             };
-            let start = format!(
+            let statement_start = format!(
                 "CREATE DATABASE {condition}{} /*!40100 DEFAULT CHARACTER SET ",
                 quote_identifier(self.database)
             );
@@ -233,7 +241,7 @@ impl PlanRequest<'_> {
                 "SELECT {} AS `Database`, CONCAT({}, @@character_set_database, ' COLLATE ', \
                  @@collation_database, ' */') AS `Create Database`",
                 string_literal(self.database.as_bytes()),
-                string_literal(start.as_bytes()),
+                string_literal(statement_start.as_bytes()),
             ));
             Ok(self.plan_from_parts(
                 vec![self.new_part(self.rules.default_source, written)],
@@ -252,23 +260,28 @@ impl PlanRequest<'_> {
     fn plan_lock_tables(&self) -> Result<Plan, Rejection> {
         let lexed = self.lexed;
         let mut statements = vec![Written::default(); self.rules.sources.len()];
-        let mut from = 2;
+        // After `LOCK TABLES`, each comma-separated item is `[database.]table`, followed by an
+        // optional alias and the lock type.
+        let mut item_start = 2;
 
-        while from <= lexed.tokens.len() {
-            let to = (from..lexed.tokens.len()).find(|&index| lexed.token_is(index, ","));
-            let to = to.unwrap_or(lexed.tokens.len());
-            let database = lexed.token_is(from + 1, ".").then_some(from);
+        while item_start <= lexed.tokens.len() {
+            let item_end =
+                (item_start..lexed.tokens.len()).find(|&index| lexed.token_is(index, ","));
+            let item_end = item_end.unwrap_or(lexed.tokens.len());
+            let database = lexed.token_is(item_start + 1, ".").then_some(item_start);
             let table = TableName {
                 database,
-                name: from + 2 * usize::from(database.is_some()),
+                name: item_start + 2 * usize::from(database.is_some()),
             };
-            if !lexed.is_identifier(table.name) || table.name + 1 >= to {
-                return Err(lexed.syntax_error(from));
+            if !lexed.is_identifier(table.name) || table.name + 1 >= item_end {
+                return Err(lexed.syntax_error(item_start));
             }
 
             let is_foreign = self.name_resolver().is_in_other_database(table);
-            let name_text = &lexed.sql
-                [lexed.byte_range(if is_foreign { from } else { table.name }, table.name + 1)];
+            let name_text = &lexed.sql[lexed.byte_range(
+                if is_foreign { item_start } else { table.name },
+                table.name + 1,
+            )];
             for (source, physical) in self.physical_tables(table) {
                 let written = &mut statements[source];
                 written.push(if written.sql.is_empty() {
@@ -281,10 +294,10 @@ impl PlanRequest<'_> {
                     None => written.push(name_text),
                 }
                 written.push(" ");
-                written.push(&lexed.sql[lexed.byte_range(table.name + 1, to)]);
+                written.push(&lexed.sql[lexed.byte_range(table.name + 1, item_end)]);
             }
 
-            from = to + 1;
+            item_start = item_end + 1;
         }
 
         let statements = statements

@@ -40,6 +40,7 @@ impl Planner {
         sql: &[u8],
         context: &Context,
     ) -> Result<Option<Vec<Backfill>>, Rejection> {
+        // Fast path: other statements are recognized without tokenizing them.
         let verb = KEYWORDS[0].as_bytes();
         if !sql
             .trim_ascii_start()
@@ -61,6 +62,7 @@ impl Planner {
             ));
         }
 
+        // There is one backfill for each column with a plain copy, in each physical table.
         let name = lexed.unquoted_name(KEYWORDS.len());
         let mut backfills = Vec::new();
         for rule in self
@@ -148,23 +150,25 @@ impl Backfill {
                 .reject("backfilled without a primary key", "Add a primary key")
         })?;
 
-        let start = if continues {
+        // Only the first key column bounds the batch. Rows that are done no longer match anyway.
+        let start_condition = if continues {
             format!(" AND {first_key} >= ?")
         } else {
             String::new()
         };
-        let is_empty = |column: &StoredColumn| {
+        // A row is pending while one of its encrypted columns is empty.
+        let empty_condition = |column: &StoredColumn| {
             format!("COALESCE({}, '') = ''", quote_identifier(&column.name))
         };
         let pending: Vec<String> = self
             .rule
             .stored_columns()
             .filter(|column| column.encryptor.is_some())
-            .map(is_empty)
+            .map(empty_condition)
             .collect();
 
         let sql = format!(
-            "SELECT {keys}, {plaintext} FROM {table} WHERE {plaintext} IS NOT NULL AND ({pending}){start} \
+            "SELECT {keys}, {plaintext} FROM {table} WHERE {plaintext} IS NOT NULL AND ({pending}){start_condition} \
              ORDER BY {keys} LIMIT {BATCH_ROWS}",
             keys = keys.join(", "),
             plaintext = self.plaintext,
@@ -186,6 +190,7 @@ impl Backfill {
     ///
     /// Fails if a ciphertext does not fit into its column.
     pub fn update(&self, planner: &Planner, plaintext: &str) -> Result<Plan, Rejection> {
+        // Assigning a timestamp column to itself prevents its `ON UPDATE CURRENT_TIMESTAMP`.
         let mut assignments: Vec<String> = self
             .timestamps
             .iter()
@@ -206,20 +211,20 @@ impl Backfill {
         }
 
         // Hexadecimal digits are the same in every character set of the session.
-        let digits: String = plaintext
+        let plaintext_hex: String = plaintext
             .bytes()
             .map(|byte| format!("{byte:02x}"))
             .collect();
         arguments.extend((0..self.primary_key.len()).map(Argument::Client));
-        arguments.push(Argument::New(Value::Text(digits.into())));
+        arguments.push(Argument::New(Value::Text(plaintext_hex.into())));
 
-        let key: String = self
+        let key_condition: String = self
             .primary_key
             .iter()
             .map(|name| quote_identifier(name) + " = ? AND ")
             .collect();
         let sql = format!(
-            "UPDATE {} SET {} WHERE {key}{} = UNHEX(?)",
+            "UPDATE {} SET {} WHERE {key_condition}{} = UNHEX(?)",
             quote_identifier(&self.table),
             assignments.join(", "),
             self.plaintext

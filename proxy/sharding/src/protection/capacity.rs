@@ -1,5 +1,5 @@
-//! Checks that ciphertexts fit into their columns. With IGNORE or a lenient SQL mode, a server would
-//! store a prefix that cannot be decrypted.
+//! Checks that ciphertexts fit into their columns. With IGNORE or a lenient SQL mode, a server
+//! would store a prefix that cannot be decrypted.
 
 use super::rules::{ColumnRule, StoredColumn, TableRule, is_same_name};
 use crate::lexer::Lexed;
@@ -51,6 +51,7 @@ impl Planner {
         table: &TableRule,
     ) -> Result<(), Rejection> {
         for clause in definition.clauses(lexed) {
+            // Only a clause that redefines an existing column has an old name.
             let Clause::Column {
                 old_name: Some(name),
                 attributes,

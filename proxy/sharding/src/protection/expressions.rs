@@ -51,6 +51,8 @@ impl ProtectionAnalysis<'_> {
         let is_exact =
             !self.lexed.token_is(span.to, "||") && !self.lexed.follows(span.from, &["||"]);
 
+        // A protected column is accepted only where its stored form is enough: in an equality, in a
+        // NULL test and in COUNT. Anywhere else, it reaches the first arm and is rejected.
         match &expression.kind {
             ExpressionKind::Column(column) => self
                 .analyze_column_read(*column)?

@@ -2,9 +2,9 @@
 //!
 //! # Design
 //!
-//! [`Planner::protect`] runs before planning. It replaces logical columns with stored ones and values
-//! with their ciphertexts, so routing, merging and temporary tables see only stored values. The
-//! proxy decrypts and masks the result last, as [`ResultRules`] specifies.
+//! [`Planner::protect`] runs before planning. It replaces logical columns with stored ones and
+//! values with their ciphertexts, so routing, merging and temporary tables see only stored values.
+//! The proxy decrypts and masks the result last, as [`ResultRules`] specifies.
 //!
 //! Only the uses that are known to be correct are accepted. A protected name that the analysis has
 //! not visited causes a rejection, so syntax that the parser skips cannot bypass a rule.
@@ -80,6 +80,7 @@ impl Planner {
         // The rewritten statement keeps its hints as ordinary comments.
         lexed.hints.clear();
 
+        // Any token may name a protected table, even in a statement that cannot be parsed.
         let mut tables: Vec<&Arc<TableRule>> = Vec::new();
         for table in (0..lexed.tokens.len()).filter_map(|index| self.rule_for_token(&lexed, index))
         {
@@ -92,6 +93,7 @@ impl Planner {
         }
 
         let mut protected = Protected::default();
+        // Queries and writes are analysed and rewritten. Other statements are only checked.
         match self.cache.parse(&lexed).as_deref() {
             Ok(Statement::Define(definition)) if unparsed::is_self_contained(&lexed) => {
                 for table in definition

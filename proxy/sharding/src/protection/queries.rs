@@ -123,12 +123,14 @@ impl ProtectionAnalysis<'_> {
                 columns,
                 is_lateral,
             } => {
-                let invisible =
+                // Unless it is LATERAL, a derived table cannot see the other tables of its FROM
+                // clause.
+                let hidden_relations =
                     (!is_lateral).then(|| std::mem::take(&mut self.innermost_scope().relations));
                 let fields = self.analyze_derived_table(query, columns)?;
                 self.innermost_scope()
                     .relations
-                    .extend(invisible.into_iter().flatten());
+                    .extend(hidden_relations.into_iter().flatten());
                 Relation {
                     qualifier: *alias,
                     fields,
@@ -142,13 +144,15 @@ impl ProtectionAnalysis<'_> {
         Ok(())
     }
 
+    /// Returns the columns that a table name provides, under their logical names and with their
+    /// rules. The name may denote a common table expression.
     fn table_relation(&mut self, name: TableName) -> Result<Relation, Rejection> {
         self.mark_visited(name.database.into_iter().chain([name.name]));
-        let text = self.lexed.unquoted_name(name.name);
+        let table_name = self.lexed.unquoted_name(name.name);
         let common = self
             .common_tables
             .iter()
-            .find(|(common, _)| is_same_name(common, &text));
+            .find(|(common, _)| is_same_name(common, &table_name));
         if let Some((_, fields)) = common.filter(|_| name.database.is_none()) {
             return Ok(Relation {
                 fields: fields.clone(),
@@ -164,8 +168,9 @@ impl ProtectionAnalysis<'_> {
                 .table_location(name),
         };
 
-        let stored = definition.iter().flat_map(|definition| &definition.columns);
-        let known_fields = stored
+        // The columns that store one encrypted value appear as a single logical column.
+        let stored_columns = definition.iter().flat_map(|definition| &definition.columns);
+        let known_fields = stored_columns
             .filter(|column| !column.is_invisible)
             .filter_map(|column| {
                 let name = table.map_or(Some(&*column.name), |table| {
@@ -194,7 +199,7 @@ impl ProtectionAnalysis<'_> {
             };
             if let Some(missing) = rule
                 .stored_columns()
-                .find(|stored| is_missing(&stored.name))
+                .find(|stored_columns| is_missing(&stored_columns.name))
             {
                 return Err(rule.reject(
                     &format!("stored, because the table has no column {}", missing.name),
@@ -267,9 +272,10 @@ impl ProtectionAnalysis<'_> {
         Ok(fields)
     }
 
+    /// Analyses a select list, and returns its result columns with the rule of each protected one.
     fn analyze_select_list(&mut self, items: &[SelectItem]) -> Result<Fields, Rejection> {
         let mut fields = Fields::default();
-        let mut computed = Vec::new();
+        let mut computed_items = Vec::new();
 
         for item in items {
             self.mark_visited(item.alias);
@@ -286,7 +292,7 @@ impl ProtectionAnalysis<'_> {
                         .map(|index| self.lexed.unquoted_name(index))
                         .unwrap_or_default();
                     fields.known.push(Field { name, rule: None });
-                    computed.push((item, value));
+                    computed_items.push((item, value));
                 }
             }
             if fields.known.len() > COLUMNS_MAX {
@@ -304,7 +310,7 @@ impl ProtectionAnalysis<'_> {
 
         // Expressions come last, because their subqueries can refer to the aliases of columns.
         self.innermost_scope().selected.clone_from(&fields.known);
-        for (item, value) in computed {
+        for (item, value) in computed_items {
             self.analyze_select_item(item, value)?;
         }
         Ok(fields)
@@ -339,8 +345,8 @@ impl ProtectionAnalysis<'_> {
         Ok(Field { name, rule })
     }
 
-    /// Adds the columns of `*` or `table.*` to `fields`. Those of a protected table are listed in the
-    /// statement, so that their positions are right even if the table has been altered.
+    /// Adds the columns of `*` or `table.*` to `fields`. Those of a protected table are listed in
+    /// the statement, so that their positions are right even if the table has been altered.
     fn expand_wildcard(
         &mut self,
         item: &SelectItem,
@@ -351,8 +357,9 @@ impl ProtectionAnalysis<'_> {
         let mut relations = self.innermost_scope().relations.clone();
         relations.retain(|relation| self.has_qualifier(relation, qualifier));
 
-        let is_merged = qualifier.is_none() && self.innermost_scope().merges_columns;
-        let is_ambiguous = is_merged || qualifier.is_some() && relations.len() > 1;
+        // USING and NATURAL merge and reorder columns, so their positions are then unknown.
+        let has_merged_columns = qualifier.is_none() && self.innermost_scope().merges_columns;
+        let is_ambiguous = has_merged_columns || qualifier.is_some() && relations.len() > 1;
         if let Some(rule) = relations
             .iter()
             .find_map(Relation::first_rule)
@@ -365,14 +372,14 @@ impl ProtectionAnalysis<'_> {
         }
         fields.is_partial |= is_ambiguous;
 
-        let mut list = Vec::new();
+        let mut column_list = Vec::new();
         for relation in &relations {
             let qualifier = relation
                 .qualifier
                 .ok_or_else(|| self.unanalysed_error(item.span.from))?;
             for column in self.expand_relation(relation, fields)? {
-                let separator = if list.is_empty() { " " } else { ", " };
-                list.extend([
+                let separator = if column_list.is_empty() { " " } else { ", " };
+                column_list.extend([
                     EditPart::Text(separator.to_owned()),
                     self.copy_token(qualifier),
                     EditPart::Text(format!(".{column}")),
@@ -381,7 +388,7 @@ impl ProtectionAnalysis<'_> {
         }
 
         if relations.iter().any(|relation| relation.table.is_some()) {
-            self.replace_span(item.span, list);
+            self.replace_span(item.span, column_list);
         }
         Ok(())
     }

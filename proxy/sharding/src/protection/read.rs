@@ -36,7 +36,7 @@ pub(crate) fn read_rules(
     let mut protection = Protection::default();
 
     for node in items {
-        let (tag, algorithms) = match node.get(TAG).and_then(scalar_str) {
+        let (tag, algorithms_key) = match node.get(TAG).and_then(scalar_str) {
             Some(tag @ "ENCRYPT") => (tag, "encryptors"),
             Some(tag @ "MASK") => (tag, "maskAlgorithms"),
             _ => continue,
@@ -47,7 +47,7 @@ pub(crate) fn read_rules(
             path: format!("!{tag}"),
         };
         diagnostics.extend(
-            rule.check_keys(&["tables", algorithms, QUERY_WITH_CIPHER])
+            rule.check_keys(&["tables", algorithms_key, QUERY_WITH_CIPHER])
                 .err(),
         );
 
@@ -59,13 +59,13 @@ pub(crate) fn read_rules(
             );
 
             for (column_name, column) in table.children("columns", diagnostics) {
-                let target = protection.column_entry(table_name, column_name);
+                let column_rule = protection.column_entry(table_name, column_name);
                 let outcome = if tag == "MASK" {
-                    read_mask(&rule, &column).map(|mask| target.mask = Some(mask))
+                    read_mask(&rule, &column).map(|mask| column_rule.mask = Some(mask))
                 } else {
                     read_encryption(&rule, &table, &column).and_then(|encryption| {
-                        target.encryption = Some(encryption);
-                        check_not_key(target, sharding, &column)
+                        column_rule.encryption = Some(encryption);
+                        check_not_key(column_rule, sharding, &column)
                     })
                 };
                 diagnostics.extend(outcome.err());
@@ -222,12 +222,14 @@ fn read_stored_column(
     }))
 }
 
+/// Parses the mask algorithm to which a column of a `!MASK` rule refers.
 fn read_mask(rule: &Section<'_>, column: &Section<'_>) -> Result<Mask, Diagnostic> {
     column.check_keys(&["maskAlgorithm", "logicColumn"])?;
     let algorithm =
         rule.find_algorithm("maskAlgorithms", column.required("maskAlgorithm")?, column)?;
     let kind = algorithm.required("type")?.to_ascii_uppercase();
 
+    // Most algorithms define a region of the value. They replace either its inside or its outside.
     let region = match &*kind {
         "MD5" => {
             return Ok(Mask::Md5 {

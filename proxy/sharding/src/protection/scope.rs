@@ -233,12 +233,17 @@ impl ProtectionAnalysis<'_> {
         }))
     }
 
+    /// Returns the column that a name denotes, searching from the innermost scope outwards.
+    ///
+    /// Fails if a server might resolve the name differently and a protected column is involved,
+    /// because the wrong rule could then reveal or corrupt a value.
     fn innermost_candidate(
         &self,
         name: &str,
         qualifier: Option<TokenIndex>,
     ) -> Result<Option<Candidate>, Rejection> {
         let mut innermost: Option<Candidate> = None;
+        // Whether an inner scope has a table with unknown columns, one of which may have this name.
         let mut may_be_hidden = false;
 
         for (distance, scope) in self.scopes.iter().rev().enumerate() {
@@ -253,23 +258,23 @@ impl ProtectionAnalysis<'_> {
                 .filter_map(|relation| relation.candidate(name))
                 .collect();
             let column_count = candidates.len();
-            let mut similar = relations()
+            let mut similar_rule = relations()
                 .find_map(|relation| relation.similar_column(name))
                 .filter(|_| candidates.is_empty());
 
             // A subquery in the select list can also refer to the aliases of that list.
             if qualifier.is_none() && (distance > 0 || scope.clause == Clause::AfterSelect) {
                 candidates.extend(field_candidates(&scope.selected, name));
-                similar = similar
+                similar_rule = similar_rule
                     .or(similar_column(&scope.selected, name).filter(|_| candidates.is_empty()));
             }
 
             if let Some(inner) = &innermost {
                 // If the inner table has lost the column, the server reads the outer one.
-                let different = candidates
+                let differing_candidates = candidates
                     .iter()
                     .filter(|outer| outer.conversion() != inner.conversion());
-                match different
+                match differing_candidates
                     .filter_map(|outer| outer.rule.as_ref())
                     .find(|rule| rule.mask.is_some())
                 {
@@ -278,9 +283,11 @@ impl ProtectionAnalysis<'_> {
                 }
             }
 
-            if let Some(rule) = similar {
+            // A server might match a protected column whose name differs only in its accents.
+            if let Some(rule) = similar_rule {
                 return Err(ambiguous_column_error(rule));
             }
+            // A protected column must be the only possible meaning of the name.
             if let Some(rule) = candidates
                 .iter()
                 .find_map(|candidate| candidate.rule.as_ref())

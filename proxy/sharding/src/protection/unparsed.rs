@@ -87,17 +87,20 @@ pub(super) fn check_unanalysed(lexed: &Lexed<'_>, table: &TableRule) -> Result<(
         return Ok(());
     }
 
+    // Reject any token that could read or write a protected column.
     for index in 0..lexed.tokens.len() {
         let name = lexed
             .is_identifier(index)
             .then(|| lexed.unquoted_name(index));
         let may_name_column = name.is_some_and(|name| table.similar_column(&name).is_some());
+        // `COUNT(*)` and a multiplication by a number are not wildcards.
         let is_wildcard = lexed.token_is(index, "*")
             && !lexed.follows(index, &["("])
             && !matches!(
                 lexed.kind(index + 1),
                 Some(TokenKind::Integer | TokenKind::Decimal)
             );
+        // These words also appear in triggers (`INSERT ON`), as functions and in `OR REPLACE`.
         let inserts_rows = lexed.token_is_any(index, &["INSERT", "REPLACE", "LOAD"])
             && !lexed.token_is_any(index + 1, &["ON", "("])
             && !lexed.follows(index, &["OR"]);
@@ -125,25 +128,27 @@ pub(super) fn check_unanalysed(lexed: &Lexed<'_>, table: &TableRule) -> Result<(
 pub(super) fn check_definition(lexed: &Lexed<'_>, table: &TableRule) -> Result<(), Rejection> {
     let first_parenthesis = (0..lexed.tokens.len()).find(|&index| lexed.token_is(index, "("));
     // For each open parenthesis, whether it lists columns or their definitions.
-    let mut levels = Vec::new();
+    let mut is_column_list = Vec::new();
 
     for index in 0..lexed.tokens.len() {
         if lexed.token_is(index, "(") {
-            levels.push(
+            is_column_list.push(
                 lexed.token_is(0, "CREATE") && Some(index) == first_parenthesis
                     || starts_column_list(lexed, index),
             );
         } else if lexed.token_is(index, ")") {
-            levels.pop();
+            is_column_list.pop();
         }
+        // After these keywords, a name is that of an index, a constraint or a table.
         if !lexed.is_identifier(index)
             || lexed.follows(index, &["KEY", "INDEX", "UNIQUE", "CONSTRAINT", "TABLE"])
         {
             continue;
         }
 
+        // A column with a rule may only be declared: in a column list, or by ALTER in place.
         let name = lexed.unquoted_name(index);
-        let is_listed = lexed.follows(index, &["(", ","]) && levels.last() == Some(&true);
+        let is_listed = lexed.follows(index, &["(", ","]) && is_column_list.last() == Some(&true);
         let is_declaration = is_listed || is_altered_in_place(lexed, index);
         let Some(rule) = table
             .owning_rule(&name)
@@ -162,10 +167,10 @@ pub(super) fn check_definition(lexed: &Lexed<'_>, table: &TableRule) -> Result<(
         // A former plain column can have the logical name.
         let is_dropped = lexed.follows(index, &["DROP"])
             || lexed.follows(index, &["COLUMN"]) && lexed.follows(index - 1, &["DROP"]);
-        let stored: Vec<&str> = rule.stored_columns().map(|column| &*column.name).collect();
+        let stored_names: Vec<&str> = rule.stored_columns().map(|column| &*column.name).collect();
         // A dump has that column until it is dropped, next to the cipher column.
         let is_cipher = |token: TokenIndex| {
-            stored
+            stored_names
                 .first()
                 .is_some_and(|cipher| is_same_name(cipher, &lexed.unquoted_name(token)))
         };
@@ -174,12 +179,14 @@ pub(super) fn check_definition(lexed: &Lexed<'_>, table: &TableRule) -> Result<(
             && (0..lexed.tokens.len()).any(is_cipher);
         if !is_dropped
             && !is_restored
-            && !stored.is_empty()
-            && !stored.iter().any(|stored| is_same_name(stored, &name))
+            && !stored_names.is_empty()
+            && !stored_names
+                .iter()
+                .any(|stored_names| is_same_name(stored_names, &name))
         {
             return Err(rule.reject(
                 "defined under its logical name",
-                &format!("Use its stored columns in DDL: {}", stored.join(", ")),
+                &format!("Use its stored columns in DDL: {}", stored_names.join(", ")),
             ));
         }
     }

@@ -23,6 +23,7 @@ fn stored_names(rule: &ColumnRule) -> String {
 }
 
 impl ProtectionAnalysis<'_> {
+    /// Analyses an INSERT, and rewrites it to store ciphertexts in place of its encrypted columns.
     pub(super) fn analyze_insert(&mut self, insert: &Insert) -> Result<(), Rejection> {
         // The query cannot refer to the target table, so it is analysed first.
         if let InsertRows::Query(query) = &insert.rows {
@@ -58,6 +59,7 @@ impl ProtectionAnalysis<'_> {
             }
         };
 
+        // In MySQL, `AS name` after the rows lets ON DUPLICATE KEY UPDATE refer to the new values.
         let row_alias = rows_end
             .filter(|&index| self.lexed.token_is(index, "AS"))
             .map(|index| index + 1);
@@ -110,7 +112,8 @@ impl ProtectionAnalysis<'_> {
         self.analyze_order(&filter.order)
     }
 
-    /// Rejects protected columns in RETURNING, because a failed decryption could not undo the write.
+    /// Rejects protected columns in RETURNING, because a failed decryption could not undo the
+    /// write.
     fn analyze_returning(&mut self, values: Option<&[Expression]>) -> Result<(), Rejection> {
         let Some(values) = values else {
             return Ok(());

@@ -25,6 +25,7 @@ pub(super) fn align_nodes(
     first: &ShardedTable,
     table: &mut ShardedTable,
 ) -> Result<(), BindingError> {
+    // Two nodes correspond if they have the same data source and the same table suffix.
     let node_identity = |table: &ShardedTable, index: usize| {
         let node = &table.nodes[index];
         let suffix = node.table.get(table.table_naming.prefix.len()..);

@@ -109,6 +109,7 @@ impl<'a> RuleReader<'a> {
         }
     }
 
+    /// Reads the `!SHARDING` rule: its algorithms, its tables and the bindings between them.
     fn read_sharding_rule(&mut self, rule: &'a Node) {
         let keys = [
             "tables",
@@ -140,32 +141,13 @@ impl<'a> RuleReader<'a> {
         // Algorithms, generators and auditors are read first, because the tables refer to them by
         // name.
         for entry in map_entries(rule.get("shardingAlgorithms")) {
-            let path = format!("shardingAlgorithms.{}", entry.key);
-            if let Some((kind, properties)) = self.read_type_and_props(entry, &path) {
-                match Algorithm::read(&kind, &properties) {
-                    Ok(algorithm) => {
-                        let name = entry.key.to_lowercase();
-                        self.algorithms.insert(name, Arc::new(algorithm));
-                    }
-                    Err(reason) => self.report_error(entry.line, format!("{path}: {reason}")),
-                }
-            }
+            self.read_algorithm(entry);
         }
-
         for entry in map_entries(rule.get("keyGenerators")) {
             self.read_generator(entry);
         }
         for entry in map_entries(rule.get("auditors")) {
-            let path = format!("auditors.{}", entry.key);
-            match self.read_type_and_props(entry, &path) {
-                Some((kind, _)) if kind == "DML_SHARDING_CONDITIONS" => {
-                    self.auditors.push(entry.key.to_lowercase());
-                }
-                Some((kind, _)) => {
-                    self.report_error(entry.line, format!("{path}: unknown auditor type {kind}"))
-                }
-                None => {}
-            }
+            self.read_auditor(entry);
         }
 
         for entry in map_entries(rule.get("tables")) {
@@ -184,6 +166,32 @@ impl<'a> RuleReader<'a> {
         }
         // Before 5.4, broadcast tables had no rule of their own.
         self.read_broadcast_tables(rule.get("broadcastTables"));
+    }
+
+    fn read_algorithm(&mut self, entry: &Entry) {
+        let path = format!("shardingAlgorithms.{}", entry.key);
+        if let Some((kind, properties)) = self.read_type_and_props(entry, &path) {
+            match Algorithm::read(&kind, &properties) {
+                Ok(algorithm) => {
+                    let name = entry.key.to_lowercase();
+                    self.algorithms.insert(name, Arc::new(algorithm));
+                }
+                Err(reason) => self.report_error(entry.line, format!("{path}: {reason}")),
+            }
+        }
+    }
+
+    fn read_auditor(&mut self, entry: &Entry) {
+        let path = format!("auditors.{}", entry.key);
+        match self.read_type_and_props(entry, &path) {
+            Some((kind, _)) if kind == "DML_SHARDING_CONDITIONS" => {
+                self.auditors.push(entry.key.to_lowercase());
+            }
+            Some((kind, _)) => {
+                self.report_error(entry.line, format!("{path}: unknown auditor type {kind}"))
+            }
+            None => {}
+        }
     }
 
     /// Reads the `type` and `props` of an entry.
@@ -208,6 +216,7 @@ impl<'a> RuleReader<'a> {
         Some((kind.to_ascii_uppercase(), properties.collect()))
     }
 
+    /// Reads an entry of `keyGenerators`. Only SNOWFLAKE has properties.
     fn read_generator(&mut self, entry: &Entry) {
         let path = format!("keyGenerators.{}", entry.key);
         let Some((kind, properties)) = self.read_type_and_props(entry, &path) else {
@@ -266,7 +275,8 @@ impl<'a> RuleReader<'a> {
         self.generators.insert(entry.key.to_lowercase(), generator);
     }
 
-    /// Reads a table's strategy, falling back to the rule's default strategy.
+    /// Reads a table's strategy from `explicit`, or else from the rule's key `default`. Returns
+    /// [`Strategy::None`] if there is none, and after reporting an error.
     fn read_strategy(
         &mut self,
         rule: &Node,
@@ -307,6 +317,7 @@ impl<'a> RuleReader<'a> {
             return Strategy::Hint(algorithm);
         }
 
+        // The first of `keys` names the columns.
         let columns = entry
             .node
             .get(keys[0])
@@ -323,6 +334,7 @@ impl<'a> RuleReader<'a> {
             return Strategy::None;
         }
 
+        // An expression that ignores a shard key is probably a mistake.
         if let Algorithm::Inline(template) = &*algorithm {
             let missing = columns.iter().find(|column| {
                 !template.has_variable(column) && !template.has_variable(&column.to_uppercase())
@@ -404,6 +416,7 @@ impl<'a> RuleReader<'a> {
         value
     }
 
+    /// Reads an entry of `tables`, which lists its data nodes and has a strategy for each level.
     fn read_table(&mut self, rule: &Node, entry: &Entry) {
         let path = format!("tables.{}", entry.key);
         let node = &entry.node;
@@ -452,6 +465,7 @@ impl<'a> RuleReader<'a> {
         self.add_table(rule, entry, &nodes, by_source, by_table, false);
     }
 
+    /// Reads an entry of `autoTables`, whose algorithm determines the number of physical tables.
     fn read_auto_table(&mut self, rule: &Node, entry: &Entry) {
         let path = format!("autoTables.{}", entry.key);
         let node = &entry.node;
@@ -489,12 +503,15 @@ impl<'a> RuleReader<'a> {
             return self.report_error(entry.line, format!("{path}: {text}"));
         };
 
+        // The tables `NAME_0`, `NAME_1` and so on are assigned to the data sources in turn.
         let nodes: Vec<String> = (0..count as usize)
             .map(|index| format!("{}.{}_{index}", sources[index % sources.len()], entry.key))
             .collect();
         self.add_table(rule, entry, &nodes, Strategy::None, strategy, true);
     }
 
+    /// Adds a sharded table with the data nodes `names`, each of the form `SOURCE.TABLE`. Reports
+    /// an error instead if a node is invalid or already in use.
     fn add_table(
         &mut self,
         rule: &Node,
@@ -514,12 +531,7 @@ impl<'a> RuleReader<'a> {
                     format!("{path}: '{name}' is not of the form SOURCE.TABLE"),
                 );
             };
-            let Some(index) = self
-                .rules
-                .sources
-                .iter()
-                .position(|candidate| **candidate == *source)
-            else {
+            let Some(index) = self.rules.source_index(source) else {
                 return self.report_error(
                     entry.line,
                     format!("{path}: unknown data source '{source}'"),
@@ -554,6 +566,7 @@ impl<'a> RuleReader<'a> {
             .collect();
         let tables: Vec<Arc<str>> = nodes.iter().map(|node| node.table.clone()).collect();
 
+        // Each table starts in a binding group of its own. Its layout is computed later.
         self.rules.tables.push(ShardedTable {
             name: path.clone(),
             binding: self.rules.tables.len(),
@@ -621,18 +634,14 @@ impl<'a> RuleReader<'a> {
         }
     }
 
+    /// Reads the `!SINGLE` rule: the default data source, and the patterns that place unsharded
+    /// tables.
     fn read_single_rule(&mut self, rule: &Node) {
         self.check_keys(rule, "!SINGLE", &["tables", "defaultDataSource"]);
-        let source = |rules: &Rules, name: &str| {
-            rules
-                .sources
-                .iter()
-                .position(|candidate| **candidate == *name)
-        };
 
         if let Some(node) = rule.get("defaultDataSource") {
             let name = scalar_str(node).unwrap_or_default();
-            match source(&self.rules, name) {
+            match self.rules.source_index(name) {
                 Some(index) => self.rules.default_source = index,
                 None => {
                     self.report_error(node.line, format!("!SINGLE: unknown data source '{name}'"))
@@ -649,9 +658,7 @@ impl<'a> RuleReader<'a> {
                 // `*.*.*` and `ds_0.public.t` include a schema name, which is ignored because MySQL
                 // has none.
                 let parts: Vec<&str> = name.split('.').collect();
-                let (Some(&first), Some(&last), true) =
-                    (parts.first(), parts.last(), parts.len() > 1)
-                else {
+                let [source_name, .., table_name] = parts[..] else {
                     self.report_error(
                         table.line,
                         format!("!SINGLE: '{name}' is not of the form SOURCE.TABLE"),
@@ -659,16 +666,16 @@ impl<'a> RuleReader<'a> {
                     continue;
                 };
 
-                let index = source(&self.rules, first);
-                if index.is_none() && first != "*" {
+                let source = self.rules.source_index(source_name);
+                if source.is_none() && source_name != "*" {
                     self.report_error(
                         table.line,
-                        format!("!SINGLE: unknown data source '{first}'"),
+                        format!("!SINGLE: unknown data source '{source_name}'"),
                     );
                 }
                 self.rules.single.push(SinglePattern {
-                    source: index,
-                    table: (last != "*").then(|| last.to_lowercase()),
+                    source,
+                    table: (table_name != "*").then(|| table_name.to_lowercase()),
                 });
             }
         }

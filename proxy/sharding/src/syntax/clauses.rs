@@ -159,7 +159,9 @@ impl Parser<'_> {
             });
         }
 
-        let Some(keyword) = find("REFERENCES") else {
+        // A foreign key is either part of a column's definition, or a constraint that lists its
+        // columns.
+        let Some(references_token) = find("REFERENCES") else {
             return Ok(());
         };
         let columns = if is_column {
@@ -169,7 +171,7 @@ impl Parser<'_> {
             self.parse_name_list()?
         };
 
-        self.position = keyword + 1;
+        self.position = references_token + 1;
         let parent = self.parse_table_name()?;
         let parent_columns = if self.next_is("(") {
             self.parse_name_list()?

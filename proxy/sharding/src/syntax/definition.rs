@@ -6,6 +6,8 @@ use super::{
 use crate::Rejection;
 
 impl Parser<'_> {
+    /// Parses DDL on a table, a view or an index, or a maintenance statement. Only the names are
+    /// extracted; the rest is left to the servers.
     pub(super) fn parse_definition(&mut self) -> Result<DdlStatement, Rejection> {
         let verbs = [
             ("CREATE", DdlVerb::Create),
@@ -38,6 +40,7 @@ impl Parser<'_> {
             copy_or_rename_token: None,
             template: None,
         };
+        // Skip the modifiers, which do not affect routing.
         while self.accept_any(&[
             "UNIQUE",
             "FULLTEXT",
@@ -49,6 +52,7 @@ impl Parser<'_> {
             "LOCAL",
         ]) {}
 
+        // `CREATE INDEX name ON table` and `DROP INDEX name ON table`.
         if self.accept("INDEX") {
             self.skip_existence_condition()?;
             let name = self.parse_name()?;
@@ -64,6 +68,7 @@ impl Parser<'_> {
             return Ok(definition);
         }
 
+        // The keyword TABLE is optional only in TRUNCATE.
         definition.is_view = self.accept("VIEW");
         if !definition.is_view
             && !self.accept("TABLE")
@@ -96,6 +101,7 @@ impl Parser<'_> {
     /// Scans the rest of a DDL statement for the names of indexes, constraints and other tables.
     fn scan_definition_names(&mut self, definition: &mut DdlStatement) -> Result<(), Rejection> {
         let lexed = self.lexed;
+        // Other statements contain no further names.
         if !matches!(definition.verb, DdlVerb::Create | DdlVerb::Alter) {
             self.position = lexed.tokens.len();
         }
@@ -134,6 +140,7 @@ impl Parser<'_> {
             } else if lexed.token_is(index, "LIKE") && index <= definition.tables[0].name + 2 {
                 // Elsewhere, LIKE is the operator in a CHECK constraint.
                 definition.template = Some(self.parse_table_name()?);
+            // These keywords copy or move rows between tables. The first one is recorded.
             } else if lexed.token_is_any(index, &["SELECT", "EXCHANGE"])
                 || lexed.token_is(index, "RENAME") && !self.next_is("COLUMN")
             {
@@ -144,10 +151,12 @@ impl Parser<'_> {
         Ok(())
     }
 
+    /// Parses a SHOW statement. One that lists no database objects has the kind `Server`.
     pub(super) fn parse_show(&mut self) -> Result<Inspection, Rejection> {
         self.position += 1;
         while self.accept_any(&["FULL", "EXTENDED"]) {}
 
+        // Each kind has the alternatives for its first keyword, and possibly a second keyword.
         let kinds: [(&[&str], &str, InspectionKind); 10] = [
             (&["TABLES"], "", InspectionKind::Tables),
             (&["COLUMNS", "FIELDS"], "", InspectionKind::Columns),
@@ -175,14 +184,14 @@ impl Parser<'_> {
         if let Some((_, second, kind)) = matched {
             self.position += 1 + usize::from(!second.is_empty());
             inspection.kind = *kind;
-            let before_table: &[&str] = match kind {
+            let table_keywords: &[&str] = match kind {
                 InspectionKind::Columns | InspectionKind::Indexes => &["FROM", "IN"],
                 InspectionKind::Create => &["TABLE", "VIEW"],
                 _ => &[],
             };
-            if self.accept_any(before_table) {
+            if self.accept_any(table_keywords) {
                 inspection.table = Some(self.parse_table_name()?);
-            } else if !before_table.is_empty() {
+            } else if !table_keywords.is_empty() {
                 return Err(self.unexpected_token());
             }
             self.parse_database_clause(&mut inspection)?;

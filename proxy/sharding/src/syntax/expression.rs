@@ -148,6 +148,7 @@ impl Parser<'_> {
         }
     }
 
+    /// Parses an arithmetic expression, which IN, BETWEEN, LIKE or a similar operator may follow.
     fn parse_predicate(&mut self) -> Result<Expression, Rejection> {
         let from = self.position;
         let value = self.parse_arithmetic()?;
@@ -178,6 +179,7 @@ impl Parser<'_> {
             }
             Other(items)
         } else if self.next_is("SOUNDS") || self.next_is("MEMBER") {
+            // `SOUNDS LIKE` and `MEMBER OF` have two words.
             self.position += 2;
             Other(vec![value, self.parse_arithmetic()?])
         } else if is_negated {
@@ -190,6 +192,7 @@ impl Parser<'_> {
             span: self.span_from(from),
             kind,
         };
+        // A negated predicate must not be used for routing, so it is wrapped.
         Ok(if is_negated {
             self.opaque_expression(from, vec![predicate])
         } else {
@@ -217,6 +220,8 @@ impl Parser<'_> {
         Ok(value)
     }
 
+    /// Parses an operand without binary operators: a literal, a variable, a column, a call or an
+    /// expression in parentheses.
     fn parse_primary(&mut self) -> Result<Expression, Rejection> {
         let from = self.position;
         let kind = match self.next_kind() {
@@ -258,6 +263,8 @@ impl Parser<'_> {
         })
     }
 
+    /// Parses an operand that starts with punctuation: parentheses around a subquery, a row or an
+    /// expression, an ODBC escape, or a prefix operator.
     fn parse_after_sign(&mut self) -> Result<Expression, Rejection> {
         let from = self.position;
         if self.accept("(") {
@@ -302,11 +309,15 @@ impl Parser<'_> {
         })
     }
 
+    /// Parses an operand that starts with an unquoted word: a keyword with a syntax of its own, or
+    /// else a column or a function call.
+    ///
+    /// An expression that routing cannot use becomes `Other`, which keeps only its operands.
     fn parse_after_word(&mut self) -> Result<Expression, Rejection> {
         let from = self.position;
         let word = self.lexed.text(from).to_ascii_uppercase();
         let is_call = self.lookahead_is(1, "(");
-        let next = self.lexed.kind(from + 1);
+        let next_kind = self.lexed.kind(from + 1);
 
         let kind = match &*word {
             b"NULL" | b"TRUE" | b"FALSE" => {
@@ -326,14 +337,7 @@ impl Parser<'_> {
             }
             b"CASE" => {
                 self.position += 1;
-                let mut items = Vec::new();
-                while !self.accept("END") {
-                    if !self.accept_any(&["WHEN", "THEN", "ELSE"]) && !items.is_empty() {
-                        return Err(self.unexpected_token());
-                    }
-                    items.push(self.parse_expression()?);
-                }
-                Other(items)
+                Other(self.parse_case_operands()?)
             }
             // `BINARY x` can be routed like `x`, because it matches a subset of the same rows.
             b"BINARY" => {
@@ -342,23 +346,26 @@ impl Parser<'_> {
                 value.span = self.span_from(from);
                 return Ok(value);
             }
+            // `INTERVAL 1 DAY`, as opposed to the function `INTERVAL(..)`. The name is the unit.
             b"INTERVAL" if !is_call || self.is_interval() => {
                 self.position += 1;
                 let value = self.parse_nested(Self::parse_expression)?;
                 self.parse_name()?;
                 Other(vec![value])
             }
-            b"DATE" | b"TIME" | b"TIMESTAMP" if next == Some(TokenKind::Text) => {
+            // A typed literal, such as `DATE '2026-01-01'`.
+            b"DATE" | b"TIME" | b"TIMESTAMP" if next_kind == Some(TokenKind::Text) => {
                 self.position += 2;
                 Other(Vec::new())
             }
             // A string with a character set introducer, such as `_utf8mb4'..'` or `N'..'`.
-            word if matches!(next, Some(TokenKind::Text | TokenKind::Bits))
+            word if matches!(next_kind, Some(TokenKind::Text | TokenKind::Bits))
                 && (word[0] == b'_' || word == b"N") =>
             {
                 self.position += 2;
                 Constant(from + 1)
             }
+            // These functions may be called without parentheses.
             b"CURRENT_TIMESTAMP" | b"CURRENT_DATE" | b"CURRENT_TIME" | b"CURRENT_USER"
             | b"LOCALTIME" | b"LOCALTIMESTAMP" | b"UTC_DATE" | b"UTC_TIME" | b"UTC_TIMESTAMP"
                 if !is_call =>
@@ -386,6 +393,19 @@ impl Parser<'_> {
         })
     }
 
+    /// Parses a CASE expression after its first keyword, and returns all of its operands in order.
+    fn parse_case_operands(&mut self) -> Result<Vec<Expression>, Rejection> {
+        let mut items = Vec::new();
+        while !self.accept("END") {
+            // Only the first operand, as in `CASE x WHEN`, may come without a keyword.
+            if !self.accept_any(&["WHEN", "THEN", "ELSE"]) && !items.is_empty() {
+                return Err(self.unexpected_token());
+            }
+            items.push(self.parse_expression()?);
+        }
+        Ok(items)
+    }
+
     /// Distinguishes the time interval `INTERVAL (1) DAY` from the function call
     /// `INTERVAL(1, 2, 3)`.
     fn is_interval(&self) -> bool {
@@ -403,6 +423,8 @@ impl Parser<'_> {
         false
     }
 
+    /// Parses a name with up to two qualifiers. It is a function call if a parenthesis follows, and
+    /// a column otherwise.
     fn parse_column_or_call(&mut self) -> Result<Expression, Rejection> {
         let from = self.position;
         let first = self.parse_name()?;
@@ -476,6 +498,8 @@ impl Parser<'_> {
         Ok(partition)
     }
 
+    /// Parses a function call after its name, including any AGAINST or OVER clause. `from` is the
+    /// first token of the call, which may be a qualifier.
     fn parse_call(&mut self, from: usize) -> Result<Expression, Rejection> {
         let name = self.position - 1;
         let is_cast = self.lexed.token_is(name, "CAST") || self.lexed.token_is(name, "CONVERT");
@@ -506,6 +530,8 @@ impl Parser<'_> {
                 }
                 continue;
             }
+            // Keywords may separate the arguments, as in `TRIM(BOTH 'x' FROM y)`. After some of
+            // them only a type follows, which is skipped.
             if self.accept_any(&ARGUMENT_KEYWORDS) {
                 call.is_plain = false;
                 if is_cast
@@ -528,11 +554,13 @@ impl Parser<'_> {
             call.arguments.push(self.parse_expression()?);
         }
 
+        // `MATCH (..) AGAINST (text [modifiers])`. The text becomes the last argument.
         if self.accept("AGAINST") {
             self.expect("(")?;
             call.arguments.push(self.parse_arithmetic()?);
             self.skip_parentheses()?;
         }
+        // A window is either specified here, or referred to by name.
         if self.accept("OVER") {
             call.window = true;
             if self.accept("(") {

@@ -47,6 +47,8 @@ impl Parser<'_> {
             || end.is_some_and(|end| self.lexed.token_is_any(end + 1, &continuations))
     }
 
+    /// Parses a query: its WITH clause, its SELECTs with the set operators between them, and the
+    /// clauses that apply to the whole result.
     fn parse_query_clauses(&mut self) -> Result<Query, Rejection> {
         let from = self.position;
         let mut with = Vec::new();
@@ -61,9 +63,9 @@ impl Parser<'_> {
         }
 
         let mut first = self.parse_query_body()?;
-        let mut others = Vec::new();
+        let mut further_operands = Vec::new();
         loop {
-            let set = if self.accept("UNION") {
+            let operator = if self.accept("UNION") {
                 if self.accept("ALL") {
                     SetOperator::UnionAll
                 } else {
@@ -78,10 +80,10 @@ impl Parser<'_> {
             self.accept("DISTINCT");
             let from = self.position;
             let body = self.parse_query_body()?;
-            others.push((set, wrap_in_query(from, body)));
+            further_operands.push((operator, wrap_in_query(from, body)));
         }
 
-        if !others.is_empty() {
+        if !further_operands.is_empty() {
             first = wrap_in_query(from, first);
         }
 
@@ -91,8 +93,9 @@ impl Parser<'_> {
         } else {
             Vec::new()
         };
-        let limit_at = self.position;
+        let limit_position = self.position;
         let limit = self.parse_limit()?;
+        // INTO may come before or after the locking clauses, or inside the first SELECT.
         let mut into = self.parse_into()?;
         let mut locked = Vec::new();
         let locks = self.parse_locking_clauses(&mut locked)?;
@@ -105,11 +108,11 @@ impl Parser<'_> {
             span: self.span_from(from),
             with,
             first,
-            further_operands: others,
+            further_operands,
             order,
             limit,
             locks,
-            limit_position: limit_at,
+            limit_position,
             locked,
             into,
         })
@@ -145,6 +148,8 @@ impl Parser<'_> {
         Ok(QueryBody::Select(Box::new(self.parse_select()?)))
     }
 
+    /// Parses a SELECT after its keyword, up to its WINDOW clause. ORDER BY and LIMIT belong to the
+    /// enclosing query.
     fn parse_select(&mut self) -> Result<Select, Rejection> {
         let mut select = Select::default();
         loop {
@@ -264,6 +269,8 @@ impl Parser<'_> {
         Ok(source)
     }
 
+    /// Parses a table and the joins that follow it, as a left-deep tree. Fails if there are more
+    /// than [`TABLES_MAX`].
     fn parse_joins(&mut self) -> Result<TableSource, Rejection> {
         let mut source = self.parse_table_factor()?;
 
@@ -308,6 +315,8 @@ impl Parser<'_> {
         Err(self.unexpected_token())
     }
 
+    /// Parses one operand of a join: a table, a derived table, JSON_TABLE, or a list of tables in
+    /// parentheses.
     fn parse_table_factor(&mut self) -> Result<TableSource, Rejection> {
         if self.next_is("JSON_TABLE") && self.lookahead_is(1, "(") {
             self.position += 2;
@@ -350,6 +359,7 @@ impl Parser<'_> {
         }
 
         let alias = self.parse_alias(false)?;
+        // Skip index hints, such as `USE INDEX FOR JOIN (a, b)`.
         while self.accept_any(&["USE", "FORCE", "IGNORE"]) {
             if !self.accept_any(&["INDEX", "KEY"]) {
                 return Err(self.unexpected_token());

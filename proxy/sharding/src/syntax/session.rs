@@ -25,11 +25,13 @@ pub(crate) fn parse_session_command(
 }
 
 impl Parser<'_> {
+    /// Parses a statement that the session executes itself, or returns `None` for any other one.
     fn parse_command(&mut self, context: &Context) -> Result<Option<Command>, Rejection> {
         let word = self.lexed.text(0).to_ascii_uppercase();
         self.position = 1;
 
         let command = match &*word {
+            // `BEGIN NOT ATOMIC` starts a compound statement instead of a transaction.
             b"BEGIN" if !self.next_is("NOT") => {
                 self.accept("WORK");
                 Command::Begin {
@@ -38,28 +40,7 @@ impl Parser<'_> {
                 }
             }
 
-            b"START" => {
-                self.expect("TRANSACTION")?;
-                let mut read_only = false;
-                let mut snapshot = false;
-                loop {
-                    if self.accept("READ") {
-                        read_only |= self.accept("ONLY");
-                        self.accept("WRITE");
-                    } else if self.accept("WITH") {
-                        self.expect("CONSISTENT")?;
-                        self.expect("SNAPSHOT")?;
-                        snapshot = true;
-                    }
-                    if !self.accept(",") {
-                        break;
-                    }
-                }
-                Command::Begin {
-                    read_only,
-                    snapshot,
-                }
-            }
+            b"START" => self.parse_start_transaction()?,
 
             b"COMMIT" => {
                 self.accept("WORK");
@@ -95,6 +76,7 @@ impl Parser<'_> {
                 Command::Kill { id, query }
             }
 
+            // `SET STATEMENT .. FOR` is a prefix of another statement.
             b"SET" if !self.next_is("STATEMENT") => Command::Set(self.parse_settings(context)?),
             b"SHOW" => {
                 self.accept("FULL");
@@ -119,6 +101,31 @@ impl Parser<'_> {
         };
 
         Ok(Some(command))
+    }
+
+    /// Parses `START TRANSACTION` after its first keyword.
+    fn parse_start_transaction(&mut self) -> Result<Command, Rejection> {
+        self.expect("TRANSACTION")?;
+
+        let mut read_only = false;
+        let mut snapshot = false;
+        loop {
+            if self.accept("READ") {
+                read_only |= self.accept("ONLY");
+                self.accept("WRITE");
+            } else if self.accept("WITH") {
+                self.expect("CONSISTENT")?;
+                self.expect("SNAPSHOT")?;
+                snapshot = true;
+            }
+            if !self.accept(",") {
+                break;
+            }
+        }
+        Ok(Command::Begin {
+            read_only,
+            snapshot,
+        })
     }
 
     fn parse_unquoted_name(&mut self) -> Result<Vec<u8>, Rejection> {
@@ -153,15 +160,18 @@ impl Parser<'_> {
         }
     }
 
+    /// Parses one item of a SET statement: a character set, transaction characteristics, or an
+    /// assignment to a user or system variable.
     fn parse_setting(&mut self, context: &Context) -> Result<Assignment, Rejection> {
         let from = self.position;
-        let lower = |index: TokenIndex| {
+        let lowercase_name = |index: TokenIndex| {
             self.lexed
                 .unquoted_name(index)
                 .to_ascii_lowercase()
                 .into_bytes()
         };
         if self.next_is("NAMES") || self.next_is("CHARSET") || self.next_is("CHARACTER") {
+            // `CHARACTER SET` has two words.
             self.position += if self.next_is("CHARACTER") { 2 } else { 1 };
             return self.parse_assignment_value(Target::Names, from, context);
         }
@@ -174,29 +184,12 @@ impl Parser<'_> {
 
         if self.next_is("TRANSACTION") {
             self.position += 1;
-            let target = if is_global {
-                Target::Global(b"transaction".to_vec())
-            } else {
-                Target::Transaction {
-                    session: is_session,
-                }
-            };
-            // Take the rest of the statement, because commas separate the characteristics here.
-            let value = self
-                .lexed
-                .byte_range(self.position, self.lexed.tokens.len());
-            self.position = self.lexed.tokens.len();
-            return Ok(Assignment {
-                target,
-                value: self.lexed.sql[value].to_vec(),
-                has_query: false,
-                sql: self.lexed.sql[self.lexed.byte_range(from, self.position)].to_vec(),
-            });
+            return Ok(self.parse_transaction_characteristics(from, is_global, is_session));
         }
 
         let target = match self.next_kind() {
             Some(TokenKind::UserVariable) => {
-                let name = lower(self.position);
+                let name = lowercase_name(self.position);
                 let name = name.strip_prefix(b"@").unwrap_or(&name);
                 Target::User(
                     name.iter()
@@ -207,7 +200,7 @@ impl Parser<'_> {
             }
 
             Some(TokenKind::SystemVariable) => {
-                let name = lower(self.position);
+                let name = lowercase_name(self.position);
                 let name = name.strip_prefix(b"@@").unwrap_or(&name).to_vec();
                 let scopes = [&b"global."[..], b"session.", b"local."];
                 let scope = scopes.iter().position(|scope| name.starts_with(scope));
@@ -215,27 +208,22 @@ impl Parser<'_> {
                 // Without a scope, these two variables apply only to the next transaction.
                 let is_isolation = name == b"transaction_isolation" || name == b"tx_isolation";
                 match scope {
-                    Some(0) => Target::Global(name),
+                    Some(0) => Target::Global(name), // `@@global.`
                     None if is_isolation
                         && self.lexed.kind(self.position + 2) == Some(TokenKind::Text) =>
                     {
                         self.position += 2;
-                        let mut assignment = self.parse_assignment_value(
-                            Target::Transaction { session: false },
-                            from,
-                            context,
-                        )?;
-                        let level = String::from_utf8_lossy(&assignment.value).replace('-', " ");
-                        assignment.value = format!("ISOLATION LEVEL {level}").into_bytes();
-                        return Ok(assignment);
+                        return self.parse_next_isolation_level(from, context);
                     }
                     _ => Target::Session(name),
                 }
             }
             Some(TokenKind::Word | TokenKind::Name) if is_global => {
-                Target::Global(lower(self.position))
+                Target::Global(lowercase_name(self.position))
             }
-            Some(TokenKind::Word | TokenKind::Name) => Target::Session(lower(self.position)),
+            Some(TokenKind::Word | TokenKind::Name) => {
+                Target::Session(lowercase_name(self.position))
+            }
             _ => return Err(self.unexpected_token()),
         };
 
@@ -244,6 +232,49 @@ impl Parser<'_> {
             self.expect(":=")?;
         }
         self.parse_assignment_value(target, from, context)
+    }
+
+    /// Parses the characteristics after `SET [GLOBAL | SESSION] TRANSACTION`. The item starts at
+    /// the token `from`.
+    fn parse_transaction_characteristics(
+        &mut self,
+        from: TokenIndex,
+        is_global: bool,
+        is_session: bool,
+    ) -> Assignment {
+        let target = if is_global {
+            Target::Global(b"transaction".to_vec())
+        } else {
+            Target::Transaction {
+                session: is_session,
+            }
+        };
+
+        // Take the rest of the statement, because commas separate the characteristics here.
+        let value = self
+            .lexed
+            .byte_range(self.position, self.lexed.tokens.len());
+        self.position = self.lexed.tokens.len();
+        Assignment {
+            target,
+            value: self.lexed.sql[value].to_vec(),
+            has_query: false,
+            sql: self.lexed.sql[self.lexed.byte_range(from, self.position)].to_vec(),
+        }
+    }
+
+    /// Parses the value of `@@transaction_isolation = 'READ-COMMITTED'`, and converts it to the
+    /// equivalent `SET TRANSACTION ISOLATION LEVEL READ COMMITTED`.
+    fn parse_next_isolation_level(
+        &mut self,
+        from: TokenIndex,
+        context: &Context,
+    ) -> Result<Assignment, Rejection> {
+        let mut assignment =
+            self.parse_assignment_value(Target::Transaction { session: false }, from, context)?;
+        let level = String::from_utf8_lossy(&assignment.value).replace('-', " ");
+        assignment.value = format!("ISOLATION LEVEL {level}").into_bytes();
+        Ok(assignment)
     }
 
     /// Parses an assignment's value, up to the next comma outside of parentheses.
@@ -286,41 +317,43 @@ mod tests {
 
     #[test]
     fn session_commands_and_assignments_are_parsed() {
-        let read = |sql: &str| {
+        let parse = |sql: &str| {
             let context = Context::default();
             let lexed = Lexed::read(sql.as_bytes(), &context).unwrap();
             parse_session_command(&lexed, &context)
         };
 
-        let set = |target, value: &str, sql: &str| Assignment {
+        let assignment = |target, value: &str, sql: &str| Assignment {
             target,
             value: value.as_bytes().to_vec(),
             has_query: false,
             sql: sql.as_bytes().to_vec(),
         };
 
+        // Each assignment has its target, its value and its own text.
         assert_eq!(
-            read("SET autocommit=1, @A = 'it''s', @@session.sql_mode = CONCAT(@@sql_mode, ',X'), NAMES utf8mb4").unwrap(),
+            parse("SET autocommit=1, @A = 'it''s', @@session.sql_mode = CONCAT(@@sql_mode, ',X'), NAMES utf8mb4").unwrap(),
             Some(Command::Set(vec![
-                set(Target::Session(b"autocommit".to_vec()), "1", "autocommit=1"),
-                set(Target::User(b"a".to_vec()), "it's", "@A = 'it''s'"),
-                set(
+                assignment(Target::Session(b"autocommit".to_vec()), "1", "autocommit=1"),
+                assignment(Target::User(b"a".to_vec()), "it's", "@A = 'it''s'"),
+                assignment(
                     Target::Session(b"sql_mode".to_vec()),
                     "CONCAT(@@sql_mode, ',X')",
                     "@@session.sql_mode = CONCAT(@@sql_mode, ',X')"
                 ),
-                set(Target::Names, "utf8mb4", "NAMES utf8mb4"),
+                assignment(Target::Names, "utf8mb4", "NAMES utf8mb4"),
             ]))
         );
         assert_eq!(
-            read("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").unwrap(),
-            Some(Command::Set(vec![set(
+            parse("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").unwrap(),
+            Some(Command::Set(vec![assignment(
                 Target::Transaction { session: true },
                 "ISOLATION LEVEL READ COMMITTED",
                 "SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED"
             )]))
         );
 
+        // The other commands.
         let cases = [
             (
                 "begin",
@@ -351,13 +384,14 @@ mod tests {
             ("SHOW FULL PROCESSLIST", Command::ShowProcesses),
         ];
         for (sql, command) in cases {
-            assert_eq!(read(sql).unwrap(), Some(command), "{sql}");
+            assert_eq!(parse(sql).unwrap(), Some(command), "{sql}");
         }
 
-        assert_eq!(read("SELECT 1").unwrap(), None);
-        assert_eq!(read("SHOW TABLES").unwrap(), None);
+        // Statements for the servers are not commands, and malformed commands are errors.
+        assert_eq!(parse("SELECT 1").unwrap(), None);
+        assert_eq!(parse("SHOW TABLES").unwrap(), None);
         for sql in ["BEGIN now", "SET a", "SET = 1", "KILL x", "COMMIT NO"] {
-            assert!(read(sql).is_err(), "{sql}");
+            assert!(parse(sql).is_err(), "{sql}");
         }
     }
 }

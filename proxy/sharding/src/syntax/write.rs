@@ -1,7 +1,7 @@
 //! Parsing of INSERT, REPLACE, UPDATE and DELETE.
 
 use super::{
-    Column, Delete, Expression, Insert, InsertRows, Parser, RowFilter, TableSource, Update,
+    Column, Delete, Expression, Insert, InsertRows, Parser, RowFilter, Span, TableSource, Update,
 };
 use crate::Rejection;
 
@@ -14,6 +14,7 @@ const WRITE_OPTIONS: [&str; 5] = [
 ];
 
 impl Parser<'_> {
+    /// Parses an INSERT or a REPLACE, starting at its first keyword.
     pub(super) fn parse_insert(&mut self) -> Result<Insert, Rejection> {
         self.position += 1;
         while self.accept_any(&WRITE_OPTIONS) {}
@@ -23,6 +24,7 @@ impl Parser<'_> {
             alias: None,
         };
 
+        // A parenthesis starts either the column list or a query.
         let has_columns =
             self.next_is("(") && !self.lookahead_is(1, "SELECT") && !self.lookahead_is(1, "WITH");
         let columns = if has_columns {
@@ -32,23 +34,7 @@ impl Parser<'_> {
         };
 
         let rows = if self.accept("VALUES") || self.accept("VALUE") {
-            let mut rows = Vec::new();
-            loop {
-                let from = self.position;
-                self.expect("(")?;
-                let mut values = Vec::new();
-                while !self.accept(")") {
-                    if !values.is_empty() {
-                        self.expect(",")?;
-                    }
-                    values.push(self.parse_expression()?);
-                }
-                rows.push((self.span_from(from), values));
-                if !self.accept(",") {
-                    break;
-                }
-            }
-            InsertRows::Values(rows)
+            InsertRows::Values(self.parse_value_rows()?)
         } else if self.accept("SET") {
             InsertRows::Set(self.parse_assignments()?)
         } else {
@@ -79,6 +65,26 @@ impl Parser<'_> {
             update,
             returning,
         })
+    }
+
+    /// Parses the rows after VALUES, and returns each with its span.
+    fn parse_value_rows(&mut self) -> Result<Vec<(Span, Vec<Expression>)>, Rejection> {
+        let mut rows = Vec::new();
+        loop {
+            let from = self.position;
+            self.expect("(")?;
+            let mut values = Vec::new();
+            while !self.accept(")") {
+                if !values.is_empty() {
+                    self.expect(",")?;
+                }
+                values.push(self.parse_expression()?);
+            }
+            rows.push((self.span_from(from), values));
+            if !self.accept(",") {
+                return Ok(rows);
+            }
+        }
     }
 
     fn parse_returning(&mut self) -> Result<Option<Vec<Expression>>, Rejection> {

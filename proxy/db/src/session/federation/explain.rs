@@ -1,6 +1,6 @@
 //! `EXPLAIN` of a federated query, which lists its steps without running them.
 
-use diwan_proxy_sharding::{Action, Format, FragmentRows, Plan};
+use diwan_proxy_sharding::{Action, Format, Fragment, FragmentRows, Plan};
 use diwan_wire_mysql::OkPacket;
 
 use super::{LogicalStatement, SUBQUERIES_MAX};
@@ -50,20 +50,23 @@ impl Session {
         Some(parts.iter().map(|part| part.source.to_string()).collect())
     }
 
+    /// Writes the steps of a federated query as a result set, without running them.
     pub(super) async fn explain_federation(
         &mut self,
         mut statement: LogicalStatement,
         format: Format,
     ) -> Result<(ResponseEnd, OkPacket), CommandError> {
         let mut steps = ExplainSteps::default();
-        let mut shards = None;
+        let mut merge_sources = None;
+        // Replace one subquery at a time by a placeholder for its value, until the planner accepts
+        // the remaining statement.
         for number in 1..=SUBQUERIES_MAX {
             let subqueries = self.database.planner.subqueries(
                 &statement.sql,
                 &statement.values(),
                 &self.context,
             )?;
-            let Some(subquery) = subqueries.first().filter(|_| shards.is_none()) else {
+            let Some(subquery) = subqueries.first().filter(|_| merge_sources.is_none()) else {
                 break;
             };
 
@@ -77,57 +80,25 @@ impl Session {
             );
 
             statement = statement.derived(&subquery.with_text(&name));
-            shards = self.source_names(&statement);
+            merge_sources = self.source_names(&statement);
         }
 
-        if let Some(sources) = shards {
-            let select_word = statement
+        if let Some(sources) = merge_sources {
+            // Show the query without the EXPLAIN in front of it.
+            let select_offset = statement
                 .sql
-                .windows(6)
-                .position(|select_word| select_word.eq_ignore_ascii_case(b"SELECT"));
+                .windows(b"SELECT".len())
+                .position(|word| word.eq_ignore_ascii_case(b"SELECT"));
             steps.add(
                 "merge",
                 None,
                 sources,
-                &statement.sql[select_word.unwrap_or(0)..],
+                &statement.sql[select_offset.unwrap_or(0)..],
             );
         } else if let Some(federation) = self.plan_federation(&statement, true)? {
+            // The query runs on temporary tables, each of which is filled by one copy step.
             for fragment in &federation.fragments {
-                let (sources, sql) = match &fragment.rows {
-                    FragmentRows::Catalog(read) => {
-                        let parts = self.catalog_parts(read)?;
-                        let sql = parts
-                            .first()
-                            .map(|(.., part)| part.sql.clone())
-                            .unwrap_or_default();
-                        (
-                            parts
-                                .iter()
-                                .map(|(.., part)| part.source.to_string())
-                                .collect(),
-                            sql,
-                        )
-                    }
-                    FragmentRows::Subquery(query) | FragmentRows::Table { query, .. } => {
-                        let mut query = statement.derived(query);
-                        let sources = self.source_names(&query).unwrap_or_default();
-                        if let FragmentRows::Table {
-                            keys: Some(keys), ..
-                        } = &fragment.rows
-                        {
-                            query.sql.extend(
-                                format!(" AND {} IN ({})", keys.column, keys.query).into_bytes(),
-                            );
-                        }
-                        if let FragmentRows::Table {
-                            page: Some(page), ..
-                        } = &fragment.rows
-                        {
-                            query.sql.extend(page);
-                        }
-                        (sources, query.sql)
-                    }
-                };
+                let (sources, sql) = self.describe_fragment(fragment, &statement)?;
                 steps.add("copy", Some(&fragment.table), sources, &sql);
             }
 
@@ -141,5 +112,49 @@ impl Session {
 
         self.client.write_table(&COLUMNS, &steps.0, format).await?;
         Ok((ResponseEnd::Rows, OkPacket::default()))
+    }
+
+    /// Returns the data sources from which a fragment's rows are read, and the query that reads
+    /// them.
+    fn describe_fragment(
+        &mut self,
+        fragment: &Fragment,
+        statement: &LogicalStatement,
+    ) -> Result<(Vec<String>, Vec<u8>), CommandError> {
+        Ok(match &fragment.rows {
+            FragmentRows::Catalog(read) => {
+                let parts = self.catalog_parts(read)?;
+                let sql = parts
+                    .first()
+                    .map(|(.., part)| part.sql.clone())
+                    .unwrap_or_default();
+                (
+                    parts
+                        .iter()
+                        .map(|(.., part)| part.source.to_string())
+                        .collect(),
+                    sql,
+                )
+            }
+            FragmentRows::Subquery(query) | FragmentRows::Table { query, .. } => {
+                let mut query = statement.derived(query);
+                let sources = self.source_names(&query).unwrap_or_default();
+                if let FragmentRows::Table {
+                    keys: Some(keys), ..
+                } = &fragment.rows
+                {
+                    query
+                        .sql
+                        .extend(format!(" AND {} IN ({})", keys.column, keys.query).into_bytes());
+                }
+                if let FragmentRows::Table {
+                    page: Some(page), ..
+                } = &fragment.rows
+                {
+                    query.sql.extend(page);
+                }
+                (sources, query.sql)
+            }
+        })
     }
 }

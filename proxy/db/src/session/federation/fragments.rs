@@ -67,6 +67,8 @@ impl Session {
         original
     }
 
+    /// Fills the temporary tables of a federation on `scratch`, in the order of its fragments, and
+    /// returns that connection.
     async fn load_each_fragment(
         &mut self,
         mut scratch: Box<ScratchConnection>,
@@ -87,7 +89,10 @@ impl Session {
                     has_timestamps,
                     ..
                 } => {
+                    // If a join restricts the rows, they are read with one query per batch of keys.
                     let conditions = key_conditions(&mut scratch, keys.as_ref()).await?;
+                    // The query returns TIMESTAMP values in UTC, so they must also be inserted in
+                    // UTC.
                     if *has_timestamps {
                         scratch.configure(USE_UTC).await?;
                     }

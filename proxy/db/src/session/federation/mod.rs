@@ -313,6 +313,8 @@ impl Session {
         Err(failed.map_or(rejection, |(_, error)| error).into())
     }
 
+    /// Runs a federated query on a connection of the scratch pool, which holds its temporary
+    /// tables. Writes the response, except for the final packet.
     async fn run_federation(
         &mut self,
         federation: &Federation,
@@ -351,6 +353,7 @@ impl Session {
         let mut activity = self.handle.activity();
         activity.backends.retain(|other| *other != connection_key);
         let (response, backend) = outcome?;
+        // An interrupted connection is closed instead of being reused.
         if let Some(backend) = backend.filter(|_| !activity.is_interrupted) {
             self.cluster.scratch.check_in(backend);
         }
@@ -415,11 +418,12 @@ impl Session {
         statement: &LogicalStatement,
         format: Format,
     ) -> Result<((ResponseEnd, OkPacket), Option<Backend>), FederationError> {
-        let described = federation
+        // Prepare the query on the real tables, to get the column names that the client expects.
+        let describe_sql = federation
             .describe
             .as_ref()
             .filter(|_| !self.has_table_locks());
-        let names = match described {
+        let real_columns = match describe_sql {
             Some(sql) => scratch
                 .backend
                 .prepare(sql)
@@ -438,7 +442,7 @@ impl Session {
 
         self.clear_diagnostics();
         let parameters = (format == Format::Binary).then_some(&statement.parameters[..]);
-        let started = async {
+        let start_query = async {
             scratch
                 .restore_settings(self.cluster.dialect.is_mariadb)
                 .await?;
@@ -446,8 +450,9 @@ impl Session {
             scratch.backend.read_response_start().await
         };
 
+        // If the client disconnects while the query runs, stop the query on the server.
         let response_start = tokio::select! {
-            response_start = started => response_start.map_err(|error| error.to_client_error())?,
+            result = start_query => result.map_err(|error| error.to_client_error())?,
             () = self.client.packets.closed() => {
                 let _ = self.cluster.clone().kill_query(scratch.backend.source, scratch.backend.id).await;
                 return Err(std::io::Error::from(std::io::ErrorKind::ConnectionAborted).into());
@@ -456,7 +461,7 @@ impl Session {
 
         let response_start = match response_start {
             ResponseStart::Columns(columns) => {
-                ResponseStart::Columns(scratch::with_real_names(columns, &names, federation))
+                ResponseStart::Columns(scratch::with_real_names(columns, &real_columns, federation))
             }
             other => other,
         };
@@ -469,26 +474,31 @@ impl Session {
                 }
             };
 
-        let finished = async {
-            self.context.found_rows = found_rows(
-                federation.found_rows,
-                self.client.rows,
-                Some(&mut scratch.backend),
-            )
-            .await;
-            if done.warnings > 0 {
-                let rows = scratch.backend.query_rows(b"SHOW WARNINGS").await?;
-                self.add_server_warnings(rows);
-            }
-            if federation.sets_variables {
-                scratch.backend.changed_variables.clear();
-                self.read_back_from(&mut scratch.backend, &statement.sql)
-                    .await?;
-            }
-            Ok::<_, BackendError>(())
-        };
-
-        finished.await.map_err(|error| error.to_client_error())?;
+        self.read_query_effects(&mut scratch.backend, federation, statement, &done)
+            .await
+            .map_err(|error| error.to_client_error())?;
         Ok(((ending, done), scratch.drop_tables(federation).await))
+    }
+
+    /// Copies the state that a federated query has left on its connection to the session: the value
+    /// of `FOUND_ROWS()`, the warnings and the user variables.
+    async fn read_query_effects(
+        &mut self,
+        backend: &mut Backend,
+        federation: &Federation,
+        statement: &LogicalStatement,
+        done: &OkPacket,
+    ) -> Result<(), BackendError> {
+        self.context.found_rows =
+            found_rows(federation.found_rows, self.client.rows, Some(backend)).await;
+        if done.warnings > 0 {
+            let rows = backend.query_rows(b"SHOW WARNINGS").await?;
+            self.add_server_warnings(rows);
+        }
+        if federation.sets_variables {
+            backend.changed_variables.clear();
+            self.read_back_from(backend, &statement.sql).await?;
+        }
+        Ok(())
     }
 }

@@ -517,14 +517,16 @@ impl ScratchConnection {
         };
 
         let literals = RowLiterals::new(&definitions);
+        // `values` becomes `None` at the first row that exceeds a limit or has no usable literal.
+        // The remaining rows are still read, so that the connection stays usable.
         let mut values = Some(Vec::new());
-        let mut bytes = 0;
+        let mut total_bytes = 0;
         while let Row::Row(row) = self.backend.read_row().await? {
             let mut literal = Vec::new();
-            bytes += row.len();
+            total_bytes += row.len();
             values.take_if(|values| {
                 values.len() == KEYS_MAX
-                    || bytes > KEYS_BYTES_MAX
+                    || total_bytes > KEYS_BYTES_MAX
                     || literals.write_row(&row, &mut literal).is_err()
             });
 

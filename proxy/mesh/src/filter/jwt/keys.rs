@@ -31,6 +31,8 @@ pub(super) struct RemoteKeys {
 }
 
 impl KeySource {
+    /// Parses the source of a provider's keys. Local keys are loaded now, while remote ones are
+    /// downloaded on first use.
     pub(super) fn read(provider: &Section<'_>, clusters: &Clusters) -> Option<Self> {
         if let Some(local) = provider.section(provider.key_spelling("local_jwks")) {
             let json = match local.text("filename") {

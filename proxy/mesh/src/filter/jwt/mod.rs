@@ -22,7 +22,8 @@ use crate::worker::Worker;
 #[derive(Debug)]
 pub(super) struct JwtAuthn {
     providers: Arc<[Provider]>,
-    /// The first rule whose path matches applies. A rule without a requirement admits every request.
+    /// The first rule whose path matches applies. A rule without a requirement admits every
+    /// request.
     rules: Vec<(PathMatch, Option<Arc<Requirement>>)>,
     bypass_cors_preflight: bool,
 }
@@ -135,6 +136,8 @@ impl Filter for JwtAuthn {
         !self.matching_rules(path).is_empty()
     }
 
+    /// Verifies the request's tokens against the requirements of its path, and passes their claims
+    /// on as headers.
     fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
         // Hosts trust the headers with claims, so the caller's own copies are always removed.
         let claim_headers = self.providers.iter().flat_map(Provider::output_headers);
@@ -161,6 +164,8 @@ impl Filter for JwtAuthn {
         let target = request.target();
         let metrics = request.listener().metrics.clone();
 
+        // Verification is asynchronous, because it may have to download keys. All requirements must
+        // be met, but only the last one changes the headers.
         Verdict::Wait(Box::pin(async move {
             let mut result = requirement.check(&providers, &tokens, &mut edits).await;
             for earlier_requirement in requirements {

@@ -72,6 +72,8 @@ impl TokenError {
 }
 
 impl Provider {
+    /// Parses a provider: where its tokens are found, how they are verified, and which of their
+    /// claims become headers. The keys and their defaults are those of Envoy's `JwtProvider`.
     pub(super) fn read(name: &str, section: &Section<'_>, clusters: &Clusters) -> Option<Self> {
         let strings = |key| {
             section
@@ -176,16 +178,16 @@ impl Provider {
         audiences: Option<&[String]>,
         edits: &mut HeaderOptions,
     ) -> Result<(), TokenError> {
-        let mut verified = Err(TokenError::Missing);
+        // The claims of the last token are the ones that are forwarded.
+        let mut last_verified = None;
         for token in tokens {
-            verified = Ok((
-                token,
-                self.verify_claims(&token.text, audiences.unwrap_or(&self.audiences))
-                    .await?,
-            ));
+            let claims = self
+                .verify_claims(&token.text, audiences.unwrap_or(&self.audiences))
+                .await?;
+            last_verified = Some((token, claims));
         }
+        let (token, claims) = last_verified.ok_or(TokenError::Missing)?;
 
-        let (token, claims) = verified?;
         if !self.forward {
             edits
                 .remove
@@ -198,6 +200,7 @@ impl Provider {
             set_header(name, encoded_payload(&token.text).to_owned());
         }
         for (name, claim) in &self.claim_headers {
+            // A name with dots is either one claim, or a path into nested claims.
             match claims.get(claim).or_else(|| {
                 claim
                     .split('.')
@@ -212,6 +215,7 @@ impl Provider {
         Ok(())
     }
 
+    /// Verifies a token's issuer, signature, validity period and audience, and returns its claims.
     async fn verify_claims(&self, token: &str, audiences: &[String]) -> Result<Json, TokenError> {
         // The issuer is compared first, so that a token of another provider causes no key download.
         let unverified = URL_SAFE_NO_PAD
@@ -227,8 +231,8 @@ impl Provider {
             return Err(TokenError::Issuer);
         }
 
-        // `jsonwebtoken` skips an optional claim that it cannot parse, so each claim that is present
-        // is required.
+        // `jsonwebtoken` skips an optional claim that it cannot parse, so each claim that is
+        // present is required.
         let mut required: Vec<_> = ["exp", "nbf"]
             .into_iter()
             .filter(|name| unverified.get(name).is_some())

@@ -6,7 +6,8 @@ use crate::route::HeaderOptions;
 /// The tokens that a rule demands.
 #[derive(Debug)]
 pub(super) enum Requirement {
-    /// A valid token of the provider with this index. The audiences, if any, replace the provider's.
+    /// A valid token of the provider with this index. The audiences, if any, replace the
+    /// provider's.
     Provider(usize, Option<Vec<String>>),
     Any(Vec<Self>),
     All(Vec<Self>),
@@ -19,6 +20,7 @@ pub(super) enum Requirement {
 impl Requirement {
     /// Parses a requirement. Returns `None` for an empty one, which Envoy treats as always met.
     pub(super) fn read(section: &Section<'_>, providers: &[Provider]) -> Option<Self> {
+        // Each closure reads one form of a requirement, and returns `None` if its key is absent.
         let provider = |section: &Section<'_>, audiences| {
             let key = section.key_spelling("provider_name");
             let name = section.text(key)?;
@@ -102,6 +104,8 @@ impl Requirement {
                 Err(error)
             }
 
+            // Any provider may accept the token. `AllowMissing` fails only for an invalid token,
+            // and `AllowMissingOrFailed` never fails.
             Self::AllowMissing | Self::AllowMissingOrFailed => {
                 let alternatives = Self::Any(
                     (0..providers.len())

@@ -49,11 +49,14 @@ pub(super) async fn call_plugin(
     }
 }
 
+/// Sends a request's headers to a plugin process in a gRPC call, and returns the status that the
+/// plugin responds with.
 async fn send_call(
     process: &Arc<Process>,
     address: &Address,
     headers: &[(String, String)],
 ) -> Result<i32, String> {
+    // Each thread keeps one connection per plugin. A restart of the plugin invalidates it.
     let key = Arc::as_ptr(process).addr();
     let cached = CONNECTIONS.with_borrow(|connections| connections.get(&key).cloned());
     let cached = cached

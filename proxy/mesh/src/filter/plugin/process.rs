@@ -106,6 +106,8 @@ impl Process {
         }
     }
 
+    /// Starts the plugin's process, unless it is already running or its restart backoff has not
+    /// expired. The outcome is published through `status_sender`.
     fn start_if_needed(self: &Arc<Self>) {
         let mut state = self.lock();
         if matches!(
@@ -133,38 +135,50 @@ impl Process {
                 let output = child.take_stdout();
                 state.child = Some(child);
 
-                let process = Arc::downgrade(self);
-                let incarnation = state.incarnation;
-                thread::spawn(move || {
-                    let Some(output) = output else { return };
-                    let mut output = BufReader::new(output);
-                    let first_line = read_line(&mut output);
-                    // If the child prints nothing, the timeout thread below kills it, which ends
-                    // the read above.
-                    if let Some(process) = process.upgrade() {
-                        process.handle_handshake_line(incarnation, first_line.as_deref());
-                    }
-                    while let Some(line) = read_line(&mut output) {
-                        tracing::info!(target: "plugin", "{line}");
-                    }
-                    if let Some(process) = process.upgrade() {
-                        process.handle_exit(incarnation);
-                    }
-                });
-
-                let process = Arc::downgrade(self);
-                let incarnation = state.incarnation;
-                thread::spawn(move || {
-                    thread::sleep(START_TIMEOUT);
-                    if let Some(process) = process.upgrade()
-                        && *process.status_sender.borrow() == Status::Starting
-                        && process.lock().incarnation == incarnation
-                    {
-                        process.kill();
-                    }
-                });
+                self.spawn_output_reader(state.incarnation, output);
+                self.spawn_start_timer(state.incarnation);
             }
         }
+    }
+
+    /// Starts a thread that handles the child's handshake line, logs its further output, and
+    /// reports its exit when the output ends.
+    fn spawn_output_reader(
+        self: &Arc<Self>,
+        incarnation: u64,
+        output: Option<impl Read + Send + 'static>,
+    ) {
+        let process = Arc::downgrade(self);
+        thread::spawn(move || {
+            let Some(output) = output else { return };
+            let mut output = BufReader::new(output);
+            // If the child prints nothing, the start timer kills it, which ends this read.
+            let first_line = read_line(&mut output);
+            if let Some(process) = process.upgrade() {
+                process.handle_handshake_line(incarnation, first_line.as_deref());
+            }
+
+            while let Some(line) = read_line(&mut output) {
+                tracing::info!(target: "plugin", "{line}");
+            }
+            if let Some(process) = process.upgrade() {
+                process.handle_exit(incarnation);
+            }
+        });
+    }
+
+    /// Starts a thread that kills the child if it has not completed its handshake in time.
+    fn spawn_start_timer(self: &Arc<Self>, incarnation: u64) {
+        let process = Arc::downgrade(self);
+        thread::spawn(move || {
+            thread::sleep(START_TIMEOUT);
+            if let Some(process) = process.upgrade()
+                && *process.status_sender.borrow() == Status::Starting
+                && process.lock().incarnation == incarnation
+            {
+                process.kill();
+            }
+        });
     }
 
     fn spawn(&self) -> Result<Child, String> {

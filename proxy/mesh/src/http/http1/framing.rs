@@ -1,5 +1,5 @@
-//! Decodes the framing of a body (RFC 9112, 6 and 7.1). It is strict, because a proxy and a host that
-//! disagree about the end of a body let a caller smuggle requests.
+//! Decodes the framing of a body (RFC 9112, 6 and 7.1). It is strict, because a proxy and a host
+//! that disagree about the end of a body let a caller smuggle requests.
 
 use bytes::{Buf as _, BytesMut};
 
@@ -40,15 +40,17 @@ impl Framing {
         }
     }
 
-    /// Takes the next chunk from `input`. Returns `None` if the body has ended or more input is needed.
+    /// Takes the next chunk from `input`. Returns `None` if the body has ended or more input is
+    /// needed.
     pub(super) fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Chunk>, ParseError> {
         while !input.is_empty() {
+            // Takes up to `limit` bytes, and returns them with the number of bytes still expected.
             let mut take = |limit: u64| {
                 let count = limit.min(input.len() as u64);
                 (input.split_to(count as usize).freeze(), limit - count)
             };
 
-            let (data, next) = match *self {
+            let (data, next_state) = match *self {
                 Self::Done => break,
                 Self::UntilClose => (take(u64::MAX).0, Self::UntilClose),
                 Self::Length(remaining) => {
@@ -59,18 +61,20 @@ impl Framing {
                     let (data, remaining) = take(remaining);
                     (data, Self::ChunkData(remaining))
                 }
+                // Both states expect a line: the empty one that ends a chunk, or the size of the
+                // next chunk.
                 Self::ChunkData(0) | Self::ChunkSize => {
-                    let Some(end) = find_line_end(input)? else {
+                    let Some(line_end) = find_line_end(input)? else {
                         break;
                     };
-                    *self = match (*self, &input[..end]) {
+                    *self = match (*self, &input[..line_end]) {
                         (Self::ChunkSize, line) => {
                             parse_chunk_size(line).ok_or(ParseError(400, "invalid chunk size"))?
                         }
                         (_, []) => Self::ChunkSize,
                         _ => return Err(ParseError(400, "a chunk is longer than its size")),
                     };
-                    input.advance(end + 2);
+                    input.advance(line_end + 2);
                     continue;
                 }
                 Self::Trailers(ref mut search) => {
@@ -82,7 +86,7 @@ impl Framing {
                 }
             };
 
-            *self = next;
+            *self = next_state;
             return Ok(Some(Chunk::Data(data)));
         }
         Ok(None)

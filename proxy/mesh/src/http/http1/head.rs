@@ -105,7 +105,7 @@ pub(super) fn parse_request(input: &mut BytesMut) -> Result<Option<ParsedRequest
 
     let mut fields = [const { MaybeUninit::uninit() }; FIELDS_MAX];
     let mut request = httparse::Request::new(&mut []);
-    let Some(bytes) = check_parse_status(
+    let Some(head_bytes) = check_parse_status(
         request.parse_with_uninit_headers(truncate_to_head_limit(input), &mut fields),
         input,
     )?
@@ -122,7 +122,7 @@ pub(super) fn parse_request(input: &mut BytesMut) -> Result<Option<ParsedRequest
     }
 
     let is_http_1_0 = request.version == Some(0);
-    let mut headers = collect_headers(request.headers, bytes);
+    let mut headers = collect_headers(request.headers, head_bytes);
     if headers.get_all("host").count() > 1 {
         return Err(ParseError(400, "there is more than one Host header"));
     }
@@ -136,7 +136,7 @@ pub(super) fn parse_request(input: &mut BytesMut) -> Result<Option<ParsedRequest
         && upgrades_to_websocket(&headers);
     let keep_alive = remove_hop_by_hop(&mut headers, is_http_1_0, is_websocket);
 
-    input.advance(bytes);
+    input.advance(head_bytes);
     let head = RequestHead {
         method,
         target,
@@ -189,7 +189,7 @@ pub(super) fn parse_response(
     // A proxy has to remove such spaces from a response (RFC 9112, 5.1).
     config.allow_spaces_after_header_name_in_responses(true);
 
-    let Some(bytes) = check_parse_status(
+    let Some(head_bytes) = check_parse_status(
         config.parse_response_with_uninit_headers(
             &mut parsed,
             truncate_to_head_limit(input),
@@ -206,7 +206,7 @@ pub(super) fn parse_response(
         .filter(|code| *code >= 100)
         .ok_or(ParseError(400, "invalid status"))?;
     let is_http_1_0 = parsed.version == Some(0);
-    let mut headers = collect_headers(parsed.headers, bytes);
+    let mut headers = collect_headers(parsed.headers, head_bytes);
     let is_websocket = status == 101 && upgrades_to_websocket(&headers);
     let framing = match status {
         101 if is_websocket => Framing::UntilClose,
@@ -224,12 +224,13 @@ pub(super) fn parse_response(
 
     let keep_alive = remove_hop_by_hop(&mut headers, is_http_1_0, is_websocket)
         && framing != Framing::UntilClose;
+    // The reason phrase is stored only if it differs from the standard one.
     let reason = parsed
         .reason
         .filter(|reason| *reason != default_reason_phrase(status))
         .map(Box::from);
 
-    input.advance(bytes);
+    input.advance(head_bytes);
     Ok(Some(ParsedResponse {
         response: Response {
             status,

@@ -121,6 +121,8 @@ pub(in crate::http) async fn serve_connection(caller: Rc<Caller>, socket: Socket
 }
 
 impl Connection {
+    /// Polls for the next request head. Stops if the server closes or releases the connection, if
+    /// the peer disconnects, or if no complete head has arrived by `deadline`.
     fn poll_request(
         &self,
         cx: &mut Context<'_>,
@@ -228,10 +230,12 @@ impl Connection {
             && (self.wire.framing.get() == Framing::Done || self.skip_body().await)
     }
 
+    /// Handles one request and writes its response. Returns whether the connection can serve
+    /// another request.
     async fn respond(&self, caller: &Rc<Caller>, request: ParsedRequest, body: Body) -> bool {
         let ParsedRequest {
             head,
-            is_http_1_0: is_one_zero,
+            is_http_1_0,
             mut keep_alive,
             ..
         } = request;
@@ -245,11 +249,13 @@ impl Connection {
             _ if response.status == 101 => BodyEncoding::UntilClose,
             _ if !has_body(&method, response.status) => BodyEncoding::Absent,
             Some(length) => BodyEncoding::Length(length),
-            None if is_one_zero => BodyEncoding::UntilClose,
+            None if is_http_1_0 => BodyEncoding::UntilClose,
             None => BodyEncoding::Chunked,
         };
 
         let mut out = allocate_output(&response.headers, &response.body);
+        // A partly written `100 Continue` must be completed, while one that has not started is
+        // dropped. In both cases the caller may not send its body, so the connection is closed.
         let interim = self.interim.take();
         out.extend_from_slice(
             interim
@@ -262,7 +268,7 @@ impl Connection {
             && interim.is_none()
             && !caller.connection.is_draining();
         let connection = if keep_alive {
-            is_one_zero.then_some("keep-alive")
+            is_http_1_0.then_some("keep-alive")
         } else {
             Some("close")
         };

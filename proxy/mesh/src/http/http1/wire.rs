@@ -50,7 +50,8 @@ impl Wire {
             .release(self.input.into_inner().to_vec())
     }
 
-    /// Appends received bytes to the input, and returns their number. It is 0 at the end of the stream.
+    /// Appends received bytes to the input, and returns their number. It is 0 at the end of the
+    /// stream.
     pub(super) fn poll_fill(&self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let input = &mut *self.input.borrow_mut();
         if input.is_empty() {
@@ -144,7 +145,8 @@ impl Wire {
         let _ = poll_fn(|cx| Pin::new(&mut *self.socket.borrow_mut()).poll_shutdown(cx)).await;
     }
 
-    /// Writes the head in `out` and then the body. Everything that is available goes into one write.
+    /// Writes the head in `out` and then the body. Everything that is available goes into one
+    /// write.
     pub(super) async fn send(
         &self,
         mut out: Vec<u8>,
@@ -155,7 +157,8 @@ impl Wire {
         loop {
             let gathered =
                 poll_fn(|cx| gather_body_output(cx, &mut out, body, &mut encoding)).await;
-            // The part before a failure is still sent, so that the receiver sees where the body broke off.
+            // The part before a failure is still sent, so that the receiver sees where the body
+            // broke off.
             let written = self.write(&out).await;
             let has_ended = gathered.map_err(SendError::Source)?;
             written?;
@@ -208,6 +211,7 @@ fn gather_body_output(
                 out.extend_from_slice(&data);
                 out.extend_from_slice(b"\r\n");
             }
+            // The remaining cases are the end of the body, with or without trailers.
             (_, BodyEncoding::Length(1..)) => return Poll::Ready(Err(mismatch())),
             (final_chunk, encoding) => {
                 if *encoding == BodyEncoding::Chunked {

@@ -37,13 +37,14 @@ use crate::worker::Worker;
 
 /// Maximum unforwarded data of one response, in bytes.
 const STREAM_WINDOW: u32 = 4 << 20;
-/// Maximum number of streams on one connection. The connection's window covers all their windows, so
-/// callers that do not read cannot stall the others.
+/// Maximum number of streams on one connection. The connection's window covers all their windows,
+/// so callers that do not read cannot stall the others.
 const STREAMS_MAX: usize = 500;
 const CONNECTION_WINDOW: u32 = STREAM_WINDOW * (STREAMS_MAX as u32 + 1);
 
-/// Time for which a connection gets no new stream after it has refused one. gRPC servers count a stream
-/// against their limit for a moment after its end, so an immediate retry would be refused again.
+/// Time for which a connection gets no new stream after it has refused one. gRPC servers count a
+/// stream against their limit for a moment after its end, so an immediate retry would be refused
+/// again.
 const REFUSED_STREAM_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The HTTP/2 connections of a worker, by host ID.
@@ -55,7 +56,8 @@ pub(in crate::http) struct SharedConnections(
 #[derive(Default)]
 struct HostConnections {
     connections: Vec<Rc<Connection>>,
-    /// The result of the connection attempt in progress, for which all requests without a slot wait.
+    /// The result of the connection attempt in progress, for which all requests without a slot
+    /// wait.
     dialing: Option<watch::Receiver<Option<Result<(), ConnectError>>>>,
 }
 
@@ -249,11 +251,14 @@ fn to_request_error(error: &h2::Error) -> RequestError {
     }
 }
 
+/// Converts a request head to HTTP/2. `length` is the size of the body, if known. Returns `None` if
+/// the authority or the target is invalid.
 fn build_request_head(
     request: &RequestHead,
     host: &Host,
     length: Option<u64>,
 ) -> Option<hyper::Request<()>> {
+    // The path of a Unix socket is not a valid authority.
     let default_authority = if host.address.contains('/') {
         "localhost"
     } else {
@@ -286,6 +291,7 @@ fn build_request_head(
     *head.method_mut() = request.method.clone();
     *head.headers_mut() = to_header_map(&request.headers, length, &["host", "sec-websocket-key"]);
 
+    // HTTP/2 opens a WebSocket with an extended CONNECT (RFC 8441).
     if request.is_websocket {
         *head.method_mut() = Method::CONNECT;
         head.extensions_mut()
@@ -370,6 +376,7 @@ async fn add_connection(
         Ok((connection, driver, open))
     };
 
+    // Notify the requests that wait for this connection, and add it to the pool.
     let connected = connect.await;
     let (driver, _open) = {
         let mut by_host = worker.http.http2.0.borrow_mut();

@@ -150,6 +150,8 @@ fn to_request_head(parts: Parts) -> Option<RequestHead> {
     })
 }
 
+/// Handles the request of one HTTP/2 stream and sends its response. A reset by the caller cancels
+/// the request.
 async fn serve_stream(
     mut exchange: Exchange,
     parts: Parts,
@@ -187,6 +189,8 @@ async fn serve_stream(
     }
 
     let mut length = response.body.length();
+    // HTTP/2 accepts a WebSocket with 200 instead of 101 (RFC 8441). A response without a body,
+    // such as one to HEAD, keeps its declared length.
     if response.status == 101 {
         (response.status, length) = (200, None);
     } else if !has_body(&method, response.status) {

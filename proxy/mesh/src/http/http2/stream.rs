@@ -14,8 +14,8 @@ use crate::http::message::is_hop_by_hop;
 use crate::http::upload::SendError;
 use crate::http::{BodySource, Chunk, NextChunk};
 
-/// Maximum memory overhead of the small frames that `h2` holds for a connection, in bytes. It covers the
-/// frames that arrive in one burst, before their streams have read ahead.
+/// Maximum memory overhead of the small frames that `h2` holds for a connection, in bytes. It
+/// covers the frames that arrive in one burst, before their streams have read ahead.
 pub(super) const SMALL_FRAME_BYTES_MAX: usize = 64 << 20;
 
 /// Appends received fields. Cookies are joined, as HTTP/1 and the routes need (RFC 9113, 8.2.3).
@@ -107,6 +107,7 @@ pub(super) async fn send_body(
 ) -> Result<(), SendError> {
     let closed = |_| SendError::Receiver;
     loop {
+        // While waiting for the body, also watch for a reset by the peer.
         let next = poll_fn(|cx| match body.poll_next(cx) {
             Poll::Ready(next) => Poll::Ready(next.map_err(SendError::Source)),
             Poll::Pending => stream.poll_reset(cx).map(|_| Err(SendError::Receiver)),

@@ -129,8 +129,8 @@ impl<'s> QueryAnalysis<'_, 's> {
         }
     }
 
-    /// Follows a column through derived tables that neither combine nor limit rows, so that join keys
-    /// can be read from, and applied to, the table inside.
+    /// Follows a column through derived tables that neither combine nor limit rows, so that join
+    /// keys can be read from, and applied to, the table inside.
     pub(super) fn base_column(&self, column: MemberColumn) -> MemberColumn {
         let lexed = self.request.lexed;
         let inner = || {
@@ -248,6 +248,8 @@ impl<'s> QueryAnalysis<'_, 's> {
     fn move_conditions(&self, table: &DerivedTable<'s>) -> Option<Vec<Edit>> {
         let lexed = self.request.lexed;
         let reader = &self.names.blocks[self.names.members[table.member].block];
+        // Filtering earlier must not change the result, as it could below an outer join, a window
+        // or an aggregate over all rows.
         if self.names.members[table.member].nullable
             || reader.parent.is_some()
             || table.select.has_windows(table.query)
@@ -256,22 +258,24 @@ impl<'s> QueryAnalysis<'_, 's> {
             return None;
         }
 
+        // Each moved condition is replaced by TRUE in the reader.
         let mut edits = Vec::new();
-        let mut moved = Vec::new();
+        let mut moved_parts = Vec::new();
         for condition in conjuncts(reader.select?.condition.as_ref()?) {
-            if let Some(bits) = self.inner_condition(table, condition) {
+            if let Some(inner_parts) = self.inner_condition(table, condition) {
                 edits.push(Edit::replace(
                     lexed.byte_range(condition.span.from, condition.span.to),
                     " TRUE ",
                 ));
-                moved.extend(bits);
+                moved_parts.extend(inner_parts);
             }
         }
 
-        if moved.is_empty() {
+        if moved_parts.is_empty() {
             return None;
         }
 
+        // Append the conditions to the derived table's WHERE clause, or give it one.
         let (end, opening) = match &table.select.condition {
             Some(existing) => {
                 let range = lexed.byte_range(existing.span.from, existing.span.to);
@@ -283,10 +287,10 @@ impl<'s> QueryAnalysis<'_, 's> {
                 " WHERE TRUE",
             ),
         };
-        moved.insert(0, EditPart::Text(opening.to_owned()));
+        moved_parts.insert(0, EditPart::Text(opening.to_owned()));
         edits.push(Edit {
             range: end..end,
-            replacement: moved,
+            replacement: moved_parts,
         });
         Some(edits)
     }
@@ -310,6 +314,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             return None;
         }
 
+        // Each sort key must be a column of the derived table.
         let mut replacement = Vec::new();
         for key in order {
             let column = self.sorted_column(block, &key.value)?;
@@ -328,6 +333,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             replacement.extend(key.descending.then(|| EditPart::Text(" DESC".to_owned())));
         }
 
+        // The reader still applies its offset, so the derived table also returns the skipped rows.
         replacement.push(EditPart::Text(format!(
             " LIMIT {}",
             offset.saturating_add(count)

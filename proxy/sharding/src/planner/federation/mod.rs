@@ -142,10 +142,10 @@ impl Planner {
         uses_subqueries: bool,
     ) -> Result<Option<Federation>, Rejection> {
         // The statement that is being planned, if it is not the client's.
-        let mut current: Option<Written> = None;
+        let mut rewritten: Option<Written> = None;
         loop {
-            let (sql, values) = match &current {
-                Some(current) => (&current.sql[..], current.values(parameters)),
+            let (sql, values) = match &rewritten {
+                Some(rewritten) => (&rewritten.sql[..], rewritten.values(parameters)),
                 None => (sql, parameters.to_vec()),
             };
 
@@ -162,17 +162,19 @@ impl Planner {
                 }
             })?;
 
-            match (step, &current) {
+            match (step, &rewritten) {
                 (None, _) => return Ok(None),
                 (Some(Ok(federation)), None) => return Ok(Some(federation)),
-                (Some(Ok(federation)), Some(current)) => {
-                    return Ok(Some(federation.rebased(&current.parameters)));
+                (Some(Ok(federation)), Some(rewritten)) => {
+                    // The placeholders of a rewritten statement must refer to the client's
+                    // parameters.
+                    return Ok(Some(federation.rebased(&rewritten.parameters)));
                 }
                 (Some(Err(mut expanded)), _) => {
-                    current.iter().for_each(|current| {
-                        rebase_arguments(&mut expanded.parameters, &current.parameters)
+                    rewritten.iter().for_each(|rewritten| {
+                        rebase_arguments(&mut expanded.parameters, &rewritten.parameters)
                     });
-                    current = Some(expanded);
+                    rewritten = Some(expanded);
                 }
             }
         }
@@ -197,7 +199,7 @@ impl Planner {
 
             let (inner, explains) = match &*statement {
                 Statement::Explain(inner) => (&**inner, true),
-                rewritten => (rewritten, false),
+                other => (other, false),
             };
             let Statement::Query(query) = inner else {
                 return Ok(None);
@@ -213,6 +215,8 @@ impl Planner {
             names.analyze_query(query, None, BlockRole::Top);
             let trace = names.trace.take().unwrap_or_default();
 
+            // A query on copies can neither lock rows, nor keep state on a connection, nor follow a
+            // hint.
             let has_locks = request.effects.uses_named_lock
                 || trace.queries.iter().any(|(query, _)| query.locks);
             if has_locks || request.effects.sets_last_id || request.hinted_source().is_some() {
@@ -315,28 +319,30 @@ impl QueryAnalysis<'_, '_> {
     /// several. MySQL cannot open a temporary table twice in one query.
     fn expand_common_table(&self) -> Result<Option<Written>, Rejection> {
         let lexed = self.request.lexed;
+        // The reference of a recursive table to itself does not count.
         let reads = self
             .trace
             .common_reads
             .iter()
             .filter(|read| !read.definition.contains(read.at));
 
-        let count = |definition: Span| {
+        let read_count = |definition: Span| {
             reads
                 .clone()
                 .filter(|read| read.definition == definition)
                 .count()
         };
 
-        let repeated = reads.clone().rfind(|read| count(read.definition) > 1);
-        let Some(read) = repeated.filter(|_| !self.request.planner.is_mariadb) else {
+        let repeated_read = reads.clone().rfind(|read| read_count(read.definition) > 1);
+        let Some(read) = repeated_read.filter(|_| !self.request.planner.is_mariadb) else {
             return Ok(None);
         };
         if self.trace.common_reads.len() > 2 * FRAGMENTS_MAX || lexed.end > EXPANDED_BYTES_MAX {
             return Err(too_many_tables_error());
         }
 
-        let name = lexed.byte_range(read.at, read.at + 1);
+        // Replace `t` by `(WITH t AS (...) SELECT * FROM t) t`.
+        let name_range = lexed.byte_range(read.at, read.at + 1);
         let mut replacement = vec![
             EditPart::Text(
                 if read.is_recursive {
@@ -348,10 +354,10 @@ impl QueryAnalysis<'_, '_> {
             ),
             EditPart::Copy(lexed.byte_range(read.definition.from, read.definition.to)),
             EditPart::Text(" SELECT * FROM ".to_owned()),
-            EditPart::Copy(name.clone()),
+            EditPart::Copy(name_range.clone()),
             EditPart::Text(") ".to_owned()),
         ];
-        replacement.extend((!read.has_alias).then(|| EditPart::Copy(name.clone())));
+        replacement.extend((!read.has_alias).then(|| EditPart::Copy(name_range.clone())));
 
         let mut written = self.request.start_with_hints();
         let whole_statement = Span {
@@ -361,7 +367,7 @@ impl QueryAnalysis<'_, '_> {
         self.request.copy_tokens(
             whole_statement,
             vec![Edit {
-                range: name,
+                range: name_range,
                 replacement,
             }],
             &mut written,
@@ -390,17 +396,21 @@ impl QueryAnalysis<'_, '_> {
         Ok(required)
     }
 
+    /// Plans the federation: chooses the data source that runs the query, creates a fragment for
+    /// each table or reducing subquery, and rewrites the query to read those.
     fn build_federation(&self, uses_subqueries: bool) -> Result<Federation, Rejection> {
         let request = self.request;
         let lexed = self.request.lexed;
         let query_range = lexed.byte_range(self.query.span.from, self.query.span.to);
-        let required = self.required_source()?;
-        let described = request.rewrite_for_any_shard(self.query, query_range, required)?;
+        let required_source = self.required_source()?;
+        // Prefer a data source that has all real tables, because it can describe the result
+        // exactly.
+        let described = request.rewrite_for_any_shard(self.query, query_range, required_source)?;
 
         let source = described
             .as_ref()
             .map(|(source, _)| *source)
-            .or(required)
+            .or(required_source)
             .or(request.function_source())
             .unwrap_or_else(|| request.available_source(request.rules.default_source));
         request.require_functions(&request.rules.sources[source])?;
@@ -408,10 +418,11 @@ impl QueryAnalysis<'_, '_> {
         let mut fragments = Vec::new();
         let mut edits = request.session_edits()?;
         // The subqueries that are fragments, each with its table.
-        let mut replaced: Vec<(&Query, String)> = Vec::new();
+        let mut replaced_subqueries: Vec<(&Query, String)> = Vec::new();
+        // A subquery inside a replaced one is already part of that fragment.
         for &(query, role) in self.trace.queries.iter().filter(|_| uses_subqueries) {
             let table = fragment_name(fragments.len());
-            if !replaced
+            if !replaced_subqueries
                 .iter()
                 .any(|(outer, _)| outer.span.contains(query.span.from))
                 && let Some(fragment) = self.subquery_fragment(query, role, source, &table)?
@@ -420,31 +431,32 @@ impl QueryAnalysis<'_, '_> {
                     lexed.byte_range(query.span.from, query.span.to),
                     format!("SELECT * FROM {table}"),
                 ));
-                replaced.push((query, table));
+                replaced_subqueries.push((query, table));
                 fragments.push(fragment);
             }
         }
 
-        self.table_fragments(source, &replaced, &mut fragments, &mut edits)?;
+        self.table_fragments(source, &replaced_subqueries, &mut fragments, &mut edits)?;
         if fragments.len() > FRAGMENTS_MAX {
             return Err(too_many_tables_error());
         }
 
+        // A rewritten select item needs an alias to keep the column name that the client expects.
         let is_rewritten = |span: Span| {
             let bytes = lexed.byte_range(span.from, span.to);
             edits.iter().any(|edit| bytes.contains(&edit.range.start))
         };
-        let titles = request.alias_edits_where(self.query, &is_rewritten);
+        let alias_edits = request.alias_edits_where(self.query, &is_rewritten);
         // A title inside a replaced branch of a UNION would be appended to its replacement.
         let is_kept = |start: &usize| {
-            !replaced.iter().any(|(query, _)| {
+            !replaced_subqueries.iter().any(|(query, _)| {
                 lexed
                     .byte_range(query.span.from, query.span.to)
                     .contains(start)
             })
         };
         edits.extend(
-            titles
+            alias_edits
                 .into_iter()
                 .filter(|(start, _)| is_kept(start))
                 .map(|(_, edit)| edit),
@@ -462,7 +474,7 @@ impl QueryAnalysis<'_, '_> {
                 .map(|(_, written)| written.sql),
             found_rows: request.found_rows_source(self.query),
             sets_variables: request.effects.sets_variables,
-            reads_real_tables: required.is_some()
+            reads_real_tables: required_source.is_some()
                 || request.effects.function_effect == FunctionEffect::Reads,
             explains: request.explains,
         })

@@ -94,6 +94,8 @@ impl QueryAnalysis<'_, '_> {
         };
 
         let item = if let ExpressionKind::Constant(index) = value.kind {
+            // A position starts at 1. It can be resolved only if it is a literal and no `*`
+            // precedes it.
             let Some(Literal::Integer(position)) = self
                 .request
                 .constants()
@@ -102,10 +104,10 @@ impl QueryAnalysis<'_, '_> {
             else {
                 return None;
             };
-            let mut leading = items
+            let mut items_before_star = items
                 .iter()
                 .take_while(|item| matches!(item.value, ItemValue::Expression(_)));
-            leading.nth(usize::try_from(position - 1).ok()?)?
+            items_before_star.nth(usize::try_from(position - 1).ok()?)?
         } else {
             let column = plain_column(value)?;
             if column.table.is_some() {
@@ -114,6 +116,8 @@ impl QueryAnalysis<'_, '_> {
 
             let name = lexed.unquoted_name(column.name).to_lowercase();
             let Some(item) = self.output_item(block, &name) else {
+                // No single select item has this name. It is a table's column, unless it is an
+                // alias.
                 let is_alias = items
                     .iter()
                     .filter_map(|item| item.alias)
@@ -164,6 +168,8 @@ impl QueryAnalysis<'_, '_> {
     }
 
     /// Returns the page of a member if it is the first table of a suitable block.
+    ///
+    /// A page is the ORDER BY and LIMIT with which only the needed rows of the table are copied.
     pub(super) fn page_for_member(
         &self,
         member: usize,
@@ -175,6 +181,7 @@ impl QueryAnalysis<'_, '_> {
         let select = self.names.blocks[block].select?;
         let limit = self.names.blocks[block].query?.limit?;
 
+        // Every copied row must reach the result: no join and no later condition may remove it.
         let mut members = self.names.members_of(block);
         let mut conditions = select.condition.iter().flat_map(conjuncts);
         if members.next() != Some(member)
@@ -189,7 +196,7 @@ impl QueryAnalysis<'_, '_> {
         let mut clauses = self.page_order_clause(member, table)?;
 
         // If no join multiplies rows, the skipped result rows are the table's first ones.
-        let is_to_one = members.all(|joined| {
+        let has_only_to_one_joins = members.all(|joined| {
             self.is_unique(joined, |column| {
                 filters.edges.iter().any(|edge| {
                     edge.reduces
@@ -200,17 +207,18 @@ impl QueryAnalysis<'_, '_> {
             })
         });
 
+        // The copy then skips those rows, and the query's own offset becomes 0.
         let offset_edit = limit
             .offset
-            .filter(|_| is_to_one)
+            .filter(|_| has_only_to_one_joins)
             .map(|index| Edit::replace(lexed.byte_range(index, index + 1), " 0 "));
-        let rows = if is_to_one {
+        let limit_clause = if has_only_to_one_joins {
             format!(" LIMIT {offset}, {count}")
         } else {
             format!(" LIMIT {}", offset.saturating_add(count))
         };
 
-        clauses.extend(rows.bytes());
+        clauses.extend(limit_clause.bytes());
         Some(Page {
             clauses,
             offset_edit,

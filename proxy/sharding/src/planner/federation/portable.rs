@@ -57,7 +57,8 @@ const PURE_FUNCTIONS: &[&str] = &[
     "YEARWEEK",
 ];
 
-/// Functions that read the variable `timestamp`, which the session sets for all steps of a statement.
+/// Functions that read the variable `timestamp`, which the session sets for all steps of a
+/// statement.
 pub(super) const CLOCK_FUNCTIONS: &[&str] = &[
     "CURDATE",
     "CURRENT_DATE",
@@ -87,21 +88,23 @@ pub(super) fn portable_columns<'s>(
     let mut pending = vec![value];
 
     while let Some(value) = pending.pop() {
-        let mut units = 0;
+        let mut skipped_arguments = 0;
         match &value.kind {
             ExpressionKind::Column(column) => columns.push(column),
             ExpressionKind::Call(call) => {
-                let is_known = [PURE_FUNCTIONS, CLOCK_FUNCTIONS, allowed]
+                let is_portable = [PURE_FUNCTIONS, CLOCK_FUNCTIONS, allowed]
                     .iter()
                     .any(|names| lexed.token_is_any(call.name, names));
-                if !is_known || lexed.token_is(call.name.saturating_sub(1), ".") {
+                // A qualified name denotes a stored function.
+                if !is_portable || lexed.token_is(call.name.saturating_sub(1), ".") {
                     return None;
                 }
-                units = usize::from(lexed.token_is_any(call.name, UNIT_FUNCTIONS));
+                skipped_arguments = usize::from(lexed.token_is_any(call.name, UNIT_FUNCTIONS));
             }
             ExpressionKind::Query(_) | ExpressionKind::Exists(_) | ExpressionKind::InQuery(..) => {
                 return None;
             }
+            // The parser represents a variable as an expression without children.
             ExpressionKind::Other(items) if items.is_empty() => {
                 let is_variable = |index: usize| {
                     matches!(
@@ -115,7 +118,7 @@ pub(super) fn portable_columns<'s>(
             }
             _ => {}
         }
-        pending.extend(value.children().skip(units));
+        pending.extend(value.children().skip(skipped_arguments));
     }
     Some(columns)
 }

@@ -90,9 +90,11 @@ impl Subquery {
         ))
     }
 
+    /// Returns the SQL that replaces the subquery's text, given its result. Each value in `rows` is
+    /// already a literal. Returns `None` if no literal has the same meaning.
     fn result_as_literals(&self, columns: &[Column], rows: &[Vec<String>]) -> Option<String> {
         // In general, a string literal would not have the collation and coercibility of the column.
-        let prefix = |column: &Column| match column.kind {
+        let type_prefix = |column: &Column| match column.kind {
             _ if column.is_number() || self.usage == SubqueryUsage::Key => Some(""),
             kind::DATE => Some("DATE "),
             kind::DATETIME | kind::TIMESTAMP => Some("TIMESTAMP "),
@@ -109,7 +111,7 @@ impl Subquery {
                 Some(value.clone())
             }
             ([value], [column]) if !is_invalid_date(column, value.as_bytes()) => {
-                Some(format!("{}{value}", prefix(column)?))
+                Some(format!("{}{value}", type_prefix(column)?))
             }
             _ => None,
         };
@@ -251,7 +253,8 @@ impl<'s> QueryAnalysis<'_, 's> {
             .is_some_and(|select| span.contains(select.end - 1))
     }
 
-    /// Returns whether a query reads a sharded or single table and refers to nothing outside itself.
+    /// Returns whether a query reads a sharded or single table and refers to nothing outside
+    /// itself.
     fn is_independent(&self, query: &Query) -> bool {
         let names = &self.names;
         let span = query.span;
@@ -367,16 +370,17 @@ impl<'s> QueryAnalysis<'_, 's> {
         }
     }
 
-    /// Returns whether a subquery has the type and collation of the column that it is compared with,
-    /// or `None` if one side is not a known column.
+    /// Returns whether a subquery has the type and collation of the column that it is compared
+    /// with, or `None` if one side is not a known column.
     fn matches_operand(&self, query: &Query) -> Option<bool> {
         let names = &self.names;
         let own_block = names.blocks.iter().position(|block| {
             block
                 .query
-                .is_some_and(|own_block| own_block.span == query.span)
+                .is_some_and(|block_query| block_query.span == query.span)
         })?;
 
+        // Descend through the conditions to the IN or the comparison that contains the subquery.
         let mut pending: Vec<_> = self
             .trace
             .conditions
@@ -395,6 +399,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                 _ => None,
             };
 
+            // `BINARY x` is parsed as a column, but does not have that column's collation.
             let operand = operand.filter(|operand| {
                 !(operand.span.from..operand.span.to)
                     .any(|index| names.lexed.token_is(index, "BINARY"))
@@ -416,6 +421,8 @@ impl<'s> QueryAnalysis<'_, 's> {
         None
     }
 
+    /// Returns a subquery as a statement of its own, if it can run first and be replaced by its
+    /// result as literals.
     pub(super) fn replaceable_subquery(
         &self,
         query: &'s Query,
@@ -423,21 +430,8 @@ impl<'s> QueryAnalysis<'_, 's> {
     ) -> Option<Subquery> {
         let lexed = self.request.lexed;
         let span = query.span;
-        // Elsewhere, a literal would change the type of a result column or denote a position.
-        let is_in_result = self.names.blocks.iter().any(|block| {
-            let items = block.select.iter().flat_map(|select| {
-                select
-                    .items
-                    .iter()
-                    .map(|item| item.span)
-                    .chain([select.group_span])
-            });
-            let order = block
-                .query
-                .iter()
-                .flat_map(|query| query.order.iter().map(|order| order.value.span));
-            items.chain(order).any(|clause| clause.contains(span.from))
-        });
+        // In the result, a literal would change the type of a column or denote a position.
+        let is_in_result = self.is_in_result_clause(span);
 
         let mut usage = self.subquery_usage(query, BlockRole::Expression);
         if is_in_result || usage == SubqueryUsage::Table || !self.is_independent(query) {
@@ -458,41 +452,26 @@ impl<'s> QueryAnalysis<'_, 's> {
         });
 
         let mut edits = Vec::new();
+        // A literal would lose digits. The only supported case is an average.
         if usage != SubqueryUsage::Exists && self.has_hidden_digits(query) {
-            let [item] = &select?.items[..] else {
-                return None;
-            };
-            let value = select?.values().next()?;
-            let ExpressionKind::Call(call) = &value.kind else {
-                return None;
-            };
-            if usage != SubqueryUsage::Scalar || !lexed.token_is(call.name, "AVG") || call.window {
+            if usage != SubqueryUsage::Scalar {
                 return None;
             }
-
-            let arguments = EditPart::Copy(lexed.byte_range(call.name + 1, value.span.to));
-            let replacement = vec![
-                EditPart::Text("SUM".to_owned()),
-                arguments.clone(),
-                EditPart::Text(", COUNT".to_owned()),
-                arguments,
-            ];
-            edits.push(Edit {
-                range: lexed.byte_range(item.span.from, item.span.to),
-                replacement,
-            });
+            edits.push(self.average_as_sum_and_count(select?)?);
             usage = SubqueryUsage::Average;
         } else if let Some(select) = select.filter(|select| {
             usage == SubqueryUsage::In
                 && select.distinct.is_none()
                 && !select.aggregates_to_one_row(lexed)
         }) {
+            // IN ignores duplicates, so remove them to stay within the limit of values.
             let start = lexed
                 .byte_range(select.items[0].span.from, select.items[0].span.to)
                 .start;
             edits.push(Edit::replace(start..start, " DISTINCT "));
         }
 
+        // One more row than the maximum reveals that there are too many.
         let limit = if usage == SubqueryUsage::Exists {
             1
         } else {
@@ -516,6 +495,52 @@ impl<'s> QueryAnalysis<'_, 's> {
         })
     }
 
+    /// Returns whether `span` lies in a select list, a GROUP BY clause or an ORDER BY clause.
+    fn is_in_result_clause(&self, span: Span) -> bool {
+        self.names.blocks.iter().any(|block| {
+            let items = block.select.iter().flat_map(|select| {
+                select
+                    .items
+                    .iter()
+                    .map(|item| item.span)
+                    .chain([select.group_span])
+            });
+            let order = block
+                .query
+                .iter()
+                .flat_map(|query| query.order.iter().map(|order| order.value.span));
+            items.chain(order).any(|clause| clause.contains(span.from))
+        })
+    }
+
+    /// Returns the edit that replaces `AVG(x)` by `SUM(x), COUNT(x)`, or `None` if `select` has any
+    /// other select list.
+    fn average_as_sum_and_count(&self, select: &Select) -> Option<Edit> {
+        let lexed = self.request.lexed;
+        let [item] = &select.items[..] else {
+            return None;
+        };
+        let value = select.values().next()?;
+        let ExpressionKind::Call(call) = &value.kind else {
+            return None;
+        };
+        if !lexed.token_is(call.name, "AVG") || call.window {
+            return None;
+        }
+
+        let arguments = EditPart::Copy(lexed.byte_range(call.name + 1, value.span.to));
+        let replacement = vec![
+            EditPart::Text("SUM".to_owned()),
+            arguments.clone(),
+            EditPart::Text(", COUNT".to_owned()),
+            arguments,
+        ];
+        Some(Edit {
+            range: lexed.byte_range(item.span.from, item.span.to),
+            replacement,
+        })
+    }
+
     /// Returns the fragment for a subquery that has fewer rows than its tables.
     pub(super) fn subquery_fragment(
         &self,
@@ -536,7 +561,8 @@ impl<'s> QueryAnalysis<'_, 's> {
         let is_smaller = usage == SubqueryUsage::Exists
             || query.limit.is_some()
             || only_select(query).is_some_and(is_grouped);
-        let is_whole = role == BlockRole::Top
+        // The statement itself is not a fragment, but a branch of its UNION may be one.
+        let is_whole_statement = role == BlockRole::Top
             && (self.query.further_operands.is_empty()
                 || query.span == self.query.span
                 || request.effects.counts_rows);
@@ -544,7 +570,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             && usage != SubqueryUsage::Exists
             && self.has_hidden_digits(query);
 
-        if !is_smaller || is_whole || loses_digits || !self.is_independent(query) {
+        if !is_smaller || is_whole_statement || loses_digits || !self.is_independent(query) {
             return Ok(None);
         }
 
@@ -561,16 +587,17 @@ impl<'s> QueryAnalysis<'_, 's> {
 
         // The server derives the column types from the same query on one shard, without running it.
         let range = lexed.byte_range(query.span.from, query.span.to);
-        let Some((_, shard)) = request.rewrite_for_any_shard(query, range, Some(source))? else {
+        let Some((_, shard_query)) = request.rewrite_for_any_shard(query, range, Some(source))?
+        else {
             return Ok(None);
         };
 
         let mut create = Written {
-            parameters: shard.parameters,
+            parameters: shard_query.parameters,
             ..Written::default()
         };
         create.push(format!("CREATE TEMPORARY TABLE {table} SELECT * FROM ("));
-        create.push(shard.sql);
+        create.push(shard_query.sql);
         create.push(") AS fragment LIMIT 0");
 
         Ok(Some(Fragment {

@@ -78,6 +78,21 @@ fn index_definition(column: &Column) -> Option<String> {
     Some(format!("KEY ({}{prefix})", quote_identifier(&column.name)))
 }
 
+/// Returns the fragment that copies a view of `information_schema` into `table`.
+fn catalog_fragment(table: String, read: CatalogRead) -> Fragment {
+    let mut create = Written::default();
+    create.push(format!(
+        "CREATE TEMPORARY TABLE {table} SELECT * FROM information_schema.{} LIMIT 0",
+        read.view.name
+    ));
+    Fragment {
+        table,
+        origin: read.view.name.to_owned(),
+        create,
+        rows: FragmentRows::Catalog(read),
+    }
+}
+
 impl<'s> QueryAnalysis<'_, 's> {
     /// Adds the fragments of all tables outside the `replaced` subqueries, and the edits that make
     /// the query read them.
@@ -93,36 +108,25 @@ impl<'s> QueryAnalysis<'_, 's> {
         let filters = self.collect_filters();
 
         // The temporary table and the selectivity of each member that can supply join keys.
-        let mut loaded: HashMap<usize, (String, Selectivity)> = HashMap::new();
-        let mut pending: Vec<(usize, &Table)> = Vec::new();
+        let mut loaded_tables: HashMap<usize, (String, Selectivity)> = HashMap::new();
+        let mut pending_tables: Vec<(usize, &Table)> = Vec::new();
 
+        // Sort the members into those that need no copy and those that wait for one.
         for (member, from_member) in names.members.iter().enumerate() {
             match &from_member.kind {
                 MemberKind::Derived { blocks, .. } => {
-                    let query = blocks
-                        .first()
-                        .filter(|_| blocks.len() == 1)
-                        .and_then(|&block| names.blocks[block].query);
-                    let replacement = replaced
-                        .iter()
-                        .find(|(other, _)| query.is_some_and(|query| query.span == other.span));
-                    // A column list after the alias renames the columns.
-                    let has_own_names = |query: &Query| {
-                        !lexed.token_is(query.span.from - 2, "AS")
-                            && !(2..4).any(|ahead| lexed.token_is(query.span.to + ahead, "("))
-                    };
-                    if let Some((_, table)) = replacement
-                        .filter(|(query, _)| query.span.from >= 2 && has_own_names(query))
-                    {
-                        loaded.insert(member, (table.clone(), Selectivity::Range));
+                    if let Some(table) = self.replacement_table(blocks, replaced) {
+                        loaded_tables.insert(member, (table.to_owned(), Selectivity::Range));
                     }
                 }
 
+                // The table is read by a subquery that is a fragment itself.
                 MemberKind::Table { name, .. }
                     if replaced
                         .iter()
                         .any(|(query, _)| query.span.contains(name.name)) => {}
 
+                // The query reads this view itself instead of a copy.
                 MemberKind::Table { .. } if self.uses_quotient(member) => {
                     let mentions = names
                         .mentions
@@ -139,52 +143,29 @@ impl<'s> QueryAnalysis<'_, 's> {
                     columns,
                     ..
                 } => {
-                    let temporary = self
-                        .request
-                        .context
-                        .temporary
-                        .as_ref()
-                        .filter(|_| !names.is_in_other_database(*name));
-                    let columns =
-                        columns.or_else(|| temporary?.table("", &lexed.unquoted_name(name.name)));
                     if let Some(read) = self.catalog_read(member, *name) {
                         let table = fragment_name(fragments.len());
-                        let mut create = Written::default();
-                        create.push(format!("CREATE TEMPORARY TABLE {table} SELECT * FROM information_schema.{} LIMIT 0", read.view.name));
                         edits.extend(self.table_edit(member, &table));
-                        fragments.push(Fragment {
-                            table,
-                            origin: read.view.name.to_owned(),
-                            create,
-                            rows: FragmentRows::Catalog(read),
-                        });
-                    } else if let Some(columns) = columns {
-                        pending.push((member, columns));
-                    } else if *location != TableLocation::Unknown
-                        || !names.is_in_other_database(*name)
-                    {
-                        let text = format!(
-                            "Table '{}.{}' doesn't exist",
-                            self.request.database,
-                            lexed.unquoted_name(name.name)
-                        );
-                        return Err(Rejection::new(1146, b"42S02", text, ""));
+                        fragments.push(catalog_fragment(table, read));
+                    } else if let Some(table) = self.table_to_copy(*name, *location, *columns)? {
+                        pending_tables.push((member, table));
                     }
                 }
             }
         }
 
-        let mut pages: HashMap<usize, Page> = pending
+        let mut pages: HashMap<usize, Page> = pending_tables
             .iter()
             .filter_map(|&(member, table)| {
                 Some((member, self.page_for_member(member, table, &filters)?))
             })
             .collect();
 
+        // Copy the tables in an order in which the keys of earlier ones reduce the later ones.
         while let Some((index, selectivity, keys)) =
-            self.next_table(&pending, &filters, &pages, &loaded)
+            self.next_table(&pending_tables, &filters, &pages, &loaded_tables)
         {
-            let (member, columns) = pending.remove(index);
+            let (member, columns) = pending_tables.remove(index);
             let table = fragment_name(fragments.len());
             edits.extend(self.table_edit(member, &table));
             edits.extend(
@@ -206,12 +187,74 @@ impl<'s> QueryAnalysis<'_, 's> {
                 create: self.create_statement(member, &needed, &filters, source, &table),
                 rows: self.table_rows(member, &needed, &filters, keys, page),
             });
-            loaded.insert(member, (table, selectivity));
+            loaded_tables.insert(member, (table, selectivity));
         }
 
-        // The temporary tables have aliases, which cannot be qualified with a database.
+        edits.extend(self.qualifier_edits(&loaded_tables));
+        Ok(())
+    }
+
+    /// Returns the temporary table that has replaced the derived table with these `blocks`, if it
+    /// has the same column names.
+    fn replacement_table<'r>(
+        &self,
+        blocks: &[usize],
+        replaced: &'r [(&Query, String)],
+    ) -> Option<&'r str> {
+        let lexed = self.request.lexed;
+        let &[block] = blocks else {
+            return None;
+        };
+        let span = self.names.blocks[block].query?.span;
+        let (_, table) = replaced.iter().find(|(query, _)| query.span == span)?;
+
+        // A column list after the alias renames the columns. A common table, which follows `AS (`,
+        // may have such a list as well.
+        let has_own_names = span.from >= 2
+            && !lexed.token_is(span.from - 2, "AS")
+            && !(2..4).any(|ahead| lexed.token_is(span.to + ahead, "("));
+        has_own_names.then_some(table.as_str())
+    }
+
+    /// Returns the definition of a table that must be copied, which may be one of the session's
+    /// temporary tables. Returns `None` for a table of another database, which the query reads in
+    /// place.
+    fn table_to_copy<'t>(
+        &'t self,
+        name: TableName,
+        location: TableLocation,
+        definition: Option<&'t Table>,
+    ) -> Result<Option<&'t Table>, Rejection> {
+        let lexed = self.request.lexed;
+        let is_in_other_database = self.names.is_in_other_database(name);
+        let temporary = self
+            .request
+            .context
+            .temporary
+            .as_ref()
+            .filter(|_| !is_in_other_database);
+        let definition =
+            definition.or_else(|| temporary?.table("", &lexed.unquoted_name(name.name)));
+
+        if definition.is_none() && (location != TableLocation::Unknown || !is_in_other_database) {
+            let text = format!(
+                "Table '{}.{}' doesn't exist",
+                self.request.database,
+                lexed.unquoted_name(name.name)
+            );
+            return Err(Rejection::new(1146, b"42S02", text, ""));
+        }
+        Ok(definition)
+    }
+
+    /// Returns the edits that remove the database from references such as `db.t.column`. The
+    /// temporary tables have aliases, which cannot be qualified with a database.
+    fn qualifier_edits(&self, loaded_tables: &HashMap<usize, (String, Selectivity)>) -> Vec<Edit> {
+        let names = &self.names;
+        let lexed = self.request.lexed;
+        let mut edits = Vec::new();
         for mention in &names.mentions {
-            let is_copied = loaded.contains_key(&mention.member)
+            let is_copied = loaded_tables.contains_key(&mention.member)
                 || self.request.catalog_view(mention.name).is_some();
             let is_reference = matches!(names.members[mention.member].kind, MemberKind::Table { name, .. } if name.name != mention.name.name);
             if let Some(database) = mention.name.database.filter(|_| is_copied && is_reference) {
@@ -221,10 +264,11 @@ impl<'s> QueryAnalysis<'_, 's> {
                 ));
             }
         }
-        Ok(())
+        edits
     }
 
-    /// Selects the waiting table that probably has the fewest needed rows.
+    /// Selects the waiting table that probably has the fewest needed rows. Returns its index in
+    /// `pending`, its selectivity, and the join keys of a loaded table that reduce its rows.
     fn next_table(
         &self,
         pending: &[(usize, &Table)],
@@ -233,25 +277,11 @@ impl<'s> QueryAnalysis<'_, 's> {
         loaded: &HashMap<usize, (String, Selectivity)>,
     ) -> Option<(usize, Selectivity, Option<JoinKeys>)> {
         let candidate = |(index, &(member, _)): (usize, &(usize, &Table))| {
-            let conditions = filters
-                .conditions
-                .iter()
-                .filter(|(own_selectivity, _)| *own_selectivity == member);
-            let own_selectivity = conditions.map(|(_, condition)| match condition.kind {
-                ExpressionKind::Compare(Comparison::Equal, _) | ExpressionKind::In(_) => {
-                    Selectivity::Equality
-                }
-                _ => Selectivity::Range,
-            });
+            let own_selectivity =
+                self.own_selectivity(member, filters, pages.contains_key(&member));
 
-            let is_sharded = matches!(self.names.members[member].kind, MemberKind::Table { location, .. } if location.is_sharded());
-            let page = pages.get(&member).map(|_| Selectivity::Page);
-            let own_selectivity = own_selectivity.chain(page).max().unwrap_or(if is_sharded {
-                Selectivity::All
-            } else {
-                Selectivity::Unsharded
-            });
-
+            // Of the loaded tables that this one is joined to, the most selective supplies the
+            // keys.
             let edges = filters.edges.iter().filter(|edge| edge.reduces);
             let joined = edges
                 .clone()
@@ -271,10 +301,10 @@ impl<'s> QueryAnalysis<'_, 's> {
 
             // The nullable side of an outer join waits for the other side, whose keys reduce it.
             let is_waiting = |member: usize| pending.iter().any(|(other, _)| *other == member);
-            let reduces = |own_selectivity: usize, other: usize| {
+            let reduces = |own: usize, other: usize| {
                 edges
                     .clone()
-                    .any(|edge| (edge.own.0, edge.other.0) == (own_selectivity, other))
+                    .any(|edge| (edge.own.0, edge.other.0) == (own, other))
             };
             let is_dependent = edges.clone().any(|edge| {
                 edge.own.0 == member && is_waiting(edge.other.0) && !reduces(edge.other.0, member)
@@ -290,6 +320,8 @@ impl<'s> QueryAnalysis<'_, 's> {
             )
         };
 
+        // Prefer an independent table, then a selective one, then one with keys, and then the
+        // first.
         let candidates = pending.iter().enumerate().map(candidate);
         let best = candidates.max_by_key(|(index, selectivity, keys, is_dependent)| {
             (!is_dependent, *selectivity, keys.is_some(), Reverse(*index))
@@ -297,7 +329,33 @@ impl<'s> QueryAnalysis<'_, 's> {
         best.map(|(index, selectivity, keys, _)| (index, selectivity, keys))
     }
 
+    /// Estimates the selectivity of a member from its own conditions and its page, without joins.
+    fn own_selectivity(&self, member: usize, filters: &Filters<'_>, has_page: bool) -> Selectivity {
+        let conditions = filters
+            .conditions
+            .iter()
+            .filter(|(owner, _)| *owner == member);
+        let selectivities = conditions.map(|(_, condition)| match condition.kind {
+            ExpressionKind::Compare(Comparison::Equal, _) | ExpressionKind::In(_) => {
+                Selectivity::Equality
+            }
+            _ => Selectivity::Range,
+        });
+
+        let is_sharded = matches!(
+            self.names.members[member].kind,
+            MemberKind::Table { location, .. } if location.is_sharded()
+        );
+        let page = has_page.then_some(Selectivity::Page);
+        selectivities.chain(page).max().unwrap_or(if is_sharded {
+            Selectivity::All
+        } else {
+            Selectivity::Unsharded
+        })
+    }
+
     /// Returns the columns of a member that the query may read.
+    /// This overestimates: a column counts if its name appears anywhere in the statement.
     fn needed_columns<'t>(&self, member: usize, table: &'t Table) -> Vec<&'t Column> {
         let lexed = self.request.lexed;
         let from_member = &self.names.members[member];
@@ -306,6 +364,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             .map(|index| lexed.unquoted_name(index).to_lowercase())
             .collect();
 
+        // A `*` needs all columns, except directly inside EXISTS, which ignores the select list.
         let block = &self.names.blocks[from_member.block];
         let is_in_exists = block.query.is_some_and(|query| {
             query.span.from >= 2
@@ -326,6 +385,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                 ItemValue::Expression(_) => false,
             });
 
+        // A NATURAL join compares columns without naming them.
         let needs_all_columns = has_star || words.contains("natural");
         let is_named = |column: &Column| words.contains(&column.name.to_lowercase());
         let mut needed: Vec<_> = table
@@ -341,6 +401,9 @@ impl<'s> QueryAnalysis<'_, 's> {
         needed
     }
 
+    /// Returns the statement that creates the temporary table `table` for a member on the data
+    /// source `source`. It has the `needed` columns, a column for the score of each full-text
+    /// search, and indexes on the join columns.
     fn create_statement(
         &self,
         member: usize,
@@ -358,7 +421,7 @@ impl<'s> QueryAnalysis<'_, 's> {
                     .stored_tables(name)
                     .find(|(table_source, _)| *table_source == source)
             });
-        let defined = needed
+        let explicit_columns = needed
             .iter()
             .filter(|column| template.is_none() || !has_lossy_type(column));
 
@@ -377,7 +440,7 @@ impl<'s> QueryAnalysis<'_, 's> {
         let searches = self
             .member_searches(member)
             .map(|search| format!("{} DOUBLE NULL INVISIBLE", search_column_name(search)));
-        let definitions: Vec<String> = defined
+        let definitions: Vec<String> = explicit_columns
             .map(|column| column_definition(column))
             .chain(searches)
             .chain(indexes)
@@ -403,6 +466,8 @@ impl<'s> QueryAnalysis<'_, 's> {
         create
     }
 
+    /// Returns the source of a member's rows: a query for its `needed` columns and its search
+    /// scores, with the conditions that concern only this member.
     fn table_rows(
         &self,
         member: usize,
@@ -437,6 +502,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             query.push(&lexed.sql[lexed.byte_range(name.database.unwrap_or(name.name), end)]);
         }
 
+        // `TRUE` lets each further condition be appended with AND, also those for the join keys.
         query.push(" WHERE TRUE");
         for (_, condition) in filters
             .conditions

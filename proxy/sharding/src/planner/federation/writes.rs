@@ -115,7 +115,8 @@ impl Planner {
 }
 
 impl<'s> PlanRequest<'s> {
-    /// Plans a statement that was derived from this one, with references to the client's parameters.
+    /// Plans a statement that was derived from this one, with references to the client's
+    /// parameters.
     fn plan_derived(&self, written: &Written) -> Option<Plan> {
         let mut plan = self
             .planner
@@ -127,6 +128,8 @@ impl<'s> PlanRequest<'s> {
         Some(plan)
     }
 
+    /// Plans an UPDATE or DELETE with LIMIT across shards in two steps. A locking query first finds
+    /// out how many of the rows each shard has, and the write then runs with those limits.
     fn plan_limited_write(
         &self,
         source: &TableSource,
@@ -137,6 +140,7 @@ impl<'s> PlanRequest<'s> {
             limit.offset.is_none() && matches!(source, TableSource::Table { .. })
         })?;
 
+        // The write is the statement up to the keyword LIMIT.
         let mut unlimited = self.start_with_hints();
         self.copy_tokens(
             Span {
@@ -148,9 +152,9 @@ impl<'s> PlanRequest<'s> {
         );
         let mut write = self.plan_derived(&unlimited)?;
 
-        let start = format!("SELECT {FIRST_SHARD_NUMBER}");
+        let select_prefix = format!("SELECT {FIRST_SHARD_NUMBER}");
         let mut query = self.start_with_hints();
-        query.push(format!("{start} AS diwan_shard FROM "));
+        query.push(format!("{select_prefix} AS diwan_shard FROM "));
         self.copy_tokens(source_span, Vec::new(), &mut query);
         query.push(" ");
         self.copy_tokens(filter.span, Vec::new(), &mut query);
@@ -160,8 +164,9 @@ impl<'s> PlanRequest<'s> {
         // Both statements have the same table and condition, so their parts correspond.
         let counts = vec![0; parts_mut(&mut write)?.len()];
         let reads = parts_mut(&mut selection).filter(|reads| reads.len() == counts.len())?;
+        // Make each part of the query return its own number.
         for (number, read) in (FIRST_SHARD_NUMBER..).zip(reads) {
-            let rest = read.sql.strip_prefix(start.as_bytes())?;
+            let rest = read.sql.strip_prefix(select_prefix.as_bytes())?;
             read.sql = [format!("SELECT {number}").as_bytes(), rest].concat();
         }
 
@@ -179,17 +184,18 @@ impl<'s> PlanRequest<'s> {
             return None;
         };
         let table = self.name_resolver().table_location(name).1?;
-        let given = self.given_columns(insert, Some(table))?;
+        let given_columns = self.given_columns(insert, Some(table))?;
         let rows = insert.value_rows()?;
 
-        let is_clock = |value: &&&Expression| {
+        // The value must depend on the clock, but on no column and on no state of a server.
+        let reads_clock = |value: &&&Expression| {
             (value.span.from..value.span.to).any(|index| {
                 lexed.token_is_any(index, CLOCK_FUNCTIONS) || lexed.token_is(index, "SYSDATE")
             }) && portable_columns(lexed, value, &["SYSDATE"])
                 .is_some_and(|columns| columns.is_empty())
         };
 
-        let content = |span: Span| {
+        let expression_text = |span: Span| {
             let mut written = Written::default();
             self.copy_tokens(span, Vec::new(), &mut written);
             (written.values(self.parameters), written.sql)
@@ -199,12 +205,13 @@ impl<'s> PlanRequest<'s> {
             .key_columns()
             .into_iter()
             .find_map(|key| {
-                let position = given.iter().position(|column| column == key)?;
+                let position = given_columns.iter().position(|column| column == key)?;
                 let values = rows.iter().filter_map(|row| row.get(position));
                 let mut spans: Vec<Span> =
-                    values.filter(is_clock).map(|value| value.span).collect();
-                let first = content(*spans.first()?);
-                spans.retain(|span| content(*span) == first);
+                    values.filter(reads_clock).map(|value| value.span).collect();
+                // One query replaces all rows that have the same expression as the first.
+                let first_expression = expression_text(*spans.first()?);
+                spans.retain(|span| expression_text(*span) == first_expression);
 
                 // The cast rounds the value as the column does.
                 let (prefix, suffix) = match table.column(key)?.class {

@@ -41,13 +41,15 @@ impl<'r> MergeBuilder<'r, '_, '_> {
 
     /// Resolves all provisional positions and adds the helper columns to the statement.
     pub(super) fn finish_helper_columns(&mut self) {
-        let count = self.helper_columns.len();
+        // `End(n)` counts from the last column. The helper column with index i has the provisional
+        // position `usize::MAX - i`, while a select item moves away from the end by all helpers.
+        let helper_count = self.helper_columns.len();
         let resolve = |position: &mut ColumnPosition| {
             if let ColumnPosition::End(index) = position {
                 *index = if *index > usize::MAX / 2 {
-                    count - 1 - (usize::MAX - *index)
+                    helper_count - 1 - (usize::MAX - *index)
                 } else {
-                    *index + count
+                    *index + helper_count
                 };
             }
         };
@@ -91,11 +93,12 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             filter.visit_positions(&resolve);
         }
 
-        self.merge.hidden = count;
-        let Some(last) = self.select.items.last() else {
+        // Append the helper columns to the select list. The client does not see them.
+        self.merge.hidden = helper_count;
+        let Some(last_item) = self.select.items.last() else {
             return;
         };
-        let end = self.byte_range(last.span).end;
+        let end = self.byte_range(last_item.span).end;
         let replacement: Vec<EditPart> = std::mem::take(&mut self.helper_columns)
             .into_iter()
             .flatten()
@@ -108,6 +111,8 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         }
     }
 
+    /// Returns the type class that determines how an expression is sorted, or `None` if it is
+    /// unknown. `Double` stands for any computed number.
     pub(super) fn value_class(&self, value: &Expression) -> Option<TypeClass> {
         match &value.kind {
             ExpressionKind::Column(column) => {
@@ -187,6 +192,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         let class = self.value_class(value);
         let is_instant = self.is_timestamp(value);
 
+        // In the pattern, `#` stands for the expression.
         let pattern = match class {
             // Local times repeat when daylight saving time ends. The zero value has no Unix time.
             _ if is_instant => "IFNULL(UNIX_TIMESTAMP(#), # + 0)",
@@ -196,7 +202,8 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             // Emulate PAD SPACE: trailing spaces are ignored, and a longer string compares against
             // a space.
             Some(TypeClass::Text { .. }) => "WEIGHT_STRING(CONCAT(RTRIM(#), ' '))",
-            // Only the server can determine an expression's collation, and whether it has PAD SPACE.
+            // Only the server can determine an expression's collation, and whether it has PAD
+            // SPACE.
             None => {
                 "WEIGHT_STRING(IF(CONCAT(#) = CONCAT(#, ' '), CONCAT(RTRIM(#), ' '), CONCAT(#)))"
             }
@@ -224,16 +231,21 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             pattern.to_owned()
         };
 
-        let mut bits = Vec::new();
+        let mut edit_parts = Vec::new();
         for text in pattern.split('#') {
-            bits.extend([
+            edit_parts.extend([
                 EditPart::Text(text.to_owned()),
                 EditPart::Copy(self.byte_range(value.span)),
             ]);
         }
-        bits.pop();
+        // The last piece of the pattern is not followed by the expression.
+        edit_parts.pop();
         Ok(Some(Weight {
-            position: self.add_helper_column("WEIGHT_DERIVED", self.helper_columns.len(), bits),
+            position: self.add_helper_column(
+                "WEIGHT_DERIVED",
+                self.helper_columns.len(),
+                edit_parts,
+            ),
             is_instant,
         }))
     }
@@ -244,7 +256,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             ExpressionKind::Column(column) => Some(column),
             _ => None,
         };
-        let alias = column
+        let by_alias = column
             .filter(|column| column.table.is_none())
             .and_then(|column| {
                 let name = self.names.lexed.unquoted_name(column.name);
@@ -273,12 +285,13 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         let is_column = resolved.as_ref().is_some_and(|(member, name)| {
             self.names.member_column_definition(*member, name).is_some()
         });
-        let named = if is_group && is_column {
+        let by_name = if is_group && is_column {
             by_column
         } else {
-            alias.or(by_column)
+            by_alias.or(by_column)
         };
-        named.or_else(|| {
+        // Any other expression matches a select item with the same text.
+        by_name.or_else(|| {
             let text = self.span_text(value.span);
             self.select.items.iter().position(|item| match &item.value {
                 ItemValue::Expression(other) => {
@@ -332,11 +345,14 @@ impl<'r> MergeBuilder<'r, '_, '_> {
 
     /// Returns the sort key for an ORDER BY or GROUP BY item, adding a helper column if it is not
     /// selected.
+    ///
+    /// A helper column is named after `helper_name` and `helper_number`, which is then incremented.
+    /// Unless `may_add` is set, the item must be selected. `is_group` is true for GROUP BY.
     pub(super) fn resolve_sort_key(
         &mut self,
         order: &'r OrderItem,
-        name: &str,
-        number: &mut usize,
+        helper_name: &str,
+        helper_number: &mut usize,
         may_add: bool,
         is_group: bool,
     ) -> Result<SortKey, Rejection> {
@@ -352,27 +368,10 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         }
 
         if let Some(Literal::Integer(position)) = self.request.constants().value(value) {
-            let position = usize::try_from(position)
-                .ok()
-                .and_then(|position| position.checked_sub(1));
-            let Some(position) = position else {
-                return reject("invalid column position in ORDER BY or GROUP BY", "");
-            };
-            let item =
-                self.select.items.get(position).filter(|_| {
-                    self.item_position(position) == Some(ColumnPosition::Start(position))
-                });
-            let weight = match item.map(|item| &item.value) {
-                Some(ItemValue::Expression(value)) => self.add_weight_column(value)?,
-                _ => None,
-            };
-            return Ok(SortKey {
-                position: ColumnPosition::Start(position),
-                weight,
-                descending,
-            });
+            return self.sort_key_at_position(position, descending);
         }
 
+        // The key may be a select item, or one of the columns of a `*`.
         self.check_unambiguous_name(value, is_group)?;
         let item = self.find_select_item(value, is_group);
         if let Some((item, position)) =
@@ -410,6 +409,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             );
         }
 
+        // Otherwise it needs a helper column, which an earlier key may already have added.
         let text = self.span_text(value.span);
         if let Some((_, key)) = self
             .helper_sort_keys
@@ -424,11 +424,11 @@ impl<'r> MergeBuilder<'r, '_, '_> {
 
         self.check_aliases(value)?;
         let position = self.add_helper_column(
-            name,
-            *number,
+            helper_name,
+            *helper_number,
             vec![EditPart::Copy(self.byte_range(value.span))],
         );
-        *number += 1;
+        *helper_number += 1;
         if self.merge.grouping != Grouping::None {
             self.plan_column_merge(value, position.clone())?;
         }
@@ -439,6 +439,36 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         };
         self.helper_sort_keys.push((text, key.clone()));
         Ok(key)
+    }
+
+    /// Returns the sort key for an item such as `ORDER BY 2`, whose position starts at 1.
+    fn sort_key_at_position(
+        &mut self,
+        position: i128,
+        descending: bool,
+    ) -> Result<SortKey, Rejection> {
+        let position = usize::try_from(position)
+            .ok()
+            .and_then(|position| position.checked_sub(1));
+        let Some(position) = position else {
+            return reject("invalid column position in ORDER BY or GROUP BY", "");
+        };
+
+        // After a `*`, the position no longer identifies a select item.
+        let item = self
+            .select
+            .items
+            .get(position)
+            .filter(|_| self.item_position(position) == Some(ColumnPosition::Start(position)));
+        let weight = match item.map(|item| &item.value) {
+            Some(ItemValue::Expression(value)) => self.add_weight_column(value)?,
+            _ => None,
+        };
+        Ok(SortKey {
+            position: ColumnPosition::Start(position),
+            weight,
+            descending,
+        })
     }
 
     /// Rejects a name that matches several columns, because servers resolve it differently.

@@ -52,7 +52,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
     pub(super) fn translate_expression(
         &self,
         value: &'r Expression,
-        names: NameScope,
+        scope: NameScope,
     ) -> Option<DraftFormula<'r>> {
         if let Some(literal) = self.request.constants().value(value) {
             return Some(Formula::Constant(match literal {
@@ -71,11 +71,11 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         let translate_all = |items: &'r [Expression]| -> Option<Vec<DraftFormula<'r>>> {
             items
                 .iter()
-                .map(|item| self.translate_expression(item, names))
+                .map(|item| self.translate_expression(item, scope))
                 .collect()
         };
         let translated = match &value.kind {
-            ExpressionKind::Column(column) if names == NameScope::Answer => {
+            ExpressionKind::Column(column) if scope == NameScope::Answer => {
                 return self.translate_having_name(value, column);
             }
             ExpressionKind::And(items) => {
@@ -87,56 +87,55 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 Some(Formula::Call(operation, translate_all(&**sides)?))
             }
 
+            // `x IN (a, b)` becomes `x = a OR x = b`.
             ExpressionKind::In(items) => {
                 let (first, rest) = items.split_first()?;
-                let equal = |item| {
-                    let operation = Operation::Compare(Comparison::Equal);
-                    let sides = (
-                        self.translate_expression(first, names)?,
-                        self.translate_expression(item, names)?,
-                    );
-                    Some(binary_formula(operation, sides.0, sides.1))
-                };
+                let equal = |item| self.translate_comparison(Comparison::Equal, first, item, scope);
                 let items: Option<Vec<_>> = rest.iter().map(equal).collect();
                 Some(Formula::Call(Operation::Or, items?))
             }
 
+            // `x BETWEEN a AND b` becomes `x >= a AND x <= b`.
             ExpressionKind::Between(sides) => {
                 let [value, low, high] = &**sides;
-                let end = |comparison, end| {
-                    let sides = (
-                        self.translate_expression(value, names)?,
-                        self.translate_expression(end, names)?,
-                    );
-                    Some(binary_formula(
-                        Operation::Compare(comparison),
-                        sides.0,
-                        sides.1,
-                    ))
-                };
-                let low = end(Comparison::GreaterOrEqual, low)?;
-                Some(binary_formula(
-                    Operation::And,
-                    low,
-                    end(Comparison::LessOrEqual, high)?,
-                ))
+                let low =
+                    self.translate_comparison(Comparison::GreaterOrEqual, value, low, scope)?;
+                let high =
+                    self.translate_comparison(Comparison::LessOrEqual, value, high, scope)?;
+                Some(binary_formula(Operation::And, low, high))
             }
 
             ExpressionKind::Call(call) if call.is_plain && !call.window && !call.distinct => {
-                self.translate_function(call, names)
+                self.translate_function(call, scope)
             }
             ExpressionKind::Other(items) => match &items[..] {
-                [item] => self.translate_unary(value, item, names),
+                [item] => self.translate_unary(value, item, scope),
                 _ => self
-                    .translate_arithmetic(items, names)
-                    .or_else(|| self.translate_case(items, names)),
+                    .translate_arithmetic(items, scope)
+                    .or_else(|| self.translate_case(items, scope)),
             },
             _ => None,
         };
 
-        translated.or_else(|| self.translate_group_constant(value, names))
+        // An expression without a translation is still usable if it is constant within a group.
+        translated.or_else(|| self.translate_group_constant(value, scope))
     }
 
+    fn translate_comparison(
+        &self,
+        comparison: Comparison,
+        left: &'r Expression,
+        right: &'r Expression,
+        scope: NameScope,
+    ) -> Option<DraftFormula<'r>> {
+        Some(binary_formula(
+            Operation::Compare(comparison),
+            self.translate_expression(left, scope)?,
+            self.translate_expression(right, scope)?,
+        ))
+    }
+
+    /// Translates a numeric aggregate into the operands that the shards must return for it.
     fn translate_aggregate(
         &self,
         value: &'r Expression,
@@ -149,6 +148,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
 
         let argument = call.arguments.first();
         let copy = |value: &Expression| EditPart::Copy(self.byte_range(value.span));
+        // For a DISTINCT aggregate, the shards return the values of its argument.
         let distinct_operand = |function, expression| {
             Some(Formula::Value(FormulaOperand {
                 expression,
@@ -158,7 +158,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             }))
         };
 
-        let part = |name: &str, function| {
+        let aggregate_operand = |name: &str, function| {
             let text = vec![
                 EditPart::Text(format!("{name}(")),
                 copy(argument?),
@@ -177,8 +177,8 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             // displays.
             Function::Average(..) => Some(binary_formula(
                 Operation::Divide,
-                part("SUM", Function::Sum)?,
-                part("COUNT", Function::Count)?,
+                aggregate_operand("SUM", Function::Sum)?,
+                aggregate_operand("COUNT", Function::Count)?,
             )),
             Function::AverageDistinct => Some(binary_formula(
                 Operation::Divide,
@@ -197,12 +197,13 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         }
     }
 
-    fn translate_function(&self, call: &'r Call, names: NameScope) -> Option<DraftFormula<'r>> {
+    /// Translates a call of IFNULL, COALESCE, IF, NULLIF or ROUND.
+    fn translate_function(&self, call: &'r Call, scope: NameScope) -> Option<DraftFormula<'r>> {
         let has_name = |name: &str| self.names.lexed.token_is(call.name, name);
         let items = || -> Option<Vec<DraftFormula<'r>>> {
             let items = call.arguments.iter();
             items
-                .map(|item| self.translate_expression(item, names))
+                .map(|item| self.translate_expression(item, scope))
                 .collect()
         };
 
@@ -212,16 +213,12 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             }
             [_, _, _] if has_name("IF") => Some(Formula::Call(Operation::Choose, items()?)),
             [value, other] if has_name("NULLIF") => {
-                let sides = (
-                    self.translate_expression(value, names)?,
-                    self.translate_expression(other, names)?,
-                );
-                let is_equal =
-                    binary_formula(Operation::Compare(Comparison::Equal), sides.0, sides.1);
+                // `NULLIF(a, b)` is `IF(a = b, NULL, a)`.
+                let is_equal = self.translate_comparison(Comparison::Equal, value, other, scope)?;
                 let items = vec![
                     is_equal,
                     Formula::Constant(None),
-                    self.translate_expression(value, names)?,
+                    self.translate_expression(value, scope)?,
                 ];
                 Some(Formula::Call(Operation::Choose, items))
             }
@@ -234,7 +231,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                     },
                     _ => return None,
                 };
-                let items = vec![self.translate_expression(value, names)?];
+                let items = vec![self.translate_expression(value, scope)?];
                 Some(Formula::Call(Operation::Round(digits as usize), items))
             }
             _ => None,
@@ -242,49 +239,54 @@ impl<'r> MergeBuilder<'r, '_, '_> {
     }
 
     /// Translates `NOT x`, `-x`, `x IS NULL` and `x NOT IN (..)`.
+    /// The syntax tree has only the operand `item`, so the operator is read from the tokens around
+    /// it.
     fn translate_unary(
         &self,
         value: &'r Expression,
         item: &'r Expression,
-        names: NameScope,
+        scope: NameScope,
     ) -> Option<DraftFormula<'r>> {
         let lexed = self.names.lexed;
         let not = |inner| Formula::Call(Operation::Not, vec![inner]);
-        let first = match &item.kind {
+        let tested_value = match &item.kind {
             ExpressionKind::In(items) => items.first(),
             ExpressionKind::Between(sides) => sides.first(),
             _ => None,
         };
 
-        let end = item.span.to;
-        if lexed.token_is(end, "IS") && value.span.to > end + 1 {
-            let is_not = lexed.token_is(end + 1, "NOT");
-            if !lexed.token_is(end + 1 + usize::from(is_not), "NULL") {
+        // `x IS [NOT] NULL`.
+        let item_end = item.span.to;
+        if lexed.token_is(item_end, "IS") && value.span.to > item_end + 1 {
+            let is_not = lexed.token_is(item_end + 1, "NOT");
+            if !lexed.token_is(item_end + 1 + usize::from(is_not), "NULL") {
                 return None;
             }
             let inner = Formula::Call(
                 Operation::IsNull,
-                vec![self.translate_expression(item, names)?],
+                vec![self.translate_expression(item, scope)?],
             );
             return Some(if is_not { not(inner) } else { inner });
         }
 
-        if first.is_some_and(|first| lexed.token_is(first.span.to, "NOT")) {
-            return Some(not(self.translate_expression(item, names)?));
+        // `x NOT IN (..)` and `x NOT BETWEEN ..`.
+        if tested_value.is_some_and(|tested_value| lexed.token_is(tested_value.span.to, "NOT")) {
+            return Some(not(self.translate_expression(item, scope)?));
         }
 
+        // Prefix operators.
         let previous_token = item.span.from.checked_sub(1)?;
         let has_prefix =
             |sign: &str| previous_token >= value.span.from && lexed.token_is(previous_token, sign);
         if has_prefix("NOT") || has_prefix("!") {
-            return Some(not(self.translate_expression(item, names)?));
+            return Some(not(self.translate_expression(item, scope)?));
         }
         let zero = Formula::Constant(Some("0".to_owned()));
         has_prefix("-").then(|| {
             Some(binary_formula(
                 Operation::Subtract,
                 zero,
-                self.translate_expression(item, names)?,
+                self.translate_expression(item, scope)?,
             ))
         })?
     }
@@ -323,7 +325,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
     fn translate_arithmetic(
         &self,
         items: &'r [Expression],
-        names: NameScope,
+        scope: NameScope,
     ) -> Option<DraftFormula<'r>> {
         const SIGNS: [(&str, Operation); 4] = [
             ("+", Operation::Add),
@@ -335,19 +337,21 @@ impl<'r> MergeBuilder<'r, '_, '_> {
 
         // Apply precedence by tracking the sum so far and the product that is added to it next.
         let mut sum: Option<(DraftFormula<'r>, Operation)> = None;
-        let mut product = self.translate_expression(first, names)?;
-        let mut last = first;
+        let mut product = self.translate_expression(first, scope)?;
+        let mut previous_item = first;
         for item in rest {
-            let next = self.translate_expression(item, names)?;
-            let is_sign = |(sign, _): &&(&str, _)| self.names.lexed.token_is(last.span.to, sign);
+            let operand = self.translate_expression(item, scope)?;
+            let is_sign =
+                |(sign, _): &&(&str, _)| self.names.lexed.token_is(previous_item.span.to, sign);
             let (_, sign) = SIGNS.iter().find(is_sign)?;
-            if last.span.to + 1 != item.span.from {
+            // The operator must be the only token between the items.
+            if previous_item.span.to + 1 != item.span.from {
                 return None;
             }
-            last = item;
+            previous_item = item;
 
             if matches!(sign, Operation::Multiply | Operation::Divide) {
-                product = binary_formula(*sign, product, next);
+                product = binary_formula(*sign, product, operand);
                 continue;
             }
 
@@ -355,7 +359,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 Some((sum, previous_sign)) => binary_formula(previous_sign, sum, product),
                 None => product,
             };
-            (sum, product) = (Some((total, *sign)), next);
+            (sum, product) = (Some((total, *sign)), operand);
         }
 
         Some(match sum {

@@ -38,6 +38,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             return None;
         }
 
+        // The column positions and weights are placeholders, which the caller fills in.
         let function = match () {
             () if has_name("COUNT") && call.distinct => Function::CountDistinct(None),
             () if has_name("SUM") && call.distinct => Function::SumDistinct,
@@ -101,13 +102,14 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 );
             };
 
-            let existing = self
+            // Reuse the key of a column that ORDER BY already sorts by.
+            let order_key = self
                 .merge
                 .order
                 .iter()
                 .find(|key| key.position == position)
                 .cloned();
-            let key = match existing {
+            let key = match order_key {
                 Some(key) => key,
                 None => {
                     let weight = self.add_weight_column(value)?;
@@ -122,6 +124,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             keys.push(key);
         }
 
+        // The other columns follow the client's order, both in the merge and on the shards.
         let is_new = |key: &&SortKey| {
             !self
                 .merge
@@ -285,7 +288,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
     /// aggregates the values.
     pub(super) fn plan_distinct_aggregates(&mut self) -> Result<(), Rejection> {
         let select = self.select;
-        let mut number = 0;
+        let mut alias_number = 0;
         for (index, item) in select.items.iter().enumerate() {
             let ItemValue::Expression(value) = &item.value else {
                 return reject(
@@ -305,13 +308,14 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             let argument = &call.arguments[0];
             let function = self.register_distinct_argument(function, argument)?;
             let mut replacement = vec![EditPart::Copy(self.byte_range(argument.span))];
+            // Without an alias, the merger must restore the name that the client expects.
             if item.alias.is_none() {
                 replacement.push(EditPart::Text(format!(
-                    " AS AGGREGATION_DISTINCT_DERIVED_{number}"
+                    " AS AGGREGATION_DISTINCT_DERIVED_{alias_number}"
                 )));
                 let name = self.span_text(value.span).into_bytes();
                 self.merge.names.push((ColumnPosition::Start(index), name));
-                number += 1;
+                alias_number += 1;
             }
 
             self.edits.push(Edit {
@@ -323,6 +327,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 .push((ColumnPosition::Start(index), function));
         }
 
+        // With split groups, GROUP BY already makes the values distinct.
         if self.splits_groups {
             return Ok(());
         }
@@ -363,23 +368,25 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         self.edits.insert(0, edit);
     }
 
+    /// Plans the merge of the groups of GROUP BY, and the order in which they are returned.
     pub(super) fn plan_group_by(&mut self, mode: MergeMode) -> Result<(), Rejection> {
         let select = self.select;
         let query = self.query;
-        let mut number = 0;
+        let mut helper_number = 0;
         let mut keys = Vec::new();
+        // A helper column must not change which rows `SELECT DISTINCT` treats as equal.
         let may_add = mode == MergeMode::Grouped || self.splits_groups;
         for group in &select.group {
             keys.push(self.resolve_sort_key(
                 group,
                 "GROUP_BY_DERIVED",
-                &mut number,
+                &mut helper_number,
                 may_add,
                 true,
             )?);
         }
 
-        let is_same = query.order.len() == select.group.len()
+        let is_ordered_by_group = query.order.len() == select.group.len()
             && query.order.iter().zip(&select.group).all(|(order, group)| {
                 !order.descending
                     && self
@@ -389,8 +396,8 @@ impl<'r> MergeBuilder<'r, '_, '_> {
 
         // If the shards sort by the group key, the merger can stream one group at a time. Any other
         // order requires it to hold all groups in memory.
-        if query.order.is_empty() || is_same {
-            if !is_same {
+        if query.order.is_empty() || is_ordered_by_group {
+            if !is_ordered_by_group {
                 let spans: Vec<Range<usize>> = select
                     .group
                     .iter()
@@ -410,9 +417,10 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             );
         }
 
-        let mut number = 0;
+        let mut helper_number = 0;
         for order in &query.order {
-            let key = self.resolve_sort_key(order, "ORDER_BY_DERIVED", &mut number, true, false)?;
+            let key =
+                self.resolve_sort_key(order, "ORDER_BY_DERIVED", &mut helper_number, true, false)?;
             self.merge.order.push(key);
         }
         self.merge.grouping = Grouping::Unsorted(keys);

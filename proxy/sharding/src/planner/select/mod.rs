@@ -9,7 +9,7 @@ mod independence;
 
 use std::ops::Range;
 
-use formula::NameScope as Meaning;
+use formula::NameScope;
 use independence::{covers_shard_keys, inherits_order, windows_are_local};
 
 use super::PlanRequest;
@@ -164,10 +164,10 @@ impl MergeBuilder<'_, '_, '_> {
         String::from_utf8_lossy(&self.request.lexed.sql[self.byte_range(span)]).into_owned()
     }
 
+    /// Plans the merge and the edits of the shards' statement. `root` is the member whose rows are
+    /// partitioned across the shards.
     fn build(mut self, root: usize) -> Result<MergePlan, Rejection> {
         let mode = self.choose_mode(root)?;
-        let select = self.select;
-        let has_group = !select.group.is_empty();
 
         match mode {
             MergeMode::Rows => self.plan_order(false)?,
@@ -175,38 +175,10 @@ impl MergeBuilder<'_, '_, '_> {
                 self.plan_order(true)?;
                 self.plan_distinct()?;
             }
-            MergeMode::Grouped | MergeMode::DistinctValues => {
-                if mode == MergeMode::DistinctValues {
-                    let lexed = self.names.lexed;
-                    let is_plain_aggregate = |value: &Expression| {
-                        let aggregate = self.mergeable_aggregate(value);
-                        has_aggregate(lexed, value)
-                            && !aggregate.is_some_and(|(call, _)| call.distinct)
-                    };
-                    let mut order = self.query.order.iter();
-                    self.splits_groups = select.having.is_some()
-                        || select.values().any(is_plain_aggregate)
-                        || order.any(|order| has_aggregate(lexed, &order.value));
-                    self.drops_group = !self.splits_groups;
-                    self.plan_distinct_aggregates()?;
-                } else {
-                    self.plan_aggregates()?;
-                }
-
-                self.merge.grouping = Grouping::All;
-                self.plan_having()?;
-                if has_group {
-                    self.plan_group_by(mode)?;
-                }
-                self.split_groups();
-                if let Some(distinct) = select.distinct {
-                    let word = self.request.lexed.byte_range(distinct, distinct + 1);
-                    self.edits.push(Edit::replace(word, ""));
-                    self.merge.distinct_parts = usize::from(!self.selects_all_group_keys());
-                }
-            }
+            MergeMode::Grouped | MergeMode::DistinctValues => self.plan_groups(mode)?,
         }
 
+        // The merger implements only the server's default arithmetic.
         let has_formulas = !self.merge.formulas.is_empty() || self.merge.filter.is_some();
         let has_average = |(_, function): &(_, Function)| {
             matches!(function, Function::Average(..) | Function::AverageDistinct)
@@ -224,17 +196,7 @@ impl MergeBuilder<'_, '_, '_> {
         self.plan_limit()?;
         self.finish_helper_columns();
 
-        let is_ordered = !self.query.order.is_empty() || !self.merge.order.is_empty();
-        let has_others = self.names.blocks.len() > 1 || self.names.members.len() > 1;
-        let may_unite = !is_ordered
-            && !has_others
-            && !has_group
-            && self.query.limit.is_none()
-            && !self.query.locks
-            && !self.union_changes_types()
-// These options are valid only in the first SELECT of a UNION.
-&& !(0..select.items[0].span.from).any(|index| self.names.lexed.token_is_any(index, &["SQL_NO_CACHE", "SQL_CACHE", "SQL_BUFFER_RESULT", "HIGH_PRIORITY"]));
-
+        let may_unite = self.may_unite();
         Ok(MergePlan {
             edits: self.edits,
             merge: self.merge,
@@ -242,6 +204,69 @@ impl MergeBuilder<'_, '_, '_> {
         })
     }
 
+    /// Plans the aggregates, HAVING, GROUP BY and DISTINCT of a query whose groups span shards.
+    fn plan_groups(&mut self, mode: MergeMode) -> Result<(), Rejection> {
+        let select = self.select;
+        if mode == MergeMode::DistinctValues {
+            // If other aggregates are needed as well, the shards must still group their rows.
+            let lexed = self.names.lexed;
+            let is_plain_aggregate = |value: &Expression| {
+                let aggregate = self.mergeable_aggregate(value);
+                has_aggregate(lexed, value) && !aggregate.is_some_and(|(call, _)| call.distinct)
+            };
+            let mut order = self.query.order.iter();
+            self.splits_groups = select.having.is_some()
+                || select.values().any(is_plain_aggregate)
+                || order.any(|order| has_aggregate(lexed, &order.value));
+            self.drops_group = !self.splits_groups;
+            self.plan_distinct_aggregates()?;
+        } else {
+            self.plan_aggregates()?;
+        }
+
+        self.merge.grouping = Grouping::All;
+        self.plan_having()?;
+        if !select.group.is_empty() {
+            self.plan_group_by(mode)?;
+        }
+        self.split_groups();
+
+        // DISTINCT applies to the merged groups, so the shards must not remove any rows.
+        if let Some(distinct) = select.distinct {
+            let word = self.request.lexed.byte_range(distinct, distinct + 1);
+            self.edits.push(Edit::replace(word, ""));
+            self.merge.distinct_parts = usize::from(!self.selects_all_group_keys());
+        }
+        Ok(())
+    }
+
+    /// Returns whether the queries for the shards of one data source can be joined with UNION ALL.
+    fn may_unite(&self) -> bool {
+        const FIRST_SELECT_OPTIONS: [&str; 4] = [
+            "SQL_NO_CACHE",
+            "SQL_CACHE",
+            "SQL_BUFFER_RESULT",
+            "HIGH_PRIORITY",
+        ];
+
+        let is_ordered = !self.query.order.is_empty() || !self.merge.order.is_empty();
+        let has_other_tables = self.names.blocks.len() > 1 || self.names.members.len() > 1;
+        // These options are valid only in the first SELECT of a UNION.
+        let has_options = || {
+            (0..self.select.items[0].span.from)
+                .any(|index| self.names.lexed.token_is_any(index, &FIRST_SELECT_OPTIONS))
+        };
+
+        !is_ordered
+            && !has_other_tables
+            && self.select.group.is_empty()
+            && self.query.limit.is_none()
+            && !self.query.locks
+            && !self.union_changes_types()
+            && !has_options()
+    }
+
+    /// Determines how the rows of the shards are merged, or rejects a query that cannot be merged.
     fn choose_mode(&self, root: usize) -> Result<MergeMode, Rejection> {
         let select = self.select;
         let lexed = self.names.lexed;
@@ -250,6 +275,7 @@ impl MergeBuilder<'_, '_, '_> {
         let has_aggregates = select.values().any(|value| has_aggregate(lexed, value))
             || (self.query.order.iter()).any(|order| has_aggregate(lexed, &order.value));
 
+        // A window can be computed only on the shards, so it must not span them.
         if select.has_windows(self.query) {
             let groups = select.group.iter().map(|group| &group.value);
             let are_groups_local = if is_grouped {
@@ -270,41 +296,59 @@ impl MergeBuilder<'_, '_, '_> {
         }
 
         if !is_grouped && !has_aggregates {
-            if select.having.is_some() {
-                return reject(
-                    "HAVING without grouping is not supported across shards",
-                    "Use WHERE instead",
-                );
-            }
-            let is_all = |item: &SelectItem| matches!(item.value, ItemValue::All(None));
-            return match select.distinct {
-                None => Ok(MergeMode::Rows),
-                Some(_) if self.is_star_free() => Ok(MergeMode::Distinct),
-                // Complete rows include the shard key, so duplicates are always in the same shard.
-                Some(_) if select.items.iter().any(is_all) && self.has_exact_key(root) => {
-                    Ok(MergeMode::Rows)
-                }
-                Some(_) => reject(
-                    "DISTINCT * is not supported across shards",
-                    "List the columns explicitly",
-                ),
-            };
+            return self.choose_ungrouped_mode(root);
         }
 
+        self.choose_grouped_mode(root)
+    }
+
+    /// Determines the mode of a query that has neither groups nor aggregates.
+    fn choose_ungrouped_mode(&self, root: usize) -> Result<MergeMode, Rejection> {
+        let select = self.select;
+        if select.having.is_some() {
+            return reject(
+                "HAVING without grouping is not supported across shards",
+                "Use WHERE instead",
+            );
+        }
+
+        let is_all = |item: &SelectItem| matches!(item.value, ItemValue::All(None));
+        match select.distinct {
+            None => Ok(MergeMode::Rows),
+            Some(_) if self.is_star_free() => Ok(MergeMode::Distinct),
+            // Complete rows include the shard key, so duplicates are always in the same shard.
+            Some(_) if select.items.iter().any(is_all) && self.has_exact_key(root) => {
+                Ok(MergeMode::Rows)
+            }
+            Some(_) => reject(
+                "DISTINCT * is not supported across shards",
+                "List the columns explicitly",
+            ),
+        }
+    }
+
+    /// Determines the mode of a query that has groups or aggregates.
+    fn choose_grouped_mode(&self, root: usize) -> Result<MergeMode, Rejection> {
+        let select = self.select;
+        let lexed = self.names.lexed;
+
+        let is_grouped = !select.group.is_empty();
+
+        // Classify the select items. A plain one is a column outside an aggregate, or a `*`.
         let mut unmergeable_count = 0;
         let mut plain_count = 0;
-        let mut constants = 0;
+        let mut constant_count = 0;
         for value in select.values() {
-            let is_aggregate = has_aggregate(lexed, value);
-            let is_known = || {
-                self.mergeable_aggregate(value).is_some()
-                    || self.translate_expression(value, Meaning::Columns).is_some()
-            };
-            match () {
-                () if is_aggregate && !is_known() => unmergeable_count += 1,
-                () if is_aggregate => {}
-                () if value.has_column() => plain_count += 1,
-                () => constants += 1,
+            if has_aggregate(lexed, value) {
+                let is_mergeable = self.mergeable_aggregate(value).is_some()
+                    || self
+                        .translate_expression(value, NameScope::Columns)
+                        .is_some();
+                unmergeable_count += usize::from(!is_mergeable);
+            } else if value.has_column() {
+                plain_count += 1;
+            } else {
+                constant_count += 1;
             }
         }
 
@@ -313,7 +357,7 @@ impl MergeBuilder<'_, '_, '_> {
         let has_distinct = all_values.any(|value| has_distinct_aggregate(lexed, value));
         plain_count += select.items.len() - select.values().count();
         // With a DISTINCT aggregate, the shards may return no row to supply a constant's value.
-        plain_count += if has_distinct { constants } else { 0 };
+        plain_count += if has_distinct { constant_count } else { 0 };
 
         let unsupported = if !self.can_merge_having() {
             "HAVING"
@@ -380,8 +424,8 @@ impl MergeBuilder<'_, '_, '_> {
             })
     }
 
-    /// Returns whether the result has a DATE or DATETIME column. In a UNION, MySQL replaces a stored
-    /// date with zero if the session's SQL mode does not allow it.
+    /// Returns whether the result has a DATE or DATETIME column. In a UNION, MySQL replaces a
+    /// stored date with zero if the session's SQL mode does not allow it.
     fn selects_date(&self) -> bool {
         let is_date = |column: &Column| {
             matches!(column.class, TypeClass::Time { .. }) && !column.is_timestamp()
@@ -414,15 +458,20 @@ impl MergeBuilder<'_, '_, '_> {
         !keys.is_empty() && keys.iter().all(is_exact)
     }
 
+    /// Moves LIMIT to the merger, and gives each shard the limit of the rows that the merger may
+    /// need from it.
     fn plan_limit(&mut self) -> Result<(), Rejection> {
         let Some(limit) = self.query.limit else {
             return Ok(());
         };
 
-        (self.merge.offset, self.merge.limit) = self.request.evaluate_limit(limit)?;
+        let (merge_offset, merge_limit) = self.request.evaluate_limit(limit)?;
+        self.merge.offset = merge_offset;
+        self.merge.limit = merge_limit;
+
         let count = i128::from(self.merge.limit.unwrap_or_default());
         let offset = i128::from(self.merge.offset);
-        let rows = match self.merge.grouping {
+        let shard_limit = match self.merge.grouping {
             Grouping::Unsorted(_) => ROWS_MAX,
             // The groups that HAVING or DISTINCT removes are known only after merging.
             _ if self.merge.filter.is_some() || self.merge.distinct_parts > 0 => ROWS_MAX,
@@ -438,7 +487,7 @@ impl MergeBuilder<'_, '_, '_> {
             _ => (offset + count).min(i128::from(u64::MAX)),
         };
 
-        let mut write = |index: usize, value: i128| {
+        let mut replace_number = |index: usize, value: i128| {
             let range = self.request.lexed.byte_range(index, index + 1);
             let replacement = match self.names.lexed.kind(index) {
                 Some(TokenKind::Parameter) => EditPart::Value(Value::Integer(value)),
@@ -453,10 +502,10 @@ impl MergeBuilder<'_, '_, '_> {
         // Any shard may hold all of the skipped rows. Each one therefore returns `offset + count`
         // rows from the start, and the merger applies the offset.
         if let Some(offset) = limit.offset {
-            write(offset, 0);
+            replace_number(offset, 0);
         }
-        if rows != count {
-            write(limit.count, rows);
+        if shard_limit != count {
+            replace_number(limit.count, shard_limit);
         }
         Ok(())
     }
