@@ -156,7 +156,9 @@ fn a_restriction_that_cannot_be_enforced_is_an_error() {
         ),
         tcp(json!({ "routes": [{ "cluster": "app", "sources": ["10.0.0.0/8"] }] })),
     ] {
-        let errors = check_setup(&setup).expect_err(&setup.to_string());
+        let errors = check_setup(&setup)
+            .expect_err(&setup.to_string())
+            .to_string();
         assert!(errors.contains("cannot enforce"), "{errors}");
     }
 

@@ -374,6 +374,8 @@ fn check_warns_about_ignored_settings() {
     }
 
     let restricted = json!({ "direct_response": {}, "per_filter_config": { "ip_access": {} } });
-    let error = check_setup(&json!({ "routes": [restricted] })).unwrap_err();
+    let error = check_setup(&json!({ "routes": [restricted] }))
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("runs before routing"), "{error}");
 }

@@ -251,7 +251,9 @@ fn check_reports_invalid_modules() {
             "used up its fuel",
         ),
     ] {
-        let errors = check_setup(&json!({ "filters": wasm_filters(&module) })).unwrap_err();
+        let errors = check_setup(&json!({ "filters": wasm_filters(&module) }))
+            .unwrap_err()
+            .to_string();
         assert!(errors.contains(message), "{errors}");
     }
 

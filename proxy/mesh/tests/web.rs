@@ -73,11 +73,14 @@ fn write_configuration(
     file.to_str().unwrap().to_owned()
 }
 
+/// An error that a test only prints or searches.
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
 /// Returns the messages of `diwan mesh check`, as an error if one is fatal.
-pub fn check_setup(setup: &Value) -> Result<String, String> {
+pub fn check_setup(setup: &Value) -> Result<String, BoxError> {
     let directory = tempfile::tempdir().unwrap();
     let addr = ([127, 0, 0, 1], 1).into();
-    let join = |diagnostics: Vec<Diagnostic>| {
+    let join = |diagnostics: Vec<Diagnostic>| -> String {
         diagnostics
             .iter()
             .map(|diagnostic| format!("{diagnostic}\n"))
@@ -85,7 +88,7 @@ pub fn check_setup(setup: &Value) -> Result<String, String> {
     };
     diwan_proxy_mesh::check_config(&write_configuration(&directory, setup, addr, addr))
         .map(join)
-        .map_err(join)
+        .map_err(|diagnostics| join(diagnostics).into())
 }
 
 impl WebProxy {

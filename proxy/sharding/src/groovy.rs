@@ -6,16 +6,18 @@ mod evaluate;
 mod parse;
 
 use crate::key::Key;
+use evaluate::EvaluationError;
+use parse::SyntaxError;
 
 pub(crate) use parse::Expression;
 
 /// Error from parsing or evaluating an inline expression.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ExpressionError {
-    #[error("{0}")]
-    Syntax(String),
-    #[error("{0}")]
-    Evaluation(String),
+    #[error(transparent)]
+    Syntax(#[from] SyntaxError),
+    #[error(transparent)]
+    Evaluation(#[from] EvaluationError),
     #[error("the expression expands to more than {NAMES_MAX} names")]
     TooManyNames,
 }
@@ -83,12 +85,7 @@ impl Template {
             match part {
                 TemplatePart::Text(part) => text.push_str(part),
                 TemplatePart::Expression(expression) => {
-                    text.push_str(
-                        &expression
-                            .evaluate(variables)
-                            .map_err(ExpressionError::Evaluation)?
-                            .to_string(),
-                    );
+                    text.push_str(&expression.evaluate(variables)?.to_string());
                 }
             }
         }
@@ -97,7 +94,7 @@ impl Template {
 
     /// Expands the template to the Cartesian product of its lists. The first expression varies
     /// slowest.
-    fn expand(&self) -> Result<Vec<String>, String> {
+    fn expand(&self) -> Result<Vec<String>, ExpressionError> {
         let mut texts = vec![String::new()];
         for part in &self.parts {
             let choices = match part {
@@ -109,9 +106,7 @@ impl Template {
             };
 
             if texts.len().saturating_mul(choices.len()) > NAMES_MAX {
-                return Err(format!(
-                    "the expression expands to more than {NAMES_MAX} names"
-                ));
+                return Err(ExpressionError::TooManyNames);
             }
             texts = texts
                 .iter()
@@ -162,11 +157,7 @@ pub(crate) fn expand_names(text: &str) -> Result<Vec<String>, ExpressionError> {
         if part.is_empty() {
             continue;
         }
-        names.extend(
-            Template::read(part)?
-                .expand()
-                .map_err(ExpressionError::Evaluation)?,
-        );
+        names.extend(Template::read(part)?.expand()?);
         if names.len() > NAMES_MAX {
             return Err(ExpressionError::TooManyNames);
         }

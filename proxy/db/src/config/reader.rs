@@ -1,6 +1,7 @@
 //! Loading of the configuration files. The keys of ShardingSphere-Proxy 5.0 to 5.5 are accepted.
 
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use diwan_core_document::{Entry, Node, TAG, Value, parse};
@@ -164,19 +165,9 @@ impl ConfigReader {
     }
 
     fn read_file(&mut self, file: &Path) {
-        let text = match fs::metadata(file) {
-            Ok(metadata) if metadata.len() > FILE_BYTES_MAX => {
-                Err("the file is too large".to_owned())
-            }
-            // A comment may be in another encoding than UTF-8, such as GBK.
-            _ => fs::read(file)
-                .map_err(|error| error.to_string())
-                .and_then(|bytes| decode_skipping_non_utf8_comments(&bytes)),
-        };
-
-        match text {
+        match load_text(file) {
             Ok(text) => self.read_text(file, &text),
-            Err(reason) => self.report_error(file, 1, reason),
+            Err(error) => self.report_error(file, 1, error.to_string()),
         }
     }
 
@@ -311,15 +302,34 @@ impl ConfigReader {
     }
 }
 
+/// The reason why a configuration file cannot be read as text.
+#[derive(Debug, thiserror::Error)]
+enum FileError {
+    #[error("the file is too large")]
+    TooLarge,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("line {line} is not valid UTF-8")]
+    InvalidUtf8 { line: usize },
+}
+
+fn load_text(file: &Path) -> Result<String, FileError> {
+    if fs::metadata(file).is_ok_and(|metadata| metadata.len() > FILE_BYTES_MAX) {
+        return Err(FileError::TooLarge);
+    }
+    // A comment may be in another encoding than UTF-8, such as GBK.
+    decode_skipping_non_utf8_comments(&fs::read(file)?)
+}
+
 /// Decodes a file as UTF-8, without the comments that are not valid in that encoding.
-fn decode_skipping_non_utf8_comments(bytes: &[u8]) -> Result<String, String> {
+fn decode_skipping_non_utf8_comments(bytes: &[u8]) -> Result<String, FileError> {
     let mut text = String::with_capacity(bytes.len());
     for (number, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
         let chunk = line.utf8_chunks().next();
         let valid = chunk.as_ref().map_or("", |chunk| chunk.valid());
         let is_comment = valid.trim_start().starts_with('#') || valid.contains(" #");
         if valid.len() < line.len() && !is_comment {
-            return Err(format!("line {} is not valid UTF-8", number + 1));
+            return Err(FileError::InvalidUtf8 { line: number + 1 });
         }
         text.extend([valid, "\n"]);
     }

@@ -1,9 +1,10 @@
 //! Parsing of a data source's JDBC `url`, compatible with MySQL and MariaDB Connector/J.
 
 use std::fs;
+use std::io;
 
-use diwan_core_net::{ClientTls, Pem};
-use diwan_wire_mysql::rsa::PublicKey;
+use diwan_core_net::{ClientTls, Pem, TlsError};
+use diwan_wire_mysql::rsa::{KeyError, PublicKey};
 
 use super::{DataSource, ServerKey};
 
@@ -16,10 +17,25 @@ pub(crate) enum UrlError {
         "several hosts are not supported; define a data source for each host, and a !READWRITE_SPLITTING group with followPrimary: true"
     )]
     SeveralHosts,
-    #[error("{0}")]
-    Tls(String),
-    #[error("{0}")]
-    ServerKey(String),
+    #[error("unknown sslMode={0}")]
+    UnknownSslMode(String),
+    #[error("sslMode={mode} requires serverSslCert=FILE, a PEM file with the trusted certificates")]
+    MissingCertificates { mode: String },
+    #[error("{path}: {source}")]
+    UnreadableFile { path: String, source: io::Error },
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error("{path}: {source}")]
+    InvalidServerKey { path: String, source: KeyError },
+}
+
+impl UrlError {
+    fn unreadable_file(path: &str, source: io::Error) -> Self {
+        Self::UnreadableFile {
+            path: path.to_owned(),
+            source,
+        }
+    }
 }
 
 impl DataSource {
@@ -36,8 +52,8 @@ impl DataSource {
             database,
             user: user.to_owned(),
             password: password.to_owned(),
-            tls: tls_from_url(url).map_err(UrlError::Tls)?,
-            server_key: server_key_from_url(url).map_err(UrlError::ServerKey)?,
+            tls: tls_from_url(url)?,
+            server_key: server_key_from_url(url)?,
             connections_max: 1,
             allows_tls: url_option(url, "useSSL") != Some("false")
                 && url_option(url, "sslMode")
@@ -156,7 +172,7 @@ fn parse_location(url: &str) -> Option<(String, String)> {
 }
 
 /// Returns the TLS settings of a URL. TLS is disabled unless an option enables it.
-fn tls_from_url(url: &str) -> Result<Option<ClientTls>, String> {
+fn tls_from_url(url: &str) -> Result<Option<ClientTls>, UrlError> {
     let option = |name: &str| url_option(url, name);
     let mode = option("sslMode").unwrap_or_default().to_ascii_uppercase();
     let verifies = match mode.replace('-', "_").as_str() {
@@ -164,17 +180,13 @@ fn tls_from_url(url: &str) -> Result<Option<ClientTls>, String> {
         "" | "DISABLED" | "DISABLE" | "PREFERRED" => return Ok(None),
         "REQUIRED" | "TRUST" => false,
         "VERIFY_CA" | "VERIFY_IDENTITY" | "VERIFY_FULL" => true,
-        _ => return Err(format!("unknown sslMode={mode}")),
+        _ => return Err(UrlError::UnknownSslMode(mode)),
     };
 
     let ca = match option("serverSslCert") {
-        None if verifies => {
-            return Err(format!(
-                "sslMode={mode} requires serverSslCert=FILE, a PEM file with the trusted certificates"
-            ));
-        }
+        None if verifies => return Err(UrlError::MissingCertificates { mode }),
         None => None,
-        Some(path) => Some(fs::read(path).map_err(|error| format!("{path}: {error}"))?),
+        Some(path) => Some(fs::read(path).map_err(|error| UrlError::unreadable_file(path, error))?),
     };
 
     let (address, _) = parse_location(url).unwrap_or_default();
@@ -183,17 +195,19 @@ fn tls_from_url(url: &str) -> Result<Option<ClientTls>, String> {
         ca,
         ..Pem::default()
     };
-    let tls = ClientTls::from_pem(&pem, host, verifies);
-    tls.map(Some).map_err(|error| error.to_string())
+    Ok(Some(ClientTls::from_pem(&pem, host, verifies)?))
 }
 
 /// Returns the source of the RSA key that encrypts the password when TLS is disabled.
-fn server_key_from_url(url: &str) -> Result<ServerKey, String> {
+fn server_key_from_url(url: &str) -> Result<ServerKey, UrlError> {
     match url_option(url, "serverRSAPublicKeyFile") {
         Some(path) => {
             let pem = diwan_core_net::read_pem(path.as_ref())
-                .map_err(|error| format!("{path}: {error}"))?;
-            let key = PublicKey::read(&pem).map_err(|error| format!("{path}: {error}"))?;
+                .map_err(|error| UrlError::unreadable_file(path, error))?;
+            let key = PublicKey::read(&pem).map_err(|source| UrlError::InvalidServerKey {
+                path: path.to_owned(),
+                source,
+            })?;
             Ok(ServerKey::Known(key))
         }
         None if url_option(url, "allowPublicKeyRetrieval") == Some("true") => Ok(ServerKey::Asked),
@@ -219,7 +233,10 @@ mod tests {
         let tls = |options: &str| tls_from_url(&url(options));
         assert!(tls("useSSL=false").is_ok_and(|tls| tls.is_none()));
         assert!(tls("a=b&sslMode=REQUIRED").is_ok_and(|tls| tls.is_some()));
-        assert!(tls("sslMode=VERIFY_CA").is_err_and(|reason| reason.contains("serverSslCert")));
+        assert!(
+            tls("sslMode=VERIFY_CA")
+                .is_err_and(|reason| reason.to_string().contains("serverSslCert"))
+        );
 
         let options =
             url("sessionVariables=a=1;b=%27x%27&serverTimezone=GMT%2B8&characterEncoding=utf8");
@@ -234,8 +251,11 @@ mod tests {
         assert_eq!(unused_options(&forced), ["characterEncoding"]);
 
         let key = |options: &str| server_key_from_url(&url(options));
-        assert_eq!(key("useSSL=false"), Ok(ServerKey::Unknown));
-        assert_eq!(key("allowPublicKeyRetrieval=true"), Ok(ServerKey::Asked));
+        assert_eq!(key("useSSL=false").unwrap(), ServerKey::Unknown);
+        assert_eq!(
+            key("allowPublicKeyRetrieval=true").unwrap(),
+            ServerKey::Asked
+        );
         assert!(key("serverRSAPublicKeyFile=/no/such").is_err());
         assert!(key("serverRSAPublicKeyFile=/dev/null").is_err());
     }

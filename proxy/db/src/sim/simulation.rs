@@ -29,11 +29,27 @@ const FAULT_PERIOD: Duration = Duration::from_secs(40);
 const FAULT_FREE_PERIOD: Duration = Duration::from_secs(60);
 
 /// The outcome of a transfer as reported to its client.
-#[derive(Debug)]
-struct Transfer {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Transfer {
     databases: BTreeSet<usize>,
     /// `None` if the client received no outcome or an unknown one.
     is_committed: Option<bool>,
+}
+
+/// An invariant that does not hold at the end of a simulation run.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Violation {
+    #[error("ds_{database} still has prepared branches: {xids:?}")]
+    PreparedBranches { database: usize, xids: Vec<String> },
+    #[error("the total balance is {actual}, expected {expected}")]
+    TotalBalance { actual: i64, expected: i64 },
+    /// A transfer is not atomic, or contradicts the outcome that its client was told.
+    #[error("transfer {number} is committed on {committed_count} databases: {transfer:?}")]
+    Transfer {
+        number: u64,
+        committed_count: usize,
+        transfer: Transfer,
+    },
 }
 
 /// Result of a simulation run.
@@ -64,7 +80,10 @@ pub(super) struct Simulation {
 
 impl Simulation {
     /// Runs one simulation.
-    pub(super) fn run_seed(seed: u64, loses_decisions: bool) -> Result<SimulationReport, String> {
+    pub(super) fn run_seed(
+        seed: u64,
+        loses_decisions: bool,
+    ) -> Result<SimulationReport, Violation> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
@@ -197,22 +216,26 @@ impl Simulation {
 
     /// Verifies the final state: no branch is still prepared, the total balance is unchanged, and
     /// each transfer is atomic and has the outcome that its client was told.
-    fn check_invariants(&self) -> Result<SimulationReport, String> {
+    fn check_invariants(&self) -> Result<SimulationReport, Violation> {
         let mut sum = 0;
         for number in 0..DATABASES {
             let database = self.database(number);
             let unresolved = database.prepared_xids();
             if !unresolved.is_empty() {
-                return Err(format!(
-                    "ds_{number} still has prepared branches: {unresolved:?}"
-                ));
+                return Err(Violation::PreparedBranches {
+                    database: number,
+                    xids: unresolved.iter().map(ToString::to_string).collect(),
+                });
             }
             sum += database.total_balance();
         }
 
         let expected = DATABASES as i64 * ACCOUNTS as i64 * BALANCE;
         if sum != expected {
-            return Err(format!("the total balance is {sum}, expected {expected}"));
+            return Err(Violation::TotalBalance {
+                actual: sum,
+                expected,
+            });
         }
 
         let mut report = SimulationReport {
@@ -231,9 +254,11 @@ impl Simulation {
                     .is_committed
                     .is_some_and(|reported| reported != is_committed)
             {
-                return Err(format!(
-                    "transfer {number} is committed on {committed_count} databases: {transfer:?}"
-                ));
+                return Err(Violation::Transfer {
+                    number,
+                    committed_count,
+                    transfer: transfer.clone(),
+                });
             }
 
             report.committed += u64::from(is_committed);

@@ -293,13 +293,19 @@ fn read_policy(section: &Section<'_>) -> BalancePolicy {
     }
 }
 
-fn resolve_address(address: &str) -> Result<Vec<SocketAddr>, String> {
-    let addresses = match address.to_socket_addrs() {
-        Ok(addresses) => sort_addresses(addresses.collect()),
-        Err(error) => return Err(error.to_string()),
-    };
+/// The reason why a host's DNS name has no address.
+#[derive(Debug, thiserror::Error)]
+enum ResolveError {
+    #[error(transparent)]
+    Lookup(#[from] std::io::Error),
+    #[error("the name does not resolve to any address")]
+    NoAddress,
+}
+
+fn resolve_address(address: &str) -> Result<Vec<SocketAddr>, ResolveError> {
+    let addresses = sort_addresses(address.to_socket_addrs()?.collect());
     if addresses.is_empty() {
-        return Err("the name does not resolve to any address".into());
+        return Err(ResolveError::NoAddress);
     }
     Ok(addresses)
 }

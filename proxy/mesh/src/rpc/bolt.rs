@@ -6,6 +6,7 @@ use diwan_wire_bolt::{
     Command, FRAME_BYTES_MAX_DEFAULT, FrameWriter, HeaderMap, Kind, Status, Version, write_entry,
 };
 
+use super::codec::FramingError;
 use super::{Codec, Decoded, FrameKind, Head, ReplyTo};
 use crate::failure::{Cause, Failure};
 
@@ -103,14 +104,14 @@ impl Codec for Bolt {
         }
     }
 
-    fn decode(&self, input: &[u8]) -> Result<Decoded, String> {
+    fn decode(&self, input: &[u8]) -> Result<Decoded, FramingError> {
         if let Some(&first) = input.first()
             && first != self.protocol_code()
         {
-            return Err(format!(
-                "byte 0: unexpected protocol code {first} on a {} connection",
-                self.name()
-            ));
+            return Err(FramingError::UnexpectedProtocol {
+                code: first,
+                protocol: self.name(),
+            });
         }
 
         match diwan_wire_bolt::decode(input, FRAME_BYTES_MAX_DEFAULT) {
@@ -123,7 +124,7 @@ impl Codec for Bolt {
                 head: convert_head(oversized.head),
                 bytes: oversized.bytes,
             }),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into()),
         }
     }
 

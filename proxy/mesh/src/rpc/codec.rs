@@ -8,6 +8,18 @@ use serde::{Deserialize, Serialize};
 use crate::failure::Failure;
 use crate::route::HeaderOptions;
 
+/// The bytes of a connection are not a valid frame of its protocol.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FramingError {
+    /// A frame has another version of Bolt than its connection.
+    #[error("byte 0: unexpected protocol code {code} on a {protocol} connection")]
+    UnexpectedProtocol { code: u8, protocol: &'static str },
+    #[error(transparent)]
+    Bolt(#[from] diwan_wire_bolt::DecodeError),
+    #[error(transparent)]
+    Dubbo(#[from] diwan_wire_dubbo::DecodeError),
+}
+
 /// An RPC protocol whose frames the proxy can route.
 pub(crate) trait Codec: Debug + Send + Sync {
     /// Returns the protocol's name in the configuration.
@@ -24,7 +36,7 @@ pub(crate) trait Codec: Debug + Send + Sync {
     /// # Errors
     ///
     /// Returns the reason if the framing is invalid. The rest of the stream is then unusable.
-    fn decode(&self, input: &[u8]) -> Result<Decoded, String>;
+    fn decode(&self, input: &[u8]) -> Result<Decoded, FramingError>;
 
     /// Returns a header of a request frame, for routes and filters.
     fn header<'a>(&self, frame: &'a [u8], name: &str) -> Option<Cow<'a, str>>;
@@ -165,7 +177,7 @@ pub(super) fn for_each_frame(
                 }
                 consumed += bytes as usize;
             }
-            Err(error) => break Err(CloseReason::Framing(error)),
+            Err(error) => break Err(CloseReason::Framing(error.to_string())),
         }
     };
 

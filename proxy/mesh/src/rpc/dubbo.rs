@@ -7,6 +7,7 @@ use diwan_wire_dubbo::{
     write_event, write_heartbeat, write_readonly,
 };
 
+use super::codec::FramingError;
 use super::{Codec, Decoded, FrameKind, Head, ReplyTo};
 use crate::failure::{Cause, Failure};
 use crate::route::HeaderOptions;
@@ -87,7 +88,7 @@ impl Codec for Dubbo {
         }
     }
 
-    fn decode(&self, input: &[u8]) -> Result<Decoded, String> {
+    fn decode(&self, input: &[u8]) -> Result<Decoded, FramingError> {
         match diwan_wire_dubbo::decode(input, FRAME_BYTES_MAX_DEFAULT) {
             Ok(diwan_wire_dubbo::Decoded::Frame { frame, bytes }) => Ok(Decoded::Frame {
                 head: convert_head(frame.head, Some(&frame)),
@@ -100,7 +101,7 @@ impl Codec for Dubbo {
                 head: convert_head(oversized.head, None),
                 bytes: oversized.bytes,
             }),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into()),
         }
     }
 

@@ -11,7 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use super::host::{DeferredEffects, Host, StreamState};
 use super::plugin::Plugin;
 use super::properties::Properties;
-use super::sandbox::{Callback, Sandbox};
+use super::sandbox::{Callback, Sandbox, StartError};
 use super::stream::Stream;
 use crate::callout::Callout;
 use crate::failure::{Cause, Failure};
@@ -41,7 +41,7 @@ impl Instances {
         }
     }
 
-    fn get_or_start(&self, plugin: &Arc<Plugin>) -> Result<Rc<Instance>, String> {
+    fn get_or_start(&self, plugin: &Arc<Plugin>) -> Result<Rc<Instance>, StartError> {
         let mut current = self.current.borrow_mut();
         if let Some(index) = current
             .iter()
@@ -58,8 +58,7 @@ impl Instances {
             retired.push(Rc::downgrade(&current.swap_remove(index).1));
         }
 
-        let sandbox =
-            Sandbox::start(Host::new(plugin.clone())).map_err(|error| error.to_string())?;
+        let sandbox = Sandbox::start(Host::new(plugin.clone()))?;
         let instance = Rc::new(Instance {
             sandbox: RefCell::new(sandbox),
             last_context: Cell::new(0),
@@ -81,7 +80,7 @@ impl Instances {
         let properties = Properties::from_request(request);
         let instance = self
             .get_or_start(plugin)
-            .map_err(|reason| report_failure(plugin, Some(&properties), &reason))?;
+            .map_err(|error| report_failure(plugin, Some(&properties), &error.to_string()))?;
 
         let id = instance.with_host(|host| {
             // Allocate the next context ID that is not in use. IDs wrap around within the positive
@@ -179,12 +178,12 @@ impl Instance {
 
         let host = sandbox.host();
         let effects = std::mem::take(&mut host.effects);
-        let result = result.map_err(|reason| {
+        let result = result.map_err(|error| {
             let stream = host.streams.get_mut(&context);
             let failure = report_failure(
                 &host.plugin,
                 stream.as_ref().map(|stream| &stream.properties),
-                &reason,
+                &error.to_string(),
             );
             if let Some(stream) = stream {
                 stream.has_trapped = true;

@@ -169,7 +169,7 @@ impl Program {
         let id = section.text("vm_id");
 
         let path = section.required_text("path")?;
-        let bytes = read_file(path).map_err(|error| error.to_string());
+        let bytes = read_file(path).map_err(ModuleError::Read);
         let fuel = Fuel::for_module(bytes.as_deref().unwrap_or_default(), fuel);
         let compiled = bytes.and_then(|bytes| compile_module(&bytes));
         let linked = compiled.and_then(|module| Ok((link_imports(&module, &section)?, module)));
@@ -189,9 +189,28 @@ impl Program {
     }
 }
 
-fn compile_module(bytes: &[u8]) -> Result<Module, String> {
+/// The reason why a module cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+enum ModuleError {
+    #[error(transparent)]
+    Read(#[from] std::io::Error),
+    #[error("not a binary WebAssembly module")]
+    NotBinary,
+    #[error("the module is truncated or malformed")]
+    Malformed,
+    #[error("invalid module: {0}")]
+    Invalid(wasmi::Error),
+    #[error("not a proxy-wasm module: it does not export {}", ABI_VERSIONS[0])]
+    MissingAbiVersion,
+    #[error("the module imports {namespace}.{name}, which is not part of proxy-wasm")]
+    UnknownImport { namespace: String, name: String },
+    #[error("{0}")]
+    Link(wasmi::errors::LinkerError),
+}
+
+fn compile_module(bytes: &[u8]) -> Result<Module, ModuleError> {
     if !bytes.starts_with(b"\0asm") {
-        return Err("not a binary WebAssembly module".to_owned());
+        return Err(ModuleError::NotBinary);
     }
 
     let mut config = Config::default();
@@ -202,25 +221,21 @@ fn compile_module(bytes: &[u8]) -> Result<Module, String> {
         .wasm_multi_memory(false)
         .ignore_custom_sections(true);
 
-    let bytes = globals::export_all(bytes).ok_or("the module is truncated or malformed")?;
-    let module = Module::new(&Engine::new(&config), bytes)
-        .map_err(|error| format!("invalid module: {error}"))?;
+    let bytes = globals::export_all(bytes).ok_or(ModuleError::Malformed)?;
+    let module = Module::new(&Engine::new(&config), bytes).map_err(ModuleError::Invalid)?;
 
     if !ABI_VERSIONS
         .iter()
         .any(|name| module.get_export(name).is_some())
     {
-        return Err(format!(
-            "not a proxy-wasm module: it does not export {}",
-            ABI_VERSIONS[0]
-        ));
+        return Err(ModuleError::MissingAbiVersion);
     }
     Ok(module)
 }
 
 /// Resolves a module's imports. A function of the ABI or of WASI that the proxy lacks returns an
 /// error when it is called, because SDKs import functions that a filter never uses.
-fn link_imports(module: &Module, section: &Section<'_>) -> Result<Linker<StoreData>, String> {
+fn link_imports(module: &Module, section: &Section<'_>) -> Result<Linker<StoreData>, ModuleError> {
     let mut linker = Linker::new(module.engine());
     linker.allow_shadowing(true);
 
@@ -238,9 +253,10 @@ fn link_imports(module: &Module, section: &Section<'_>) -> Result<Linker<StoreDa
         };
 
         let (Some(function), ExternType::Func(signature)) = (function, import.ty()) else {
-            return Err(format!(
-                "the module imports {namespace}.{name}, which is not part of proxy-wasm"
-            ));
+            return Err(ModuleError::UnknownImport {
+                namespace: namespace.to_owned(),
+                name: name.to_owned(),
+            });
         };
 
         let defined = linker.func_new(
@@ -251,7 +267,7 @@ fn link_imports(module: &Module, section: &Section<'_>) -> Result<Linker<StoreDa
                 sandbox::call_host(function, caller, arguments, results)
             },
         );
-        defined.map_err(|error| error.to_string())?;
+        defined.map_err(ModuleError::Link)?;
     }
 
     Ok(linker)

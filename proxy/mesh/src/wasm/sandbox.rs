@@ -39,6 +39,16 @@ pub(super) enum StartError {
     },
 }
 
+/// Error from running a callback of a module.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CallError {
+    /// An earlier trap could not be undone.
+    #[error("the instance has failed")]
+    Broken,
+    #[error("{export}: {}", describe_error(error))]
+    Trap { export: &'static str, error: Error },
+}
+
 /// The functions that a module may export, in the order of [`EXPORTS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Callback {
@@ -509,9 +519,9 @@ impl Sandbox {
         callback: Callback,
         arguments: [u32; 5],
         body_bytes: u64,
-    ) -> Result<Option<i32>, String> {
+    ) -> Result<Option<i32>, CallError> {
         if self.is_broken {
-            return Err("the instance has failed".to_owned());
+            return Err(CallError::Broken);
         }
 
         let store = &mut self.guest.store;
@@ -548,8 +558,10 @@ impl Sandbox {
             self.save_checkpoint();
         }
 
-        result
-            .map_err(|error| format!("{}: {}", EXPORTS[callback as usize], describe_error(&error)))
+        result.map_err(|error| CallError::Trap {
+            export: EXPORTS[callback as usize],
+            error,
+        })
     }
 
     /// Copies the module's state, and starts a new journal.

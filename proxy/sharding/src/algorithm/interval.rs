@@ -80,12 +80,12 @@ impl Interval {
         targets.iter().position(|target| target.ends_with(&suffix))
     }
 
-    fn parse_key(&self, key: &Key) -> Result<DateTime, String> {
+    fn parse_key(&self, key: &Key) -> Result<DateTime, ShardKeyError> {
         let time = match key {
             Key::Time(time) => Some(*time),
             key => self.pattern.parse(&key.to_string()),
         };
-        time.ok_or_else(|| format!("'{key}' does not match datetime-pattern"))
+        time.ok_or_else(|| ShardKeyError::PatternMismatch(key.clone()))
     }
 
     pub(super) fn target_for_key(
@@ -93,7 +93,7 @@ impl Interval {
         targets: &[Arc<str>],
         key: &Key,
     ) -> Result<Option<usize>, ShardKeyError> {
-        let index = self.interval_index(self.parse_key(key).map_err(ShardKeyError::Invalid)?);
+        let index = self.interval_index(self.parse_key(key)?);
         Ok(index.and_then(|index| self.target_for_interval(targets, index)))
     }
 
@@ -107,18 +107,14 @@ impl Interval {
         let mut selected = vec![false; targets.len()];
 
         let first_index = match low {
-            Bound::Included(key) | Bound::Excluded(key) => self
-                .interval_index(self.parse_key(key).map_err(ShardKeyError::Invalid)?)
-                .unwrap_or(0),
+            Bound::Included(key) | Bound::Excluded(key) => {
+                self.interval_index(self.parse_key(key)?).unwrap_or(0)
+            }
             Bound::Unbounded => 0,
         };
         let end = match high {
-            Bound::Included(key) => {
-                Some((self.parse_key(key).map_err(ShardKeyError::Invalid)?, true))
-            }
-            Bound::Excluded(key) => {
-                Some((self.parse_key(key).map_err(ShardKeyError::Invalid)?, false))
-            }
+            Bound::Included(key) => Some((self.parse_key(key)?, true)),
+            Bound::Excluded(key) => Some((self.parse_key(key)?, false)),
             Bound::Unbounded => None,
         };
 

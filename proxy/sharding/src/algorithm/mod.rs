@@ -17,8 +17,16 @@ use interval::Interval;
 pub(crate) enum ShardKeyError {
     #[error("the shard key value is missing")]
     Missing,
-    #[error("{0}")]
-    Invalid(String),
+    #[error("'{0}' is not an integer")]
+    NotInteger(String),
+    #[error("'{0}' is not a valid datetime")]
+    NotDatetime(Key),
+    #[error("'{0}' does not match datetime-pattern")]
+    PatternMismatch(Key),
+    #[error("'{0}' is too short for start-offset and stop-offset")]
+    TooShort(Key),
+    #[error("the algorithm has no numbered partitions")]
+    NoPartitions,
     #[error(transparent)]
     Expression(#[from] ExpressionError),
 }
@@ -138,10 +146,7 @@ impl Algorithm {
             return interval.target_for_key(targets, key);
         }
 
-        let mut number = self
-            .partition(key)
-            .map_err(ShardKeyError::Invalid)?
-            .to_string();
+        let mut number = self.partition(key)?.to_string();
         if let Self::Modulo { padding, .. } = self {
             let padding = *padding;
             number = format!("{number:0>padding$}");
@@ -158,10 +163,7 @@ impl Algorithm {
         high: Bound<&Key>,
     ) -> Result<Vec<bool>, ShardKeyError> {
         let partition_of_bound = |bound: Bound<&Key>| match bound {
-            Bound::Included(key) | Bound::Excluded(key) => self
-                .partition(key)
-                .map(Some)
-                .map_err(ShardKeyError::Invalid),
+            Bound::Included(key) | Bound::Excluded(key) => self.partition(key).map(Some),
             Bound::Unbounded => Ok(None),
         };
 
@@ -210,7 +212,7 @@ impl Algorithm {
     }
 
     /// Returns the partition number of a key.
-    fn partition(&self, key: &Key) -> Result<u64, String> {
+    fn partition(&self, key: &Key) -> Result<u64, ShardKeyError> {
         match self {
             Self::Modulo { count, cut, .. } => {
                 Ok(modulo_key(key, *cut)?.rem_euclid(i128::from(*count)) as u64)
@@ -220,9 +222,7 @@ impl Algorithm {
             }
             Self::Boundaries(boundaries) => {
                 let text = key.to_string();
-                let value: i64 = text
-                    .parse()
-                    .map_err(|_| format!("'{text}' is not an integer"))?;
+                let value: i64 = text.parse().map_err(|_| ShardKeyError::NotInteger(text))?;
                 Ok(boundaries.partition_point(|&boundary| boundary <= value) as u64)
             }
             Self::AutoInterval {
@@ -231,7 +231,7 @@ impl Algorithm {
                 count,
             } => {
                 let time = interval::parse_datetime_key(key)
-                    .ok_or_else(|| format!("'{key}' is not a valid datetime"))?;
+                    .ok_or_else(|| ShardKeyError::NotDatetime(key.clone()))?;
                 let elapsed_seconds = time.duration_since(*from).as_secs();
                 // ShardingSphere formats the quotient with two decimals before it rounds up.
                 let rounded: f64 = format!("{:.2}", elapsed_seconds as f64 / *seconds as f64)
@@ -240,21 +240,19 @@ impl Algorithm {
                 let last = f64::from(*count) - 1.0;
                 Ok(rounded.ceil().clamp(0.0, last) as u64)
             }
-            Self::Interval(_) | Self::Inline(_) => {
-                Err("the algorithm has no numbered partitions".to_owned())
-            }
+            Self::Interval(_) | Self::Inline(_) => Err(ShardKeyError::NoPartitions),
         }
     }
 }
 
 /// Returns the integer value of a key for MOD. Numbers are truncated to 64 bits, whereas strings
 /// are parsed in full.
-fn modulo_key(key: &Key, cut: (usize, usize)) -> Result<i128, String> {
+fn modulo_key(key: &Key, cut: (usize, usize)) -> Result<i128, ShardKeyError> {
     if cut == (0, 0) {
         let whole_text = || {
             key.to_string()
                 .parse()
-                .map_err(|_| format!("'{key}' is not an integer"))
+                .map_err(|_| ShardKeyError::NotInteger(key.to_string()))
         };
         return key
             .long_value()
@@ -264,10 +262,8 @@ fn modulo_key(key: &Key, cut: (usize, usize)) -> Result<i128, String> {
     let units: Vec<u16> = key.to_string().encode_utf16().collect();
     let end = units.len().saturating_sub(cut.1);
     let part = units.get(cut.0..end).filter(|part| !part.is_empty());
-    let part =
-        part.ok_or_else(|| format!("'{key}' is too short for start-offset and stop-offset"))?;
+    let part = part.ok_or_else(|| ShardKeyError::TooShort(key.clone()))?;
 
     let text = String::from_utf16_lossy(part);
-    text.parse()
-        .map_err(|_| format!("'{text}' is not an integer"))
+    text.parse().map_err(|_| ShardKeyError::NotInteger(text))
 }

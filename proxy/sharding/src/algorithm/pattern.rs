@@ -5,7 +5,7 @@ use jiff::civil::DateTime;
 /// A date pattern contains a letter that is not supported.
 #[derive(Debug, thiserror::Error)]
 #[error("unsupported letter '{letter}' in the pattern '{pattern}'")]
-pub(super) struct PatternError {
+pub(crate) struct PatternError {
     letter: char,
     pattern: String,
 }

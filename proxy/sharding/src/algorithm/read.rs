@@ -1,9 +1,11 @@
 //! Parsing of an algorithm's `type` and `props`.
 
+use jiff::civil::DateTime;
+
 use super::Algorithm;
 use super::interval::{Interval, Unit, parse_datetime_key};
-use super::pattern::DateTimePattern;
-use crate::groovy::Template;
+use super::pattern::{DateTimePattern, PatternError};
+use crate::groovy::{ExpressionError, Template};
 use crate::key::Key;
 
 /// Maximum number of partitions of an algorithm.
@@ -11,8 +13,45 @@ const PARTITIONS_MAX: i64 = 100_000;
 
 /// The type or the properties of a sharding algorithm are invalid.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct AlgorithmError(String);
+pub(crate) enum AlgorithmError {
+    #[error(
+        "CLASS_BASED: {class} is Java code and cannot run in Diwan; use an INLINE expression instead"
+    )]
+    JavaClass { class: String },
+    #[error("unknown algorithm type {0}")]
+    UnknownType(String),
+    #[error("{kind} has no property {name}")]
+    UnknownProperty { kind: &'static str, name: String },
+    #[error("{kind} needs {name}")]
+    MissingProperty {
+        kind: &'static str,
+        name: &'static str,
+    },
+    #[error("{name}: '{value}' is not an integer")]
+    NotInteger { name: &'static str, value: String },
+    #[error("{name}: {value} must be greater than 0")]
+    NotPositive { name: &'static str, value: i64 },
+    #[error("{name} must not be negative")]
+    Negative { name: &'static str },
+    #[error("{name}: '{value}' is not a valid datetime")]
+    NotDatetime { name: &'static str, value: String },
+    #[error("{name}: '{value}' does not match datetime-pattern")]
+    PatternMismatch { name: &'static str, value: String },
+    #[error("datetime-interval-unit: unknown unit {0}")]
+    UnknownUnit(String),
+    #[error("sharding-count is too large")]
+    CountTooLarge,
+    #[error("the range is smaller than sharding-volume")]
+    RangeTooSmall,
+    #[error("the range needs too many tables ({0})")]
+    TooManyTables(i64),
+    #[error("the time range yields an invalid number of tables ({0})")]
+    InvalidTableCount(i64),
+    #[error(transparent)]
+    Pattern(#[from] PatternError),
+    #[error(transparent)]
+    Expression(#[from] ExpressionError),
+}
 
 /// The allowed property names of each algorithm type.
 const PROPERTIES: [(&str, &[&str]); 9] = [
@@ -74,176 +113,229 @@ impl Algorithm {
     ///
     /// Fails if the type is unknown, or if a property is missing, invalid or unknown.
     pub(crate) fn read(kind: &str, properties: Properties<'_>) -> Result<Self, AlgorithmError> {
-        Self::from_properties(kind, properties).map_err(AlgorithmError)
+        let reader = PropertyReader::new(kind, properties)?;
+        match reader.kind {
+            "MOD" => reader.read_modulo(),
+            "HASH_MOD" => Ok(Self::HashModulo {
+                count: reader.sharding_count()?,
+            }),
+            "VOLUME_RANGE" => reader.read_volume_range(),
+            "BOUNDARY_RANGE" => reader.read_boundary_range(),
+            "AUTO_INTERVAL" => reader.read_auto_interval(),
+            "INTERVAL" => reader.read_interval(),
+            "HINT_INLINE" => read_inline(reader.text("algorithm-expression").unwrap_or("${value}")),
+            // INLINE and COMPLEX_INLINE.
+            _ => read_inline(reader.required_text("algorithm-expression")?),
+        }
     }
+}
 
-    fn from_properties(kind: &str, properties: Properties<'_>) -> Result<Self, String> {
+fn read_inline(expression: &str) -> Result<Algorithm, AlgorithmError> {
+    Ok(Algorithm::Inline(Template::read(expression.trim())?))
+}
+
+/// The properties of an algorithm of a known type.
+struct PropertyReader<'a> {
+    /// The type, as it is spelled in [`PROPERTIES`].
+    kind: &'static str,
+    properties: Properties<'a>,
+}
+
+impl<'a> PropertyReader<'a> {
+    /// Verifies that the type is supported and has all of these properties.
+    fn new(kind: &str, properties: Properties<'a>) -> Result<Self, AlgorithmError> {
         let kind = kind.to_ascii_uppercase();
         if kind == "CLASS_BASED" {
             let class = find_property(properties, "algorithmClassName").unwrap_or("the class");
-            return Err(format!(
-                "CLASS_BASED: {class} is Java code and cannot run in Diwan; use an INLINE expression instead"
-            ));
+            return Err(AlgorithmError::JavaClass {
+                class: class.to_owned(),
+            });
         }
 
-        let allowed = PROPERTIES.iter().find(|(name, _)| *name == kind);
-        let (_, allowed) = allowed.ok_or_else(|| format!("unknown algorithm type {kind}"))?;
+        let Some(&(kind, allowed_names)) = PROPERTIES.iter().find(|(name, _)| *name == kind) else {
+            return Err(AlgorithmError::UnknownType(kind));
+        };
         if let Some((name, _)) = properties
             .iter()
-            .find(|(name, _)| !allowed.contains(&&**name))
+            .find(|(name, _)| !allowed_names.contains(&&**name))
         {
-            return Err(format!("{kind} has no property {name}"));
+            return Err(AlgorithmError::UnknownProperty {
+                kind,
+                name: name.clone(),
+            });
+        }
+        Ok(Self { kind, properties })
+    }
+
+    fn read_modulo(&self) -> Result<Algorithm, AlgorithmError> {
+        let count = self.sharding_count()?;
+        let offset = |name| {
+            usize::try_from(self.integer(name, Some(0))?)
+                .map_err(|_| AlgorithmError::Negative { name })
+        };
+
+        // Shard numbers are padded to the width of the largest one.
+        let padding = match self.text("zero-padding") {
+            Some("true") => (count - 1).to_string().len(),
+            _ => 0,
+        };
+        Ok(Algorithm::Modulo {
+            count,
+            cut: (offset("start-offset")?, offset("stop-offset")?),
+            padding,
+        })
+    }
+
+    /// Divides a range into partitions of equal size, of which the last one may be smaller.
+    fn read_volume_range(&self) -> Result<Algorithm, AlgorithmError> {
+        let low = self.integer("range-lower", None)?;
+        let high = self.integer("range-upper", None)?;
+        let volume = self.positive_integer("sharding-volume", None)?;
+
+        let width = high
+            .checked_sub(low)
+            .filter(|&width| width >= volume)
+            .ok_or(AlgorithmError::RangeTooSmall)?;
+        let count = width / volume + i64::from(width % volume > 0);
+        if count > PARTITIONS_MAX {
+            return Err(AlgorithmError::TooManyTables(count));
         }
 
-        let number =
-            |name: &str, default: Option<i64>| match (find_property(properties, name), default) {
-                (Some(text), _) => text
-                    .trim()
-                    .parse()
-                    .map_err(|_| format!("{name}: '{text}' is not an integer")),
-                (None, Some(default)) => Ok(default),
-                (None, None) => Err(format!("{kind} needs {name}")),
-            };
-        let text = |name: &str| {
-            find_property(properties, name).ok_or_else(|| format!("{kind} needs {name}"))
-        };
-        let positive = |name: &str, default| match number(name, default)? {
-            value if value > 0 => Ok(value),
-            value => Err(format!("{name}: {value} must be greater than 0")),
-        };
-        let time = |name: &str| {
-            let value = text(name)?;
-            parse_datetime_key(&Key::Text(value.to_owned()))
-                .ok_or_else(|| format!("{name}: '{value}' is not a valid datetime"))
-        };
+        let mut boundaries: Vec<i64> = (0..count).map(|index| low + index * volume).collect();
+        boundaries.push(high);
+        Ok(Algorithm::Boundaries(boundaries))
+    }
 
-        let read_inline = |expression: &str| {
-            Template::read(expression.trim())
-                .map(Self::Inline)
-                .map_err(|error| error.to_string())
-        };
+    fn read_boundary_range(&self) -> Result<Algorithm, AlgorithmError> {
+        let name = "sharding-ranges";
+        let mut boundaries = Vec::new();
+        for part in self.required_text(name)?.split(',') {
+            boundaries.push(parse_integer(name, part.trim())?);
+        }
 
-        match &*kind {
-            "MOD" | "HASH_MOD" => {
-                let count = u32::try_from(positive("sharding-count", None)?)
-                    .map_err(|_| "sharding-count is too large".to_owned())?;
-                if kind == "HASH_MOD" {
-                    return Ok(Self::HashModulo { count });
-                }
+        boundaries.sort_unstable();
+        boundaries.dedup();
+        Ok(Algorithm::Boundaries(boundaries))
+    }
 
-                let offset = |name: &str| {
-                    usize::try_from(number(name, Some(0))?)
-                        .map_err(|_| format!("{name} must not be negative"))
-                };
-                let padding = match find_property(properties, "zero-padding") {
-                    Some("true") => (count - 1).to_string().len(),
-                    _ => 0,
-                };
-                Ok(Self::Modulo {
+    fn read_auto_interval(&self) -> Result<Algorithm, AlgorithmError> {
+        let from = self.datetime("datetime-lower")?;
+        let to = self.datetime("datetime-upper")?;
+        let seconds = self.positive_integer("sharding-seconds", None)?;
+
+        // ShardingSphere uses integer division here.
+        let count = to.duration_since(from).as_secs() / seconds + 2;
+        match u32::try_from(count) {
+            Ok(count) if count > 0 && i64::from(count) <= PARTITIONS_MAX => {
+                Ok(Algorithm::AutoInterval {
+                    from,
+                    seconds,
                     count,
-                    cut: (offset("start-offset")?, offset("stop-offset")?),
-                    padding,
                 })
             }
-
-            "VOLUME_RANGE" => {
-                let low = number("range-lower", None)?;
-                let high = number("range-upper", None)?;
-                let volume = positive("sharding-volume", None)?;
-                let width = high.checked_sub(low).filter(|&width| width >= volume);
-                let width = width.ok_or("the range is smaller than sharding-volume")?;
-                let count = width / volume + i64::from(width % volume > 0);
-                if count > PARTITIONS_MAX {
-                    return Err(format!("the range needs too many tables ({count})"));
-                }
-
-                let mut boundaries: Vec<i64> =
-                    (0..count).map(|index| low + index * volume).collect();
-                boundaries.push(high);
-                Ok(Self::Boundaries(boundaries))
-            }
-
-            "BOUNDARY_RANGE" => {
-                let parts = text("sharding-ranges")?.split(',').map(str::trim);
-                let boundaries: Result<Vec<i64>, _> = parts
-                    .map(|part| {
-                        part.parse()
-                            .map_err(|_| format!("sharding-ranges: '{part}' is not an integer"))
-                    })
-                    .collect();
-                let mut boundaries = boundaries?;
-                boundaries.sort_unstable();
-                boundaries.dedup();
-                Ok(Self::Boundaries(boundaries))
-            }
-
-            "AUTO_INTERVAL" => {
-                let from = time("datetime-lower")?;
-                let to = time("datetime-upper")?;
-                let seconds = positive("sharding-seconds", None)?;
-                // ShardingSphere uses integer division here.
-                let count = to.duration_since(from).as_secs() / seconds + 2;
-                match u32::try_from(count) {
-                    Ok(count) if count > 0 && i64::from(count) <= PARTITIONS_MAX => {
-                        Ok(Self::AutoInterval {
-                            from,
-                            seconds,
-                            count,
-                        })
-                    }
-                    _ => Err(format!(
-                        "the time range yields an invalid number of tables ({count})"
-                    )),
-                }
-            }
-
-            "INTERVAL" => {
-                let read_pattern = |name: &str| {
-                    DateTimePattern::read(text(name)?).map_err(|error| error.to_string())
-                };
-                let pattern = read_pattern("datetime-pattern")?;
-                let time = |name: &str| match find_property(properties, name) {
-                    Some(value) => {
-                        let time = pattern.parse(value);
-                        time.map(Some).ok_or_else(|| {
-                            format!("{name}: '{value}' does not match datetime-pattern")
-                        })
-                    }
-                    None => Ok(None),
-                };
-
-                let unit = find_property(properties, "datetime-interval-unit").unwrap_or("DAYS");
-                let unit = match &*unit.to_ascii_uppercase() {
-                    "SECONDS" => Unit::Seconds(1),
-                    "MINUTES" => Unit::Seconds(60),
-                    "HOURS" => Unit::Seconds(3600),
-                    "HALFDAYS" => Unit::Seconds(43_200),
-                    "DAYS" => Unit::Seconds(86_400),
-                    "WEEKS" => Unit::Seconds(7 * 86_400),
-                    "MONTHS" => Unit::Months(1),
-                    "YEARS" => Unit::Months(12),
-                    "DECADES" => Unit::Months(120),
-                    unit => return Err(format!("datetime-interval-unit: unknown unit {unit}")),
-                };
-
-                Ok(Self::Interval(Box::new(Interval {
-                    from: time("datetime-lower")?.ok_or("INTERVAL needs datetime-lower")?,
-                    to: time("datetime-upper")?,
-                    suffix: read_pattern("sharding-suffix-pattern")?,
-                    amount: positive("datetime-interval-amount", Some(1))?,
-                    unit,
-                    pattern,
-                })))
-            }
-
-            "HINT_INLINE" => {
-                let expression =
-                    find_property(properties, "algorithm-expression").unwrap_or("${value}");
-                read_inline(expression)
-            }
-            _ => read_inline(text("algorithm-expression")?),
+            _ => Err(AlgorithmError::InvalidTableCount(count)),
         }
     }
+
+    fn read_interval(&self) -> Result<Algorithm, AlgorithmError> {
+        let pattern = DateTimePattern::read(self.required_text("datetime-pattern")?)?;
+        let unit = parse_unit(self.text("datetime-interval-unit").unwrap_or("DAYS"))?;
+
+        // The bounds are written in the same pattern as the keys.
+        let parse_bound = |name, value: &str| {
+            pattern
+                .parse(value)
+                .ok_or_else(|| AlgorithmError::PatternMismatch {
+                    name,
+                    value: value.to_owned(),
+                })
+        };
+        let from = parse_bound("datetime-lower", self.required_text("datetime-lower")?)?;
+        let to = self
+            .text("datetime-upper")
+            .map(|value| parse_bound("datetime-upper", value))
+            .transpose()?;
+
+        Ok(Algorithm::Interval(Box::new(Interval {
+            from,
+            to,
+            suffix: DateTimePattern::read(self.required_text("sharding-suffix-pattern")?)?,
+            amount: self.positive_integer("datetime-interval-amount", Some(1))?,
+            unit,
+            pattern,
+        })))
+    }
+
+    fn sharding_count(&self) -> Result<u32, AlgorithmError> {
+        u32::try_from(self.positive_integer("sharding-count", None)?)
+            .map_err(|_| AlgorithmError::CountTooLarge)
+    }
+
+    fn text(&self, name: &str) -> Option<&'a str> {
+        find_property(self.properties, name)
+    }
+
+    fn required_text(&self, name: &'static str) -> Result<&'a str, AlgorithmError> {
+        self.text(name).ok_or(AlgorithmError::MissingProperty {
+            kind: self.kind,
+            name,
+        })
+    }
+
+    /// Returns an integer property, which is required unless it has a `default`.
+    fn integer(&self, name: &'static str, default: Option<i64>) -> Result<i64, AlgorithmError> {
+        match default {
+            Some(default) if self.text(name).is_none() => Ok(default),
+            _ => parse_integer(name, self.required_text(name)?),
+        }
+    }
+
+    fn positive_integer(
+        &self,
+        name: &'static str,
+        default: Option<i64>,
+    ) -> Result<i64, AlgorithmError> {
+        match self.integer(name, default)? {
+            value if value > 0 => Ok(value),
+            value => Err(AlgorithmError::NotPositive { name, value }),
+        }
+    }
+
+    fn datetime(&self, name: &'static str) -> Result<DateTime, AlgorithmError> {
+        let value = self.required_text(name)?;
+        parse_datetime_key(&Key::Text(value.to_owned())).ok_or_else(|| {
+            AlgorithmError::NotDatetime {
+                name,
+                value: value.to_owned(),
+            }
+        })
+    }
+}
+
+fn parse_integer(name: &'static str, value: &str) -> Result<i64, AlgorithmError> {
+    value
+        .trim()
+        .parse()
+        .map_err(|_| AlgorithmError::NotInteger {
+            name,
+            value: value.to_owned(),
+        })
+}
+
+/// Parses the name of one of Java's `ChronoUnit` values.
+fn parse_unit(name: &str) -> Result<Unit, AlgorithmError> {
+    Ok(match &*name.to_ascii_uppercase() {
+        "SECONDS" => Unit::Seconds(1),
+        "MINUTES" => Unit::Seconds(60),
+        "HOURS" => Unit::Seconds(3600),
+        "HALFDAYS" => Unit::Seconds(43_200),
+        "DAYS" => Unit::Seconds(86_400),
+        "WEEKS" => Unit::Seconds(7 * 86_400),
+        "MONTHS" => Unit::Months(1),
+        "YEARS" => Unit::Months(12),
+        "DECADES" => Unit::Months(120),
+        unit => return Err(AlgorithmError::UnknownUnit(unit.to_owned())),
+    })
 }
 
 fn find_property<'a>(properties: Properties<'a>, name: &str) -> Option<&'a str> {

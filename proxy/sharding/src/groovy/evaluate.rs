@@ -11,6 +11,63 @@ use crate::key::{Key, integer_part};
 /// Scale of a quotient that has no exact decimal representation.
 const QUOTIENT_SCALE: u32 = 10;
 
+/// The reason why an expression has no value.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EvaluationError {
+    #[error("{0} has no value")]
+    UnknownVariable(String),
+    /// The operands are boxed to keep the error small.
+    #[error("cannot evaluate {} {operator} {}", operands[0], operands[1])]
+    InvalidOperands {
+        operator: &'static str,
+        operands: Box<[Value; 2]>,
+    },
+    #[error("{0} and {1} cannot be compared")]
+    NotComparable(Key, Key),
+    #[error("{0}..{1}: range bounds must be numbers")]
+    NonNumericRange(Key, Key),
+    #[error("the range {0}..{1} is too long")]
+    RangeTooLong(Key, Key),
+    #[error("collect needs a list or a range")]
+    CollectWithoutList,
+    #[error("collect cannot be applied to {0}")]
+    InvalidCollectItem(Value),
+    #[error("collect cannot be nested")]
+    NestedCollect,
+    #[error("the closure of collect must return a single value")]
+    CollectReturnsList,
+    #[error("cannot convert {value} to {kind}")]
+    NotConvertible { value: Value, kind: String },
+    #[error("cannot convert '{text}' to {kind}")]
+    NotNumeric { text: String, kind: String },
+    #[error("unsupported type {0}")]
+    UnsupportedType(String),
+    #[error("unsupported method {class}.{name}")]
+    UnsupportedStaticMethod { class: String, name: String },
+    /// The receiver is null, a boolean or a list.
+    #[error("{receiver} has no method {name}()")]
+    NoMethods { receiver: Value, name: String },
+    #[error("{receiver} has no method {name}() with {argument_count} arguments")]
+    UnsupportedMethod {
+        receiver: Key,
+        name: String,
+        argument_count: usize,
+    },
+    #[error("String.format needs a format string")]
+    MissingFormat,
+    #[error("unsupported format string '{0}'")]
+    UnsupportedFormat(String),
+}
+
+impl EvaluationError {
+    fn invalid_operands(operator: &'static str, left: Value, right: Value) -> Self {
+        Self::InvalidOperands {
+            operator,
+            operands: Box::new([left, right]),
+        }
+    }
+}
+
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -27,7 +84,7 @@ impl fmt::Display for Value {
 
 impl Expression {
     /// Evaluates the expression. The names of `variables` are case-insensitive.
-    pub(super) fn evaluate(&self, variables: &[(&str, &Key)]) -> Result<Value, String> {
+    pub(super) fn evaluate(&self, variables: &[(&str, &Key)]) -> Result<Value, EvaluationError> {
         match self {
             Self::Constant(value) => Ok(value.clone()),
             Self::Variable(name) => {
@@ -36,7 +93,7 @@ impl Expression {
                     .find(|(key, _)| key.eq_ignore_ascii_case(name));
                 match variable {
                     Some((_, key)) => Ok(Value::Key((*key).clone())),
-                    None => Err(format!("{name} has no value")),
+                    None => Err(EvaluationError::UnknownVariable(name.clone())),
                 }
             }
             Self::List(items) => {
@@ -100,27 +157,27 @@ fn evaluate_collect(
     name: &str,
     body: &Expression,
     variables: &[(&str, &Key)],
-) -> Result<Value, String> {
+) -> Result<Value, EvaluationError> {
     let Value::List(items) = list else {
-        return Err("collect needs a list or a range".to_owned());
+        return Err(EvaluationError::CollectWithoutList);
     };
 
     let mut results = Vec::with_capacity(items.len());
     for item in &items {
         let Value::Key(key) = item else {
-            return Err(format!("collect cannot be applied to {item}"));
+            return Err(EvaluationError::InvalidCollectItem(item.clone()));
         };
 
         // A closure that contained another one could run for a very long time.
         if variables.iter().any(|(outer, _)| outer.is_empty()) {
-            return Err("collect cannot be nested".to_owned());
+            return Err(EvaluationError::NestedCollect);
         }
 
         // The variable with the empty name marks that evaluation is inside a closure.
         let inner = [&[(name, key), ("", key)], variables].concat();
         match body.evaluate(&inner)? {
             Value::List(_) => {
-                return Err("the closure of collect must return a single value".to_owned());
+                return Err(EvaluationError::CollectReturnsList);
             }
             result => results.push(result),
         }
@@ -198,7 +255,11 @@ fn align_scales(left: &Key, right: &Key) -> Option<(i128, i128, u32)> {
 }
 
 /// Applies any binary operator except `&&` and `||`, which evaluate their operands lazily.
-fn apply_binary_operator(operator: &str, left: Value, right: Value) -> Result<Value, String> {
+fn apply_binary_operator(
+    operator: &'static str,
+    left: Value,
+    right: Value,
+) -> Result<Value, EvaluationError> {
     // Other values than keys can only be compared for equality, or be appended to a list.
     let (left, right) = match (left, right) {
         (Value::Key(left), Value::Key(right)) => (left, right),
@@ -213,12 +274,18 @@ fn apply_binary_operator(operator: &str, left: Value, right: Value) -> Result<Va
             return match operator {
                 "==" => Ok(Value::Bool(left == right)),
                 "!=" => Ok(Value::Bool(left != right)),
-                _ => Err(format!("cannot evaluate {left} {operator} {right}")),
+                _ => Err(EvaluationError::invalid_operands(operator, left, right)),
             };
         }
     };
 
-    let make_error = || format!("cannot evaluate {left} {operator} {right}");
+    let make_error = || {
+        EvaluationError::invalid_operands(
+            operator,
+            Value::Key(left.clone()),
+            Value::Key(right.clone()),
+        )
+    };
     match operator {
         "==" | "!=" | "<" | "<=" | ">" | ">=" => {
             let order = compare_keys(&left, &right)?;
@@ -358,7 +425,7 @@ fn divide_as_decimal(left: &Key, right: &Key) -> Option<Key> {
 }
 
 /// Compares two values. A one-character string is compared with a number by its character code.
-fn compare_keys(left: &Key, right: &Key) -> Result<Ordering, String> {
+fn compare_keys(left: &Key, right: &Key) -> Result<Ordering, EvaluationError> {
     let letter = |key: &Key| match key {
         Key::Text(text) if text.chars().count() == 1 => {
             text.chars().next().map(|letter| Key::Int(letter as i32))
@@ -366,7 +433,7 @@ fn compare_keys(left: &Key, right: &Key) -> Result<Ordering, String> {
         _ => None,
     };
 
-    let make_error = || format!("{left} and {right} cannot be compared");
+    let make_error = || EvaluationError::NotComparable(left.clone(), right.clone());
     match (left, right) {
         (Key::Text(left), Key::Text(right)) => return Ok(left.cmp(right)),
         (Key::Time(left), Key::Time(right)) => return Ok(left.cmp(right)),
@@ -386,14 +453,17 @@ fn compare_keys(left: &Key, right: &Key) -> Result<Ordering, String> {
     Ok(left.cmp(&right))
 }
 
-fn expand_range(left: &Key, right: &Key, is_exclusive: bool) -> Result<Value, String> {
+fn expand_range(left: &Key, right: &Key, is_exclusive: bool) -> Result<Value, EvaluationError> {
     if numeric_rank(left).is_none() || numeric_rank(right).is_none() {
-        return Err(format!("{left}..{right}: range bounds must be numbers"));
+        return Err(EvaluationError::NonNumericRange(
+            left.clone(),
+            right.clone(),
+        ));
     }
     let from = to_integer(left);
     let to = to_integer(right);
     if to.saturating_sub(from).unsigned_abs() > NAMES_MAX as u128 {
-        return Err(format!("the range {left}..{right} is too long"));
+        return Err(EvaluationError::RangeTooLong(left.clone(), right.clone()));
     }
 
     let item = |value| Value::Key(Key::from_integer(value));
@@ -408,17 +478,30 @@ fn expand_range(left: &Key, right: &Key, is_exclusive: bool) -> Result<Value, St
     Ok(Value::List(items))
 }
 
-fn convert_to_type(value: Value, kind: &str) -> Result<Value, String> {
+fn convert_to_type(value: Value, kind: &str) -> Result<Value, EvaluationError> {
     let Value::Key(key) = &value else {
-        return Err(format!("cannot convert {value} to {kind}"));
+        return Err(EvaluationError::NotConvertible {
+            value,
+            kind: kind.to_owned(),
+        });
     };
     let number = match key {
-        Key::Text(text) => Key::from_integer(
-            text.trim()
-                .parse()
-                .map_err(|_| format!("cannot convert '{text}' to {kind}"))?,
-        ),
-        Key::Time(_) if kind != "String" => return Err(format!("cannot convert {key} to {kind}")),
+        Key::Text(text) => {
+            Key::from_integer(
+                text.trim()
+                    .parse()
+                    .map_err(|_| EvaluationError::NotNumeric {
+                        text: text.clone(),
+                        kind: kind.to_owned(),
+                    })?,
+            )
+        }
+        Key::Time(_) if kind != "String" => {
+            return Err(EvaluationError::NotConvertible {
+                value,
+                kind: kind.to_owned(),
+            });
+        }
         key => key.clone(),
     };
 
@@ -428,12 +511,19 @@ fn convert_to_type(value: Value, kind: &str) -> Result<Value, String> {
         "BigInteger" => Key::Big(to_integer(&number)),
         "double" | "Double" => Key::Double(to_double(&number)),
         "String" => Key::Text(key.to_string()),
-        _ => return Err(format!("unsupported type {kind}")),
+        _ => return Err(EvaluationError::UnsupportedType(kind.to_owned())),
     }))
 }
 
-fn call_static_method(class: &str, name: &str, mut arguments: Vec<Value>) -> Result<Value, String> {
-    let unsupported_error = || format!("unsupported method {class}.{name}");
+fn call_static_method(
+    class: &str,
+    name: &str,
+    mut arguments: Vec<Value>,
+) -> Result<Value, EvaluationError> {
+    let unsupported_error = || EvaluationError::UnsupportedStaticMethod {
+        class: class.to_owned(),
+        name: name.to_owned(),
+    };
     if (class, name) == ("String", "format") {
         return format_text(&arguments);
     }
@@ -472,12 +562,12 @@ fn call_static_method(class: &str, name: &str, mut arguments: Vec<Value>) -> Res
 }
 
 /// Implements `String.format` for `%d`, `%s` and zero-padded forms such as `%02d`.
-fn format_text(arguments: &[Value]) -> Result<Value, String> {
+fn format_text(arguments: &[Value]) -> Result<Value, EvaluationError> {
     let Some((Value::Key(Key::Text(pattern)), values)) = arguments.split_first() else {
-        return Err("String.format needs a format string".to_owned());
+        return Err(EvaluationError::MissingFormat);
     };
 
-    let unsupported_error = || format!("unsupported format string '{pattern}'");
+    let unsupported_error = || EvaluationError::UnsupportedFormat(pattern.clone());
     let mut text = String::new();
     let mut values = values.iter();
     let mut parts = pattern.split('%');
@@ -503,16 +593,18 @@ fn format_text(arguments: &[Value]) -> Result<Value, String> {
 
 /// Calls a method of a number or a string. Only the methods that are useful for computing a shard's
 /// name are supported.
-fn call_method(value: Value, name: &str, arguments: &[Value]) -> Result<Value, String> {
+fn call_method(value: Value, name: &str, arguments: &[Value]) -> Result<Value, EvaluationError> {
     let Value::Key(key) = &value else {
-        return Err(format!("{value} has no method {name}()"));
+        return Err(EvaluationError::NoMethods {
+            receiver: value,
+            name: name.to_owned(),
+        });
     };
 
-    let unsupported_error = || {
-        format!(
-            "{key} has no method {name}() with {} arguments",
-            arguments.len()
-        )
+    let unsupported_error = || EvaluationError::UnsupportedMethod {
+        receiver: key.clone(),
+        name: name.to_owned(),
+        argument_count: arguments.len(),
     };
 
     match (name, arguments) {

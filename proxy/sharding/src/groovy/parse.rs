@@ -1,11 +1,19 @@
 //! Parser for the expressions between `${` and `}`.
 
-use super::ExpressionError;
 use super::Value;
 use crate::key::Key;
 
 /// Maximum nesting depth of expressions.
 const DEPTH_MAX: u32 = 50;
+
+/// An inline expression is malformed.
+#[derive(Debug, thiserror::Error)]
+#[error("{message} at '{excerpt}'")]
+pub(crate) struct SyntaxError {
+    message: &'static str,
+    /// The start of the text that could not be parsed.
+    excerpt: String,
+}
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Expression {
@@ -43,19 +51,17 @@ const OPERATORS: [&[&str]; 11] = [
 impl Expression {
     /// Parses an expression up to its closing brace, and returns it with the number of bytes
     /// consumed.
-    pub(super) fn read(text: &str) -> Result<(Self, usize), ExpressionError> {
+    pub(super) fn read(text: &str) -> Result<(Self, usize), SyntaxError> {
         let mut parser = ExpressionParser {
             text,
             position: 0,
             depth: 0,
         };
-        let expression = parser
-            .parse_conditional()
-            .map_err(ExpressionError::Syntax)?;
+        let expression = parser.parse_conditional()?;
         if parser.accept("}") {
             Ok((expression, parser.position))
         } else {
-            Err(ExpressionError::Syntax(parser.syntax_error("expected '}'")))
+            Err(parser.syntax_error("expected '}'"))
         }
     }
 
@@ -99,14 +105,11 @@ struct ExpressionParser<'a> {
 }
 
 impl<'a> ExpressionParser<'a> {
-    fn syntax_error(&self, message: &str) -> String {
-        format!(
-            "{message} at '{}'",
-            self.text[self.position..]
-                .chars()
-                .take(20)
-                .collect::<String>()
-        )
+    fn syntax_error(&self, message: &'static str) -> SyntaxError {
+        SyntaxError {
+            message,
+            excerpt: self.text[self.position..].chars().take(20).collect(),
+        }
     }
 
     fn skip_whitespace(&mut self) -> &'a str {
@@ -131,7 +134,7 @@ impl<'a> ExpressionParser<'a> {
         is_name.then_some(name)
     }
 
-    fn increase_depth(&mut self) -> Result<(), String> {
+    fn increase_depth(&mut self) -> Result<(), SyntaxError> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             Err(self.syntax_error("the expression is nested too deeply"))
@@ -140,7 +143,7 @@ impl<'a> ExpressionParser<'a> {
         }
     }
 
-    fn parse_conditional(&mut self) -> Result<Expression, String> {
+    fn parse_conditional(&mut self) -> Result<Expression, SyntaxError> {
         self.increase_depth()?;
         let condition = self.parse_binary(0)?;
         let expression = if self.accept("?") {
@@ -161,7 +164,7 @@ impl<'a> ExpressionParser<'a> {
         Ok(expression)
     }
 
-    fn parse_binary(&mut self, level: usize) -> Result<Expression, String> {
+    fn parse_binary(&mut self, level: usize) -> Result<Expression, SyntaxError> {
         let Some(operators) = OPERATORS.get(level) else {
             return self.parse_unary();
         };
@@ -189,7 +192,7 @@ impl<'a> ExpressionParser<'a> {
         }
     }
 
-    fn parse_unary(&mut self) -> Result<Expression, String> {
+    fn parse_unary(&mut self) -> Result<Expression, SyntaxError> {
         self.increase_depth()?;
         let sign = ['-', '!']
             .into_iter()
@@ -202,7 +205,7 @@ impl<'a> ExpressionParser<'a> {
         Ok(value)
     }
 
-    fn parse_postfix(&mut self) -> Result<Expression, String> {
+    fn parse_postfix(&mut self) -> Result<Expression, SyntaxError> {
         let mut value = self.parse_primary()?;
 
         for _ in 0..DEPTH_MAX {
@@ -237,7 +240,7 @@ impl<'a> ExpressionParser<'a> {
     }
 
     /// Parses the closure of `collect`, after its opening brace.
-    fn parse_closure(&mut self, list: Expression) -> Result<Expression, String> {
+    fn parse_closure(&mut self, list: Expression) -> Result<Expression, SyntaxError> {
         let start = self.position;
         let parameter = self.parse_name().filter(|_| self.accept("->"));
         if parameter.is_none() {
@@ -257,7 +260,7 @@ impl<'a> ExpressionParser<'a> {
     }
 
     /// Parses a string after its opening quote. `${..}` in double quotes becomes a concatenation.
-    fn parse_string(&mut self, quote: char) -> Result<Expression, String> {
+    fn parse_string(&mut self, quote: char) -> Result<Expression, SyntaxError> {
         let mut value: Option<Expression> = None;
         for _ in 0..DEPTH_MAX {
             let rest = &self.text[self.position..];
@@ -290,7 +293,7 @@ impl<'a> ExpressionParser<'a> {
         Err(self.syntax_error("the expression is too long"))
     }
 
-    fn parse_list(&mut self, end: &str) -> Result<Vec<Expression>, String> {
+    fn parse_list(&mut self, end: &str) -> Result<Vec<Expression>, SyntaxError> {
         let mut items = Vec::new();
         while !self.accept(end) {
             if !items.is_empty() && !self.accept(",") {
@@ -302,7 +305,7 @@ impl<'a> ExpressionParser<'a> {
     }
 
     /// Parses an operand: an expression in parentheses, a cast, a list, a literal or a variable.
-    fn parse_primary(&mut self) -> Result<Expression, String> {
+    fn parse_primary(&mut self) -> Result<Expression, SyntaxError> {
         if self.accept("(") {
             let value = self.parse_conditional()?;
             if !self.accept(")") {
@@ -344,7 +347,7 @@ impl<'a> ExpressionParser<'a> {
         }
     }
 
-    fn parse_number(&mut self) -> Result<Expression, String> {
+    fn parse_number(&mut self) -> Result<Expression, SyntaxError> {
         let rest = self.skip_whitespace();
         let digits = |text: &str| {
             text.find(|letter: char| !letter.is_ascii_digit())

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::decision_log::{Command, DecisionLog};
+use super::decision_log::{Command, DecisionLog, DecodeError};
 use super::store::SharedLogs;
 use crate::xa::decisions::{
     LogError, LogReply, LogWriter, OpenedLog, WorkerAssignment, WriterRequest,
@@ -31,6 +31,21 @@ const SNAPSHOT_LOG_BYTES: u64 = 4 << 20;
 
 /// Assumed upper bound on the number of times a log is opened between its backup and its loss.
 const EPOCHS_LOST_MAX: u32 = 4_096;
+
+/// The reason why this proxy can no longer write to a shared log.
+#[derive(Debug, thiserror::Error)]
+enum CloseReason {
+    #[error("the log was released")]
+    Released,
+    #[error("the lease expired because the log store did not respond")]
+    LeaseExpired,
+    #[error("the log is owned by {owner}")]
+    TakenOver { owner: String },
+    #[error(transparent)]
+    Corrupt(#[from] DecodeError),
+    #[error(transparent)]
+    Failed(#[from] diwan_storage_external_protocol::LogError),
+}
 
 /// The caller that waits for a command to be applied.
 enum Waiter {
@@ -142,7 +157,7 @@ impl LogDriver {
             let now = self.now();
             self.log.advance(now);
             if let Some(reason) = self.process_pending() {
-                break reason;
+                break reason.to_string();
             }
 
             let wait = self.log.next_deadline().saturating_sub(self.now());
@@ -216,7 +231,7 @@ impl LogDriver {
     }
 
     /// Processes the log's pending requests and steps. Returns the reason if the log has closed.
-    fn process_pending(&mut self) -> Option<String> {
+    fn process_pending(&mut self) -> Option<CloseReason> {
         loop {
             let requests = self.log.take_requests();
             let steps = self.log.take_steps();
@@ -243,7 +258,7 @@ impl LogDriver {
         }
     }
 
-    fn handle_step(&mut self, step: Step) -> Result<(), String> {
+    fn handle_step(&mut self, step: Step) -> Result<(), CloseReason> {
         match step {
             Step::Apply { block, tickets } => {
                 for (index, command) in block.commands.into_iter().enumerate() {
@@ -251,7 +266,7 @@ impl LogDriver {
                 }
             }
             Step::Restore { pieces: chunks, .. } => {
-                self.state = DecisionLog::decode(&chunks).map_err(|error| error.to_string())?;
+                self.state = DecisionLog::decode(&chunks)?;
             }
             Step::Ended { ticket, outcome } => {
                 if let Some(Waiter::Reply(reply)) = self.waiting.remove(&ticket) {
@@ -273,15 +288,15 @@ impl LogDriver {
             }
             // The proxy never issues linearizable reads.
             Step::Read { .. } => {}
-            Step::Failed(error) => return Err(error.to_string()),
+            Step::Failed(error) => return Err(error.into()),
         }
         Ok(())
     }
 
-    fn apply(&mut self, command: Bytes, ticket: Option<u64>) -> Result<(), String> {
+    fn apply(&mut self, command: Bytes, ticket: Option<u64>) -> Result<(), CloseReason> {
         // When `Open` is applied, this is the limit of all previous owners' key reservations.
         let used_until_ms = self.state.reserved_until_ms;
-        let command = Command::decode(command).map_err(|error| error.to_string())?;
+        let command = Command::decode(command)?;
         self.state.apply(command);
 
         match ticket.and_then(|ticket| self.waiting.remove(&ticket)) {
@@ -302,7 +317,7 @@ impl LogDriver {
         Ok(())
     }
 
-    fn on_leadership_change(&mut self, leadership: Leadership) -> Result<(), String> {
+    fn on_leadership_change(&mut self, leadership: Leadership) -> Result<(), CloseReason> {
         match leadership {
             Leadership::Start { epoch: term } => {
                 if let Some(opening) = self.opening.take() {
@@ -320,16 +335,12 @@ impl LogDriver {
                 }
                 Ok(())
             }
-            Leadership::Stop { .. } if !self.leaving.is_empty() => {
-                Err("the log was released".into())
-            }
-            Leadership::Stop { .. } => {
-                Err("the lease expired because the log store did not respond".into())
-            }
+            Leadership::Stop { .. } if !self.leaving.is_empty() => Err(CloseReason::Released),
+            Leadership::Stop { .. } => Err(CloseReason::LeaseExpired),
             Leadership::Following { leader, .. } if self.former_owner.as_ref() == Some(&leader) => {
                 Ok(())
             }
-            Leadership::Following { leader, .. } => Err(format!("the log is owned by {leader}")),
+            Leadership::Following { leader, .. } => Err(CloseReason::TakenOver { owner: leader }),
             Leadership::Nobody => Ok(()),
         }
     }

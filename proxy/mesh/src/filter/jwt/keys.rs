@@ -9,9 +9,23 @@ use tokio::time::Instant;
 use crate::callout::{Callout, Destination};
 use crate::cluster::Clusters;
 use crate::config::{Section, Value, read_file};
+use crate::failure::Failure;
 
 /// Minimum time between two downloads, so that forged tokens cannot flood the issuer.
 const DOWNLOAD_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// The reason why a key set cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+enum KeySetError {
+    #[error("{}", .0.text)]
+    Request(Failure),
+    #[error("status {0}")]
+    Status(u16),
+    #[error("invalid JWKS: {0}")]
+    Invalid(#[from] serde_json::Error),
+    #[error("the JWKS has no supported signature key")]
+    NoKeys,
+}
 
 /// The source of a provider's keys.
 #[derive(Debug)]
@@ -43,7 +57,7 @@ impl KeySource {
                     .required_text(local.key_spelling("inline_string"))?
                     .into(),
             };
-            let keys = parse_key_set(&json).map_err(|error| local.error("", error));
+            let keys = parse_key_set(&json).map_err(|error| local.error("", error.to_string()));
             return keys.ok().map(|keys| Self::Local(Arc::new(keys)));
         }
 
@@ -112,27 +126,27 @@ impl KeySource {
 }
 
 impl RemoteKeys {
-    async fn download(&self) -> Result<KeySet, String> {
+    async fn download(&self) -> Result<KeySet, KeySetError> {
         let response = self
             .request
             .clone()
             .send()
             .await
-            .map_err(|failure| failure.text)?;
+            .map_err(KeySetError::Request)?;
         if response.status != 200 {
-            return Err(format!("status {}", response.status));
+            return Err(KeySetError::Status(response.status));
         }
         parse_key_set(&response.body).map(KeySet::without_secrets)
     }
 }
 
-fn parse_key_set(json: &[u8]) -> Result<KeySet, String> {
+fn parse_key_set(json: &[u8]) -> Result<KeySet, KeySetError> {
     let json = json.strip_prefix(b"\xef\xbb\xbf").unwrap_or(json);
-    match serde_json::from_slice::<KeySet>(json) {
-        Ok(keys) if keys.is_empty() => Err("the JWKS has no supported signature key".to_owned()),
-        Ok(keys) => Ok(keys),
-        Err(error) => Err(format!("invalid JWKS: {error}")),
+    let keys: KeySet = serde_json::from_slice(json)?;
+    if keys.is_empty() {
+        return Err(KeySetError::NoKeys);
     }
+    Ok(keys)
 }
 
 /// Parses a duration, which Envoy also allows in the form `{"seconds": 5}`.

@@ -29,6 +29,14 @@ pub(super) enum UnavailableError {
     ShutDown,
 }
 
+/// A plugin's executable cannot be started.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {source}", program.display())]
+struct SpawnError {
+    program: PathBuf,
+    source: std::io::Error,
+}
+
 /// A plugin process, started on first use and restarted after it exits.
 pub(crate) struct Process {
     pub(crate) name: String,
@@ -129,7 +137,8 @@ impl Process {
 
         match self.spawn() {
             Err(error) => {
-                self.status_sender.send_replace(Status::Failed(error));
+                self.status_sender
+                    .send_replace(Status::Failed(error.to_string()));
             }
             Ok(mut child) => {
                 let output = child.take_stdout();
@@ -181,7 +190,7 @@ impl Process {
         });
     }
 
-    fn spawn(&self) -> Result<Child, String> {
+    fn spawn(&self) -> Result<Child, SpawnError> {
         // Like MOSN, prefer a plugin in the directory of the proxy's executable.
         let sibling_path = env::current_exe()
             .ok()
@@ -202,7 +211,7 @@ impl Process {
             .env("PLUGIN_PROTOCOL_VERSIONS", "1")
             .stdin(Stdio::null())
             .stdout(Stdio::piped());
-        Child::spawn(command).map_err(|error| format!("{}: {error}", program.display()))
+        Child::spawn(command).map_err(|source| SpawnError { program, source })
     }
 
     /// Parses the handshake line `CORE-VERSION|PLUGIN-VERSION|tcp or unix|ADDRESS|grpc`, which may
