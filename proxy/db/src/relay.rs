@@ -23,7 +23,7 @@ thread_local! {
 enum RelayStep {
     End,
     /// Bytes that could not be written immediately.
-    Rest(Vec<u8>),
+    Unwritten(Vec<u8>),
     /// Bytes that could not be written immediately, and the start of a command that must not be
     /// relayed.
     Stop(Vec<u8>, Vec<u8>),
@@ -31,7 +31,7 @@ enum RelayStep {
 
 /// Reason why relaying stopped.
 pub(crate) enum RelayOutcome {
-    All,
+    EndOfStream,
     /// The client sent `COM_CHANGE_USER`. Holds the bytes of the command read so far.
     ChangeOfUser(Vec<u8>),
 }
@@ -79,14 +79,14 @@ pub(crate) async fn relay_plain(
 
                 held_back.clear();
                 held_back.extend_from_slice(remainder);
-                Poll::Ready(io::Result::Ok(RelayStep::Rest(unwritten)))
+                Poll::Ready(io::Result::Ok(RelayStep::Unwritten(unwritten)))
             })
         });
 
         match step.await? {
-            RelayStep::End => return Ok(RelayOutcome::All),
-            RelayStep::Rest(unwritten) if unwritten.is_empty() => {}
-            RelayStep::Rest(unwritten) => {
+            RelayStep::End => return Ok(RelayOutcome::EndOfStream),
+            RelayStep::Unwritten(unwritten) if unwritten.is_empty() => {}
+            RelayStep::Unwritten(unwritten) => {
                 let _writing = traffic.begin_write();
                 to.write_all(&unwritten).await?;
             }
@@ -121,7 +121,7 @@ pub(crate) async fn relay_tls(
     loop {
         let count = from.read(&mut buffer[held_back..]).await?;
         if count == 0 {
-            return Ok(RelayOutcome::All);
+            return Ok(RelayOutcome::EndOfStream);
         }
 
         let filled = held_back + count;

@@ -56,7 +56,7 @@ pub(crate) async fn log_in_relayed(
             .write(&first_packet)
             .await?;
         let reason = format!("{} did not send a valid handshake", source.name);
-        return Err(LoginError::Refused(reason));
+        return Err(LoginError::Rejected(reason));
     };
 
     let proxy_handshake =

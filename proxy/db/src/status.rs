@@ -350,7 +350,7 @@ impl Proxy {
 
                 let outcome = resolve_branch(&mut backend, &branch, commits).await;
                 let outcome = outcome.map_err(|error| ResolveError::Database(error.to_string()))?;
-                if commits && outcome == BranchOutcome::AsWanted {
+                if commits && outcome == BranchOutcome::Resolved {
                     logs.confirm_branch(&branch, &backend.name);
                 }
                 tracing::warn!(transaction = id, database = %backend.name, commits, "transaction branch resolved manually");

@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use diwan_proxy_db::{Proxy, StartOptions, load_settings};
 use diwan_testkit::{eventually, eventually_value, wait_timeout};
-use diwan_wire_mysql::Command as Query;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
@@ -327,7 +326,7 @@ fn slow_client_does_not_grow_proxy_memory() {
     for (condition, rows) in [("WHERE id = 3 OR id = 6", 2), ("ORDER BY id", 600)] {
         // The result has up to 600 MB, and the client does not read any of it for a while.
         let sql = format!("SELECT id, REPEAT('x', 1000000) FROM item {condition}");
-        client.send_command(&[&[Query::QUERY][..], sql.as_bytes()].concat());
+        client.send_command(&[&[diwan_wire_mysql::Command::QUERY][..], sql.as_bytes()].concat());
         thread::sleep(Duration::from_millis(1500));
         let grown = memory_kib().saturating_sub(before);
         assert!(grown < 64 << 10, "{grown} KiB for {condition}");

@@ -31,6 +31,7 @@ mod callout;
 mod calls;
 mod cluster;
 mod config;
+mod explain;
 mod failure;
 mod filter;
 #[doc(hidden)]
@@ -52,11 +53,10 @@ mod transcode;
 mod upgrade;
 #[cfg_attr(not(feature = "wasm"), path = "wasm/disabled.rs")]
 mod wasm;
-mod why;
 mod worker;
 mod zipkin;
 
 pub use config::{Diagnostic, Origin};
+pub use explain::{RouteQuery, why};
 pub use managed::Manager;
 pub use mesh::{Applications, LogLevel, Mesh, check_config, check_config_with_notes};
-pub use why::{RouteQuery, why};

@@ -20,16 +20,16 @@ pub(crate) fn protocol_handlers(listener: &Arc<Listener>) -> Vec<Arc<dyn Protoco
     };
 
     match &listener.mode {
-        Mode::Tcp(_) => vec![port(ListenerProtocol::Anything)],
+        Mode::Tcp(_) => vec![port(ListenerProtocol::Tcp)],
         Mode::Requests {
             accepts, fallback, ..
         } => {
             let calls = accepts
                 .rpc_codecs
                 .iter()
-                .map(|&codec| port(ListenerProtocol::Calls(codec)));
+                .map(|&codec| port(ListenerProtocol::Rpc(codec)));
             let http = accepts.http.map(|http| port(ListenerProtocol::Http(http)));
-            let fallback = fallback.as_ref().map(|_| port(ListenerProtocol::Anything));
+            let fallback = fallback.as_ref().map(|_| port(ListenerProtocol::Tcp));
             calls.chain(http).chain(fallback).collect()
         }
     }
@@ -37,9 +37,9 @@ pub(crate) fn protocol_handlers(listener: &Arc<Listener>) -> Vec<Arc<dyn Protoco
 
 #[derive(Clone, Copy)]
 enum ListenerProtocol {
-    Calls(&'static dyn Codec),
+    Rpc(&'static dyn Codec),
     Http(HttpVersions),
-    Anything,
+    Tcp,
 }
 
 /// One protocol of a listener. `PortWorker` is its per-worker state.
@@ -59,8 +59,8 @@ impl Protocol for PortProtocol {
         let falls_back = self.listener.tcp_proxy().is_some();
 
         match self.protocol {
-            ListenerProtocol::Calls(codec) => codec.recognize(first_bytes),
-            ListenerProtocol::Anything => {
+            ListenerProtocol::Rpc(codec) => codec.recognize(first_bytes),
+            ListenerProtocol::Tcp => {
                 let mut recognitions = CODECS
                     .iter()
                     .map(|codec| codec.recognize(first_bytes))
@@ -85,12 +85,12 @@ impl Protocol for PortProtocol {
 
     fn takes_all(&self) -> bool {
         match self.protocol {
-            ListenerProtocol::Calls(_) => false,
+            ListenerProtocol::Rpc(_) => false,
             ListenerProtocol::Http(http) => {
                 let has_other_protocols = matches!(&self.listener.mode, Mode::Requests { accepts, fallback, .. } if !accepts.rpc_codecs.is_empty() || fallback.is_some());
                 http != HttpVersions::Any && !has_other_protocols
             }
-            ListenerProtocol::Anything => matches!(self.listener.mode, Mode::Tcp(_)),
+            ListenerProtocol::Tcp => matches!(self.listener.mode, Mode::Tcp(_)),
         }
     }
 
@@ -136,13 +136,13 @@ impl ProtocolWorker for PortWorker {
             .cloned();
         let listener = current_listener.unwrap_or_else(|| self.listener.clone());
         match self.protocol {
-            ListenerProtocol::Calls(codec) => {
+            ListenerProtocol::Rpc(codec) => {
                 Box::new(Downstream::new(connection, codec, &worker, &listener))
             }
             ListenerProtocol::Http(http) => Box::new(HandOver::new(move |socket| {
                 http::serve_connection(worker, listener, http, socket)
             })),
-            ListenerProtocol::Anything => Box::new(HandOver::new(move |socket| {
+            ListenerProtocol::Tcp => Box::new(HandOver::new(move |socket| {
                 tcp::serve_tcp(worker, listener, socket)
             })),
         }

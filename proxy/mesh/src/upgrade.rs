@@ -51,11 +51,11 @@ enum MessageKind {
     /// All connections have been sent.
     Done = 5,
     /// The new process acknowledges the most recent connection.
-    Taken = 6,
+    Acknowledged = 6,
     /// A response to write to a moved connection, prefixed with the connection's handover ID.
-    Answer = 7,
+    Response = 7,
     /// No more responses follow for the connection with this handover ID.
-    Answered = 8,
+    ResponsesDone = 8,
     /// An upstream connection with pending responses: [`PendingResponses`].
     Host = 9,
 }
@@ -66,9 +66,9 @@ const MESSAGE_KINDS: [MessageKind; 9] = [
     MessageKind::Ready,
     MessageKind::Connection,
     MessageKind::Done,
-    MessageKind::Taken,
-    MessageKind::Answer,
-    MessageKind::Answered,
+    MessageKind::Acknowledged,
+    MessageKind::Response,
+    MessageKind::ResponsesDone,
     MessageKind::Host,
 ];
 
@@ -76,9 +76,9 @@ const MESSAGE_KINDS: [MessageKind; 9] = [
 #[derive(Debug)]
 pub(crate) enum HandoverItem {
     Connection(MovedConnection),
-    Answer(u64, Vec<u8>),
-    Answered(u64),
-    Answers(PendingResponses),
+    Response(u64, Vec<u8>),
+    ResponsesDone(u64),
+    PendingResponses(PendingResponses),
 }
 
 /// An open connection that is being handed over.
@@ -289,7 +289,7 @@ impl HandoverChannel {
         // Until the acknowledgement arrives, this process can still resume the connection if the
         // new one crashes.
         match self.receive()?.kind {
-            MessageKind::Taken => Ok(()),
+            MessageKind::Acknowledged => Ok(()),
             _ => Err(malformed_error(
                 "hot upgrade: the new process did not acknowledge a connection",
             )),
@@ -304,8 +304,8 @@ impl HandoverChannel {
         response: Option<&[u8]>,
     ) -> io::Result<()> {
         let kind = match response {
-            Some(_) => MessageKind::Answer,
-            None => MessageKind::Answered,
+            Some(_) => MessageKind::Response,
+            None => MessageKind::ResponsesDone,
         };
         self.send(
             kind,
@@ -332,7 +332,7 @@ impl HandoverChannel {
 
     /// Acknowledges the most recently received connection.
     pub(crate) fn acknowledge_connection(&mut self) -> io::Result<()> {
-        self.send(MessageKind::Taken, &[], &[])
+        self.send(MessageKind::Acknowledged, &[], &[])
     }
 
     /// Receives the next handover item, or `None` when the handover is complete.
@@ -343,14 +343,14 @@ impl HandoverChannel {
         let mut fds = fds.into_iter().map(TcpStream::from);
         match (kind, fds.next()) {
             (MessageKind::Done, _) => Ok(None),
-            (MessageKind::Answer, _) => {
+            (MessageKind::Response, _) => {
                 let (handover_id, response) = split_handover_id(&payload)?;
-                Ok(Some(HandoverItem::Answer(handover_id, response.to_vec())))
+                Ok(Some(HandoverItem::Response(handover_id, response.to_vec())))
             }
-            (MessageKind::Answered, _) => {
-                Ok(Some(HandoverItem::Answered(split_handover_id(&payload)?.0)))
-            }
-            (MessageKind::Host, Some(stream)) => Ok(Some(HandoverItem::Answers(
+            (MessageKind::ResponsesDone, _) => Ok(Some(HandoverItem::ResponsesDone(
+                split_handover_id(&payload)?.0,
+            ))),
+            (MessageKind::Host, Some(stream)) => Ok(Some(HandoverItem::PendingResponses(
                 parse_pending_responses(&payload, stream)?,
             ))),
             (MessageKind::Connection, Some(stream)) => Ok(Some(HandoverItem::Connection(

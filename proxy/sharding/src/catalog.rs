@@ -108,7 +108,7 @@ impl CatalogRows {
 #[derive(PartialEq)]
 enum ShardRole {
     Representative,
-    Further,
+    Additional,
     Hidden,
 }
 
@@ -121,7 +121,7 @@ fn shard_role(rules: &Rules, names: &LogicalNames, source: usize, table: &[u8]) 
     match rules.table_index(&logical) {
         Some(index) => match rules.tables[index].nodes.iter().position(is_this_node) {
             Some(0) => ShardRole::Representative,
-            Some(_) => ShardRole::Further,
+            Some(_) => ShardRole::Additional,
             None => ShardRole::Hidden,
         },
         None if logical.starts_with(DDL_RECORD_PREFIX) => ShardRole::Hidden,
@@ -206,7 +206,7 @@ impl CatalogRead {
             shard_role(rules, names, source, table)
         });
         let is_tables = self.view.name == "TABLES";
-        if role == ShardRole::Hidden || role == ShardRole::Further && !is_tables {
+        if role == ShardRole::Hidden || role == ShardRole::Additional && !is_tables {
             return;
         }
 

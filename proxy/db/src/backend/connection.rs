@@ -53,11 +53,11 @@ pub(crate) enum BackendError {
     #[error(transparent)]
     Server(#[from] ServerError),
     /// The connection was lost, so the request may or may not have been executed.
-    #[error("{name}: {why}")]
-    Lost { name: Arc<str>, why: String },
+    #[error("{name}: {reason}")]
+    Lost { name: Arc<str>, reason: String },
     /// The database is unavailable, and the request was not sent.
-    #[error("{name}: {why}")]
-    Away { name: Arc<str>, why: String },
+    #[error("{name}: {reason}")]
+    Unavailable { name: Arc<str>, reason: String },
 }
 
 impl BackendError {
@@ -66,7 +66,7 @@ impl BackendError {
         match self {
             Self::Server(error) => error.clone(),
             Self::Lost { .. } => ServerError::new(1158, b"08S01", self.to_string()),
-            Self::Away { .. } => ServerError::new(1429, b"HY000", self.to_string()),
+            Self::Unavailable { .. } => ServerError::new(1429, b"HY000", self.to_string()),
         }
     }
 
@@ -172,9 +172,9 @@ impl Backend {
     ) -> Result<Self, BackendError> {
         let name: Arc<str> = source.name.as_str().into();
 
-        let unavailable = |reason: String| BackendError::Away {
+        let unavailable = |reason: String| BackendError::Unavailable {
             name: name.clone(),
-            why: format!("{}: {reason}", source.address),
+            reason: format!("{}: {reason}", source.address),
         };
         let map_login_error = |error: LoginError| match error {
             LoginError::Server(error) => BackendError::Server(error),
@@ -289,7 +289,7 @@ impl Backend {
         self.is_broken = true;
         BackendError::Lost {
             name: self.name.clone(),
-            why: reason.to_string(),
+            reason: reason.to_string(),
         }
     }
 
@@ -537,7 +537,7 @@ impl Backend {
         finished.unwrap_or_else(|_| {
             Err(BackendError::Lost {
                 name,
-                why: format!("no response within {} s", CONTROL_TIMEOUT.as_secs()),
+                reason: format!("no response within {} s", CONTROL_TIMEOUT.as_secs()),
             })
         })
     }

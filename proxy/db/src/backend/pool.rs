@@ -115,9 +115,9 @@ impl Pool {
             }
         };
         let Ok(Ok(permit)) = permit_result else {
-            return Err(BackendError::Away {
+            return Err(BackendError::Unavailable {
                 name: source_pool.source.name.as_str().into(),
-                why: format!(
+                reason: format!(
                     "all {} connections were in use for {} s; increase maxPoolSize",
                     source_pool.source.connections_max,
                     CHECKOUT_TIMEOUT.as_secs()
@@ -128,9 +128,9 @@ impl Pool {
         // Idle connections may have been closed by the server, so repeat until one works.
         loop {
             if source_pool.breaker.is_open() {
-                return Err(BackendError::Away {
+                return Err(BackendError::Unavailable {
                     name: source_pool.source.name.as_str().into(),
-                    why: INTERRUPTED.into(),
+                    reason: INTERRUPTED.into(),
                 });
             }
 

@@ -70,7 +70,7 @@ pub(crate) async fn exchange_handshake(
         None => Connection::Plain(client),
         Some(tls) => {
             let secured = timeout(LOGIN_TIMEOUT, tls.accept(client)).await;
-            let mut secured = secured.map_err(|_| LoginError::Late)??;
+            let mut secured = secured.map_err(|_| LoginError::Timeout)??;
             let mut channel = LoginChannel::new(&mut secured, sequence);
             response = channel.read().await?;
             sequence = channel.sequence;

@@ -31,12 +31,12 @@ pub(crate) enum LoginError {
     #[error(transparent)]
     Malformed(#[from] MalformedPacket),
     #[error("timed out during login")]
-    Late,
+    Timeout,
     #[error("login packet of {0} bytes is too large")]
     TooLong(usize),
     /// The login was rejected. If the peer is a client, it has already received the error.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// The database requires the full password, and the data source may use TLS to send it.
     #[error("the server accepts this password only over TLS")]
     NeedsTls,
@@ -74,7 +74,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> LoginChannel<'a, S> {
         };
 
         let read = timeout(LOGIN_TIMEOUT, reading).await;
-        read.map_err(|_| LoginError::Late)?
+        read.map_err(|_| LoginError::Timeout)?
     }
 
     pub(crate) async fn write(&mut self, payload: &[u8]) -> Result<(), LoginError> {
@@ -90,6 +90,6 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> LoginChannel<'a, S> {
     pub(crate) async fn reject<T>(&mut self, error: ServerError) -> Result<T, LoginError> {
         self.write(&error.write()).await?;
         let reason = String::from_utf8_lossy(&error.text).into_owned();
-        Err(LoginError::Refused(reason))
+        Err(LoginError::Rejected(reason))
     }
 }

@@ -52,7 +52,7 @@ pub(crate) async fn log_in_to_server(
     };
 
     if greeting.capabilities & Capabilities::TLS == 0 {
-        return Err(LoginError::Refused(format!(
+        return Err(LoginError::Rejected(format!(
             "{} does not support TLS",
             source.name
         )));
@@ -63,7 +63,7 @@ pub(crate) async fn log_in_to_server(
     channel.write(&login.write_tls_request()).await?;
 
     let secured = timeout(CONNECT_TIMEOUT, tls.connect(stream)).await;
-    let mut secured = secured.map_err(|_| LoginError::Late)??;
+    let mut secured = secured.map_err(|_| LoginError::Timeout)??;
     let mut channel = LoginChannel::new(&mut secured, 2);
     let ok_packet = send_credentials(source, &mut channel, greeting, login).await?;
     Ok((Connection::Tls(Box::new(secured)), ok_packet))
@@ -233,7 +233,7 @@ fn encrypt_password(
     let encrypted = key.encrypt(source.password.as_bytes(), salt, &seed);
     encrypted.filter(|_| is_random).ok_or_else(|| {
         let reason = "cannot encrypt the password with the server's public key";
-        LoginError::Refused(format!("{}: {reason}", source.name))
+        LoginError::Rejected(format!("{}: {reason}", source.name))
     })
 }
 

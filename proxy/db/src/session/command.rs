@@ -261,7 +261,7 @@ impl Session {
         match authentication {
             Ok(user) => self.user = user,
             // The client has received the error. MariaDB also closes the connection in this case.
-            Err(LoginError::Refused(reason)) => {
+            Err(LoginError::Rejected(reason)) => {
                 tracing::warn!(session = self.handle.id, reason, "COM_CHANGE_USER failed");
                 return Ok(SessionFlow::End);
             }
@@ -283,7 +283,7 @@ impl Session {
         let selected = self
             .cluster
             .initial_database(&self.user, &request.database)
-            .map_err(CommandError::Ended)?;
+            .map_err(CommandError::Fatal)?;
         self.select_database(selected);
         self.send_ok();
         Ok(SessionFlow::Command)

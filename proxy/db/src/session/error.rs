@@ -9,9 +9,9 @@ pub(crate) enum CommandError {
     /// The client disconnected or violated the protocol.
     Client(io::Error),
     /// An error to send to the client. The session continues.
-    Told(ServerError),
+    Recoverable(ServerError),
     /// An error to send to the client before disconnecting it, because its session state was lost.
-    Ended(ServerError),
+    Fatal(ServerError),
 }
 
 impl From<io::Error> for CommandError {
@@ -22,13 +22,13 @@ impl From<io::Error> for CommandError {
 
 impl From<ServerError> for CommandError {
     fn from(error: ServerError) -> Self {
-        Self::Told(error)
+        Self::Recoverable(error)
     }
 }
 
 impl From<Rejection> for CommandError {
     fn from(rejection: Rejection) -> Self {
-        Self::Told(ServerError::new(
+        Self::Recoverable(ServerError::new(
             rejection.number,
             &rejection.state,
             rejection.to_string(),
@@ -38,6 +38,6 @@ impl From<Rejection> for CommandError {
 
 impl From<MalformedPacket> for CommandError {
     fn from(malformed: MalformedPacket) -> Self {
-        Self::Told(ServerError::new(1835, b"HY000", malformed.to_string()))
+        Self::Recoverable(ServerError::new(1835, b"HY000", malformed.to_string()))
     }
 }

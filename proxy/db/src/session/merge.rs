@@ -213,7 +213,7 @@ impl Session {
         let outcome = self.merge_parts(&mut lanes, parts, merge, parameters).await;
 
         // If the client has gone, closing the connections is faster than reading their rows.
-        let is_abandoned = matches!(outcome, Err(MergeError::Trouble(CommandError::Client(_))));
+        let is_abandoned = matches!(outcome, Err(MergeError::Command(CommandError::Client(_))));
         for mut lane in lanes {
             if is_abandoned || discard_pending_rows(&mut lane.held).await {
                 self.hold_connection(lane.held);
@@ -222,7 +222,7 @@ impl Session {
 
         match outcome {
             Ok(done) => Ok((ResponseEnd::Rows, done)),
-            Err(MergeError::Trouble(error)) => Err(error),
+            Err(MergeError::Command(error)) => Err(error),
             Err(MergeError::Backend(error)) => Err(self.handle_backend_error(error).await),
         }
     }
@@ -280,7 +280,7 @@ async fn read_columns(backend: &mut Backend) -> Result<Vec<Column>, MergeError> 
 
 enum MergeError {
     Backend(BackendError),
-    Trouble(CommandError),
+    Command(CommandError),
 }
 
 impl From<BackendError> for MergeError {
@@ -291,18 +291,18 @@ impl From<BackendError> for MergeError {
 
 impl From<io::Error> for MergeError {
     fn from(error: io::Error) -> Self {
-        Self::Trouble(error.into())
+        Self::Command(error.into())
     }
 }
 
 impl From<Rejection> for MergeError {
     fn from(rejection: Rejection) -> Self {
-        Self::Trouble(rejection.into())
+        Self::Command(rejection.into())
     }
 }
 
 fn unexpected_response(text: &str) -> MergeError {
-    MergeError::Trouble(ServerError::new(1105, b"HY000", text).into())
+    MergeError::Command(ServerError::new(1105, b"HY000", text).into())
 }
 
 fn buffer_limit_exceeded() -> MergeError {
@@ -310,7 +310,7 @@ fn buffer_limit_exceeded() -> MergeError {
         "buffered rows of several tables on one database exceed {ROWS_BYTES_MAX} bytes; add a \
          condition on the sharding column or a LIMIT"
     );
-    MergeError::Trouble(ServerError::new(1038, b"HY001", text).into())
+    MergeError::Command(ServerError::new(1038, b"HY001", text).into())
 }
 
 /// Discards the rest of the outstanding responses. Returns false if the connection must be closed.

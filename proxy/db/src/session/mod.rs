@@ -260,11 +260,11 @@ impl Session {
         let next = match outcome {
             Ok(next) => next,
             Err(CommandError::Client(error)) => return Err(error),
-            Err(CommandError::Told(error)) => {
+            Err(CommandError::Recoverable(error)) => {
                 self.send_error(error);
                 SessionFlow::Command
             }
-            Err(CommandError::Ended(error)) => {
+            Err(CommandError::Fatal(error)) => {
                 self.send_error(error);
                 SessionFlow::End
             }

@@ -125,7 +125,7 @@ impl Session {
                 );
             }
         }
-        if let Err(CommandError::Told(ServerError { number, text, .. })) = &mut outcome {
+        if let Err(CommandError::Recoverable(ServerError { number, text, .. })) = &mut outcome {
             redact_values(*number, text);
         }
         outcome

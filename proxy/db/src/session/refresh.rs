@@ -14,10 +14,10 @@ impl Session {
         if !self.cluster.lease.is_valid() {
             Box::pin(self.cluster.lease.wait_until_valid())
                 .await
-                .map_err(CommandError::Ended)?;
+                .map_err(CommandError::Fatal)?;
         }
         if self.cluster.is_retired() {
-            self.adopt_configuration().map_err(CommandError::Ended)?;
+            self.adopt_configuration().map_err(CommandError::Fatal)?;
         }
 
         self.require_connections()
@@ -33,9 +33,9 @@ impl Session {
         {
             let lost = BackendError::Lost {
                 name: held.backend.name.clone(),
-                why: INTERRUPTED.into(),
+                reason: INTERRUPTED.into(),
             };
-            return Err(CommandError::Ended(lost.to_client_error()));
+            return Err(CommandError::Fatal(lost.to_client_error()));
         }
         Ok(())
     }

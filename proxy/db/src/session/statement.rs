@@ -78,7 +78,7 @@ pub(crate) enum RelayError {
     Client(std::io::Error),
     Backend(BackendError),
     /// The request failed before any part of the response was relayed.
-    Silence(BackendError),
+    NoResponse(BackendError),
 }
 
 impl From<std::io::Error> for RelayError {
@@ -233,7 +233,7 @@ impl Session {
             Err(error) => Err(error),
         };
 
-        if matches!(&outcome, Err(CommandError::Told(error)) if SCHEMA_ERRORS.contains(&error.number))
+        if matches!(&outcome, Err(CommandError::Recoverable(error)) if SCHEMA_ERRORS.contains(&error.number))
         {
             Box::pin(self.cluster.read_suspect_schemas(&self.database, self.core)).await;
         }
@@ -266,7 +266,7 @@ impl Session {
             Err(rejection) => Err(rejection.into()),
         };
         match outcome {
-            Err(CommandError::Told(error))
+            Err(CommandError::Recoverable(error))
                 if may_repeat
                     && UNMERGEABLE_ERRORS.contains(&error.number)
                     && results == self.client.results =>
@@ -375,7 +375,7 @@ impl Session {
                 Box::pin(self.roll_back()).await;
             }
 
-            let Err(CommandError::Told(error)) = &outcome else {
+            let Err(CommandError::Recoverable(error)) = &outcome else {
                 return outcome;
             };
             if error.number == READ_ONLY_ERROR {
@@ -607,7 +607,7 @@ impl Session {
                 Ok(response_start) => {
                     relay_response(&mut self.client, &mut held.backend, response_start).await
                 }
-                Err(error) => Err(RelayError::Silence(error)),
+                Err(error) => Err(RelayError::NoResponse(error)),
             };
 
             match relay_result {
@@ -618,10 +618,10 @@ impl Session {
                 Err(RelayError::Client(error)) => return Err(error.into()),
                 // The server probably closed the connection while it was idle, so retry the read
                 // once.
-                Err(RelayError::Silence(BackendError::Lost { .. })) if is_repeatable => {
+                Err(RelayError::NoResponse(BackendError::Lost { .. })) if is_repeatable => {
                     is_repeatable = false;
                 }
-                Err(RelayError::Silence(error) | RelayError::Backend(error)) => {
+                Err(RelayError::NoResponse(error) | RelayError::Backend(error)) => {
                     self.hold_connection(held);
                     return Err(self.handle_backend_error(error).await);
                 }
@@ -645,7 +645,7 @@ impl Session {
 
         let is_aborted = match &error {
             BackendError::Lost { .. } => true,
-            BackendError::Away { .. } => false,
+            BackendError::Unavailable { .. } => false,
             // After a deadlock or an XA rollback error, the server has rolled back its branch. Roll
             // back the others, as a single database would.
             BackendError::Server(error) => matches!(error.number, 1213 | 1402 | 1613 | 1614),
@@ -665,9 +665,9 @@ impl Session {
         let client_error = error.to_client_error();
         match error {
             BackendError::Lost { .. } if was_in_transaction || self.lost_pin.is_some() => {
-                CommandError::Ended(client_error)
+                CommandError::Fatal(client_error)
             }
-            _ => CommandError::Told(client_error),
+            _ => CommandError::Recoverable(client_error),
         }
     }
 }

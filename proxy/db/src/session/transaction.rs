@@ -193,12 +193,12 @@ impl Session {
             let name = held.backend.name.clone();
             let reason =
                 "a connection of the transaction was lost, together with its changes".into();
-            return Err(BackendError::Lost { name, why: reason });
+            return Err(BackendError::Lost { name, reason });
         }
         if transaction.scope == TransactionScope::Snapshot {
             let name = held.backend.name.clone();
             let reason = "it was not a reachable primary when the snapshot was taken; start a new transaction".into();
-            return Err(BackendError::Away { name, why: reason });
+            return Err(BackendError::Unavailable { name, reason });
         }
 
         let mut statements = Vec::new();
@@ -367,7 +367,7 @@ impl Session {
                 Ok(())
             }
             CommitOutcome::RolledBack(error) | CommitOutcome::Unknown(error) => {
-                Err(CommandError::Told(error))
+                Err(CommandError::Recoverable(error))
             }
         }
     }

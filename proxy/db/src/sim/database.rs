@@ -264,7 +264,7 @@ impl SimConnection {
         simulation.simulate_latency(proxy).await;
         let Some(connection) = connection else {
             let reason = "away".into();
-            return Err(BackendError::Away { name, why: reason });
+            return Err(BackendError::Unavailable { name, reason });
         };
         Ok(Self {
             simulation: simulation.clone(),
@@ -279,7 +279,7 @@ impl SimConnection {
     fn connection_lost(&self) -> BackendError {
         BackendError::Lost {
             name: self.name.clone(),
-            why: "lost".into(),
+            reason: "lost".into(),
         }
     }
 }

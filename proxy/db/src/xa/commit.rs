@@ -133,7 +133,7 @@ async fn commit_two_phase<S: XaServer>(
     let id = xa_transaction.id;
     let prepare =
         |branch: &Branch| vec![format!("XA END {branch}"), format!("XA PREPARE {branch}")];
-    let prepared = match run_and_check(parts, prepare).await {
+    let prepared = match run_and_detect_pause(parts, prepare).await {
         // A consistent snapshot has paused commits, so wait for its end before deciding.
         Ok(true) => Box::pin(wait_for_resumption(parts)).await,
         outcome => outcome.map(drop),
@@ -157,7 +157,7 @@ async fn commit_two_phase<S: XaServer>(
     {
         Ok(()) => {}
         // The decision is definitely not in the log, so the branches can be rolled back.
-        Err(error @ LogError::Refused(_)) => {
+        Err(error @ LogError::Rejected(_)) => {
             roll_back_all(parts).await;
             return rolled_back_outcome(1180, &error);
         }
@@ -227,7 +227,7 @@ async fn commit_prepared_branches<S: XaServer>(
 ///
 /// Fails if a server is read-only. It still prepares branches then, but its successor may have
 /// stopped replicating from it and would never receive them.
-pub(super) async fn run_and_check<S: XaServer>(
+pub(super) async fn run_and_detect_pause<S: XaServer>(
     parts: &mut [CommitBranch<'_, S>],
     statements: impl Fn(&Branch) -> Vec<String>,
 ) -> Result<bool, BackendError> {
@@ -244,16 +244,17 @@ pub(super) async fn run_and_check<S: XaServer>(
     // All responses are read even after an error, because the connections must still roll back.
     let mut is_any_paused = Ok(false);
     for (part, request) in parts.iter_mut().zip(requests) {
-        let is_paused = async { read_result_and_readiness(part, request?).await }.await;
+        let is_paused = async { read_and_detect_pause(part, request?).await }.await;
         is_any_paused =
             is_any_paused.and_then(|is_earlier_paused| Ok(is_paused? || is_earlier_paused));
     }
     is_any_paused
 }
 
-/// Reads the responses to a branch's statements and to the readiness query behind them. Returns
-/// whether the server has paused commits.
-async fn read_result_and_readiness<S: XaServer>(
+/// Reads the responses to a branch's statements, and to the query for the server's state that was
+/// sent after them. Returns whether the server has paused commits, and fails if it has become
+/// read-only although the branch has changes.
+async fn read_and_detect_pause<S: XaServer>(
     part: &mut CommitBranch<'_, S>,
     statement_count: usize,
 ) -> Result<bool, BackendError> {

@@ -20,7 +20,7 @@ use super::{Branch, TransactionId};
 pub(crate) enum LogError {
     /// The record was not written and never will be.
     #[error("the decision log rejected the write: {0}")]
-    Refused(String),
+    Rejected(String),
     /// The record may have been written. The next owner of the log finds out when it opens the log.
     #[error("the decision log failed: {0}")]
     Failed(String),
@@ -58,7 +58,7 @@ impl LogWriter {
         if is_sent {
             Ok(())
         } else {
-            Err(LogError::Refused("the log writer has stopped".into()))
+            Err(LogError::Rejected("the log writer has stopped".into()))
         }
     }
 }
@@ -280,7 +280,7 @@ impl XaTransaction {
                 self.decisions.ledger().decide(self.id, participants);
                 self.is_in_doubt = false;
             }
-            Err(LogError::Refused(_)) => self.is_in_doubt = false,
+            Err(LogError::Rejected(_)) => self.is_in_doubt = false,
             Err(LogError::Failed(reason)) => {
                 self.decisions.failure.send_replace(Some(reason.clone()));
             }

@@ -172,7 +172,7 @@ fn run_writer(mut wal: Wal<OsDirectory>, requests: &Receiver<WriterRequest>) {
                 WriterRequest::Forget(id) => removals.remove(GroupId(id.bits())),
                 WriterRequest::Reserve(_, reply) => {
                     let reason = "key reservations require a shared log".to_owned();
-                    let _ = reply.send(Err(LogError::Refused(reason)));
+                    let _ = reply.send(Err(LogError::Rejected(reason)));
                 }
                 // A local log is released when all senders are dropped.
                 WriterRequest::Leave(_) => {}
@@ -200,7 +200,7 @@ fn run_writer(mut wal: Wal<OsDirectory>, requests: &Receiver<WriterRequest>) {
         };
         let outcome = outcome.map_err(|error| match error {
             Error::Failed(reason) => LogError::Failed(reason),
-            rejected => LogError::Refused(rejected.to_string()),
+            rejected => LogError::Rejected(rejected.to_string()),
         });
 
         decisions.clear();

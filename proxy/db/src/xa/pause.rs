@@ -19,7 +19,7 @@ use diwan_core_random::random;
 use diwan_wire_mysql::ServerError;
 use tokio::time::{Instant, sleep};
 
-use super::commit::run_and_check;
+use super::commit::run_and_detect_pause;
 use super::server::{XaServer, run_statements};
 use super::{Branch, CommitBranch};
 use crate::backend::{Backend, BackendError, is_on};
@@ -67,7 +67,7 @@ pub(super) async fn wait_for_resumption<S: XaServer>(
     let release = |branch: &Branch| vec![format!("DO RELEASE_LOCK('{}')", waiting_lock(branch))];
     loop {
         let waited = wait_holding_branch_locks(parts, started).await;
-        let is_paused = run_and_check(parts, release).await;
+        let is_paused = run_and_detect_pause(parts, release).await;
         if !waited.and(is_paused)? {
             return Ok(());
         }
@@ -79,7 +79,7 @@ async fn wait_holding_branch_locks<S: XaServer>(
     started: Instant,
 ) -> Result<(), BackendError> {
     let acquire = |branch: &Branch| vec![format!("DO GET_LOCK('{}', 0)", waiting_lock(branch))];
-    run_and_check(parts, acquire).await?;
+    run_and_detect_pause(parts, acquire).await?;
 
     for server in parts.iter_mut().map(|part| &mut *part.server) {
         loop {

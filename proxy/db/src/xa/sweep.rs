@@ -62,11 +62,11 @@ impl SweepReport {
 /// Result of committing or rolling back a branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BranchOutcome {
-    AsWanted,
+    Resolved,
     /// The server had already rolled back the branch.
-    Undone,
+    AlreadyRolledBack,
     /// The branch no longer exists, and its outcome is unknown.
-    Gone,
+    Missing,
 }
 
 /// Commits or rolls back a branch. Kills the owning connection if it is still open, because it
@@ -81,15 +81,15 @@ pub(crate) async fn resolve_branch(
 
     for _ in 0..ATTEMPTS_MAX {
         match run_statements(server, &sql).await {
-            Ok(()) => return Ok(BranchOutcome::AsWanted),
+            Ok(()) => return Ok(BranchOutcome::Resolved),
             Err(error) if error.error_number() == Some(ROLLED_BACK) => {
-                return Ok(BranchOutcome::Undone);
+                return Ok(BranchOutcome::AlreadyRolledBack);
             }
             Err(error) if error.error_number() == Some(XAER_NOTA) => {
                 // The server returns this error both for a finished branch and for one whose owner
                 // is still connected. `XA RECOVER` distinguishes the two.
                 if !server.list_prepared().await?.contains(branch) {
-                    return Ok(BranchOutcome::Gone);
+                    return Ok(BranchOutcome::Missing);
                 }
                 // Ignore errors, because the connection may have closed in the meantime.
                 let _ = run_statements(server, &[format!("KILL {}", branch.connection)]).await;
@@ -101,7 +101,7 @@ pub(crate) async fn resolve_branch(
 
     Err(BackendError::Lost {
         name: server.name().clone(),
-        why: format!(
+        reason: format!(
             "cannot resolve branch {branch} while connection {} is open",
             branch.connection
         ),
@@ -216,11 +216,12 @@ async fn commit_decided_branch(
 
     let outcome = resolve_branch(server, branch, true).await?;
     // A branch that only locked rows is also reported as rolled back, and nothing is lost then.
-    if outcome == BranchOutcome::Undone && members.iter().any(|member| log.has_written(id, member))
+    if outcome == BranchOutcome::AlreadyRolledBack
+        && members.iter().any(|member| log.has_written(id, member))
     {
         report.lost += 1;
         tracing::error!(transaction = %id, database = %name, "the server rolled back a branch that was decided to commit");
-    } else if outcome == BranchOutcome::Gone {
+    } else if outcome == BranchOutcome::Missing {
         report.count_absent(log, id, members);
     } else {
         report.committed += 1;

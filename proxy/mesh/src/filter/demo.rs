@@ -39,6 +39,6 @@ impl Filter for Demo {
             "{}: rejected by the demo filter: header {name} is missing or has the wrong value",
             request.target()
         );
-        Verdict::Refuse(Failure::new(Cause::Denied, text))
+        Verdict::Reject(Failure::new(Cause::Denied, text))
     }
 }

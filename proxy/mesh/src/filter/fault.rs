@@ -78,10 +78,10 @@ impl Filter for Fault {
 
         match (delay, abort) {
             (None, None) => Verdict::Continue,
-            (None, Some(failure)) => Verdict::Refuse(failure),
+            (None, Some(failure)) => Verdict::Reject(failure),
             (Some((delay, _)), abort) => Verdict::Wait(Box::pin(async move {
                 tokio::time::sleep(delay).await;
-                abort.map_or(Verdict::Continue, Verdict::Refuse)
+                abort.map_or(Verdict::Continue, Verdict::Reject)
             })),
         }
     }

@@ -110,7 +110,7 @@ impl FlowControl {
             body: self.body.clone(),
             grpc_status: None,
         };
-        Some(Verdict::Refuse(Failure::local(self.status, text, response)))
+        Some(Verdict::Reject(Failure::local(self.status, text, response)))
     }
 }
 

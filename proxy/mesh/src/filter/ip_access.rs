@@ -106,6 +106,6 @@ impl Filter for IpAccess {
             None => "access denied: the forwarded address is invalid or does not fit trusted_hops"
                 .to_owned(),
         };
-        Verdict::Refuse(Failure::new(Cause::Denied, reason).with_context(request.target()))
+        Verdict::Reject(Failure::new(Cause::Denied, reason).with_context(request.target()))
     }
 }

@@ -42,7 +42,7 @@ pub(crate) enum Phase {
 pub(crate) enum Verdict {
     Continue,
     /// Rejects the request with this failure.
-    Refuse(Failure),
+    Reject(Failure),
     /// The decision is asynchronous. Other requests continue in the meantime.
     Wait(Pin<Box<dyn Future<Output = Verdict>>>),
     /// Continues after changing the request's headers.
@@ -224,7 +224,7 @@ fn catch_filter_panic(kind: &str, check: impl FnOnce() -> Verdict) -> Verdict {
     let reject_after_panic = |kind: &str| {
         tracing::error!(filter = kind, "filter panicked; rejecting the request");
         let text = format!("the {kind} filter failed");
-        Verdict::Refuse(Failure::new(Cause::Internal, text))
+        Verdict::Reject(Failure::new(Cause::Internal, text))
     };
 
     match catch_unwind(AssertUnwindSafe(check)) {
@@ -254,7 +254,7 @@ mod tests {
         };
 
         for verdict in [immediate, deferred.await] {
-            let Verdict::Refuse(failure) = verdict else {
+            let Verdict::Reject(failure) = verdict else {
                 panic!("the request was not rejected")
             };
             assert_eq!(failure.cause, Cause::Internal);

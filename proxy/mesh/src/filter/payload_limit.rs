@@ -42,7 +42,7 @@ impl Filter for PayloadLimit {
 
     fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
         match self.check_size(request.body_bytes()) {
-            Err(failure) => Verdict::Refuse(failure.with_context(request.target())),
+            Err(failure) => Verdict::Reject(failure.with_context(request.target())),
             Ok(()) if request.body_bytes() == 0 => Verdict::Extend(Extension::BodyLimit(*self)),
             Ok(()) => Verdict::Continue,
         }

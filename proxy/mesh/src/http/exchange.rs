@@ -304,7 +304,7 @@ impl RequestStage<'_> {
             };
             match verdict.resolve().await {
                 Verdict::Continue | Verdict::Wait(_) => {}
-                Verdict::Refuse(failure) => return Err(failure),
+                Verdict::Reject(failure) => return Err(failure),
                 Verdict::Edit(options) => options.apply(&mut head.headers),
                 Verdict::Extend(Extension::BodyLimit(limit)) => {
                     if let Some(meter) = self.record.meter.as_ref().filter(|_| !head.is_websocket) {

@@ -26,9 +26,11 @@ type ListeningSockets = BTreeMap<Address, Listening>;
 fn send_item(channel: &mut HandoverChannel, item: &HandoverItem) -> io::Result<()> {
     match item {
         HandoverItem::Connection(moved) => channel.send_connection(moved),
-        HandoverItem::Answer(number, response) => channel.send_response(*number, Some(response)),
-        HandoverItem::Answered(number) => channel.send_response(*number, None),
-        HandoverItem::Answers(pending_calls) => channel.send_pending_responses(pending_calls),
+        HandoverItem::Response(number, response) => channel.send_response(*number, Some(response)),
+        HandoverItem::ResponsesDone(number) => channel.send_response(*number, None),
+        HandoverItem::PendingResponses(pending_calls) => {
+            channel.send_pending_responses(pending_calls)
+        }
     }
 }
 
@@ -117,15 +119,15 @@ impl MeshInner {
                 }
             }
 
-            HandoverItem::Answer(handover_id, response) => {
+            HandoverItem::Response(handover_id, response) => {
                 if let Some(responses) = pending_callers.get(&handover_id) {
                     let _ = responses.send(response);
                 }
             }
-            HandoverItem::Answered(handover_id) => drop(pending_callers.remove(&handover_id)),
+            HandoverItem::ResponsesDone(handover_id) => drop(pending_callers.remove(&handover_id)),
 
             // An upstream connection with pending calls. Its responses go to the adopted callers.
-            HandoverItem::Answers(pending) => {
+            HandoverItem::PendingResponses(pending) => {
                 let calls = pending.calls.iter();
                 let callers = calls.filter_map(|call| {
                     Some((call.caller, pending_callers.get(&call.caller)?.clone()))
@@ -275,9 +277,9 @@ async fn release_port(port: Port, graceful_timeout: Duration, moving_sender: Sen
             let moving_sender = moving_sender.clone();
             tokio::task::spawn_local(async move {
                 while let Some(response) = responses.to_write.recv().await {
-                    let _ = moving_sender.send(HandoverItem::Answer(number, response));
+                    let _ = moving_sender.send(HandoverItem::Response(number, response));
                 }
-                let _ = moving_sender.send(HandoverItem::Answered(number));
+                let _ = moving_sender.send(HandoverItem::ResponsesDone(number));
             });
         }
     };

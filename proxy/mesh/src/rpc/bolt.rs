@@ -34,7 +34,7 @@ impl Bolt {
 fn convert_head(head: diwan_wire_bolt::Head) -> Head {
     let is_heartbeat = head.command == Command::Heartbeat;
     let (kind, timeout_ms, status) = match head.kind {
-        Kind::Response { status } if is_heartbeat => (FrameKind::HeartbeatAnswer, 0, status),
+        Kind::Response { status } if is_heartbeat => (FrameKind::HeartbeatResponse, 0, status),
         Kind::Response { status } => (FrameKind::Response, 0, status),
         Kind::Request { .. } | Kind::Oneway { .. } if is_heartbeat => (FrameKind::Heartbeat, 0, 0),
         Kind::Request { timeout_ms } => (FrameKind::Request, timeout_ms, 0),

@@ -120,7 +120,7 @@ pub(crate) enum FrameKind {
     Oneway,
     Response,
     Heartbeat,
-    HeartbeatAnswer,
+    HeartbeatResponse,
     /// The peer wants no new requests on this connection.
     GoAway,
     /// A frame that the proxy ignores.

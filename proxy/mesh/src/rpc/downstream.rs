@@ -82,7 +82,7 @@ impl Downstream {
             FrameKind::Response => {
                 Stats::add(&self.caller.connection.stats().responses_unknown, 1);
             }
-            FrameKind::HeartbeatAnswer | FrameKind::GoAway | FrameKind::Other => {}
+            FrameKind::HeartbeatResponse | FrameKind::GoAway | FrameKind::Other => {}
         }
     }
 

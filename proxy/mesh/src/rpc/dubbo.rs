@@ -27,7 +27,7 @@ fn convert_head(head: diwan_wire_dubbo::Head, frame: Option<&Frame<'_>>) -> Head
         Kind::Event { .. } if is_go_away => (FrameKind::GoAway, 0),
         Kind::Event { two_way: true } => (FrameKind::Heartbeat, 0),
         Kind::Event { two_way: false } => (FrameKind::Other, 0),
-        Kind::EventResponse { status } => (FrameKind::HeartbeatAnswer, status),
+        Kind::EventResponse { status } => (FrameKind::HeartbeatResponse, status),
     };
 
     Head {

@@ -50,7 +50,7 @@ impl FilteredRequest {
         let now = self.caller.connection.now();
         match self.advance_filters(frame, now) {
             None => self.apply_matched_route(frame, now),
-            Some(Verdict::Refuse(failure)) => self.call.fail(failure),
+            Some(Verdict::Reject(failure)) => self.call.fail(failure),
             Some(verdict) => drop(tokio::task::spawn_local(
                 self.resume(frame.to_vec(), verdict),
             )),
@@ -103,7 +103,7 @@ impl FilteredRequest {
     ) -> Result<(), Failure> {
         let codec = self.caller.codec;
         match verdict.resolve().await {
-            Verdict::Refuse(failure) => Err(failure),
+            Verdict::Reject(failure) => Err(failure),
             Verdict::Edit(options) if !options.is_empty() => {
                 let mut headers = codec.editable_headers(frame);
                 options.apply_to_pairs(&mut headers);

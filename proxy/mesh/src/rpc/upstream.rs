@@ -352,7 +352,9 @@ impl Upstream {
                 calls: pending,
                 connection,
             };
-            handover.send(HandoverItem::Answers(pending)).is_ok()
+            handover
+                .send(HandoverItem::PendingResponses(pending))
+                .is_ok()
         });
 
         for (_, mut call) in calls {
@@ -425,7 +427,7 @@ impl UpstreamSession {
                         .write_failure(outbox.buffer(), head.reply_to, &failure);
                 });
             }
-            FrameKind::Oneway | FrameKind::HeartbeatAnswer | FrameKind::Other => {}
+            FrameKind::Oneway | FrameKind::HeartbeatResponse | FrameKind::Other => {}
         }
     }
 }

@@ -131,7 +131,7 @@ impl Filter for TranscoderRules {
             if let Transcoder::Grpc(gateway) = &**transcoder
                 && let Err(failure) = gateway.check_native_path(request)
             {
-                return Verdict::Refuse(transcoder.add_json_body(failure));
+                return Verdict::Reject(transcoder.add_json_body(failure));
             }
         }
 

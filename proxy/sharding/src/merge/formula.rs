@@ -47,7 +47,7 @@ const DECIMALS_MAX: usize = 38;
 /// Numeric type of an intermediate value. An operation uses the wider type of its operands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum NumberKind {
-    Whole { is_unsigned: bool },
+    Integer { is_unsigned: bool },
     Decimal,
     Double,
 }
@@ -139,7 +139,7 @@ impl Operation {
         let kind = operands
             .iter()
             .map(|item| item.kind)
-            .fold(NumberKind::Whole { is_unsigned: false }, NumberKind::max);
+            .fold(NumberKind::Integer { is_unsigned: false }, NumberKind::max);
         let decimals_max = operands.iter().map(|item| item.decimals).max().unwrap_or(0);
 
         match (self, &operands[..]) {
@@ -200,7 +200,7 @@ impl Operation {
         // The type and precision of the result follow MySQL's rules: dividing integers gives a
         // decimal.
         let (kind, decimals) = match (self, kind) {
-            (Self::Divide, NumberKind::Whole { .. } | NumberKind::Decimal) => {
+            (Self::Divide, NumberKind::Integer { .. } | NumberKind::Decimal) => {
                 (NumberKind::Decimal, left.decimals + DIV_PRECISION_INCREMENT)
             }
             (Self::Multiply, kind) => (kind, left.decimals + right.decimals),
@@ -244,7 +244,7 @@ impl Operation {
                 }))
             }
 
-            NumberKind::Whole { is_unsigned } => {
+            NumberKind::Integer { is_unsigned } => {
                 let (SortableValue::Integer(left), SortableValue::Integer(right)) =
                     (&left.value, &right.value)
                 else {
@@ -324,7 +324,7 @@ impl Number {
     pub(super) fn read(column: &Column, value: SortableValue) -> Self {
         let kind = match () {
             () if column.is_double() => NumberKind::Double,
-            () if column.is_integer() => NumberKind::Whole {
+            () if column.is_integer() => NumberKind::Integer {
                 is_unsigned: column.flags & super::value::UNSIGNED != 0,
             },
             () => NumberKind::Decimal,
@@ -349,7 +349,7 @@ impl Number {
         let (kind, decimals) = match &value {
             SortableValue::Decimal(value) => (NumberKind::Decimal, value.scale()),
             SortableValue::Double(_) => (NumberKind::Double, 0),
-            _ => (NumberKind::Whole { is_unsigned: false }, 0),
+            _ => (NumberKind::Integer { is_unsigned: false }, 0),
         };
         Self {
             value,
@@ -363,7 +363,7 @@ impl Number {
             value: truth.map_or(SortableValue::Null, |truth| {
                 SortableValue::Integer(i128::from(truth))
             }),
-            kind: NumberKind::Whole { is_unsigned: false },
+            kind: NumberKind::Integer { is_unsigned: false },
             decimals: 0,
         }
     }

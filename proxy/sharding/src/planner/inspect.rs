@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::PlanRequest;
-use crate::merge::{ColumnPosition as At, RowMerge};
+use crate::merge::{ColumnPosition, RowMerge};
 use crate::rewrite::{Edit, Written, quote_identifier, string_literal};
 use crate::syntax::{Inspection, InspectionKind};
 use crate::{Access, Merge, Part, Plan, Rejection};
@@ -281,7 +281,9 @@ impl PlanRequest<'_> {
             ));
         }
 
-        merge.names.push((At::Start(0), title.into_bytes()));
+        merge
+            .names
+            .push((ColumnPosition::Start(0), title.into_bytes()));
         for table in &self.rules.tables {
             for node in &table.nodes {
                 merge

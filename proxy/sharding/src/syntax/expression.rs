@@ -252,8 +252,8 @@ impl Parser<'_> {
                 Other(Vec::new())
             }
             Some(TokenKind::Name) => return self.parse_column_or_call(),
-            Some(TokenKind::Word) => return self.parse_after_word(),
-            Some(TokenKind::Sign) => return self.parse_after_sign(),
+            Some(TokenKind::Word) => return self.parse_word_operand(),
+            Some(TokenKind::Sign) => return self.parse_punctuation_operand(),
             None => return Err(self.unexpected_token()),
         };
 
@@ -265,7 +265,7 @@ impl Parser<'_> {
 
     /// Parses an operand that starts with punctuation: parentheses around a subquery, a row or an
     /// expression, an ODBC escape, or a prefix operator.
-    fn parse_after_sign(&mut self) -> Result<Expression, Rejection> {
+    fn parse_punctuation_operand(&mut self) -> Result<Expression, Rejection> {
         let from = self.position;
         if self.accept("(") {
             let mut inner = if self.is_query() {
@@ -313,7 +313,7 @@ impl Parser<'_> {
     /// else a column or a function call.
     ///
     /// An expression that routing cannot use becomes `Other`, which keeps only its operands.
-    fn parse_after_word(&mut self) -> Result<Expression, Rejection> {
+    fn parse_word_operand(&mut self) -> Result<Expression, Rejection> {
         let from = self.position;
         let word = self.lexed.text(from).to_ascii_uppercase();
         let is_call = self.lookahead_is(1, "(");

@@ -143,7 +143,7 @@ impl Session {
 
         match outcome {
             // The merge was rejected or needed too much memory, or a column no longer exists.
-            Err(CommandError::Told(error)) if [1235, 1038, 1054].contains(&error.number) => {
+            Err(CommandError::Recoverable(error)) if [1235, 1038, 1054].contains(&error.number) => {
                 return Err(FederationError::Plan(error));
             }
             outcome => outcome?,

@@ -469,7 +469,7 @@ impl Session {
             match relay_response(&mut self.client, &mut scratch.backend, response_start).await {
                 Ok(response) => response,
                 Err(RelayError::Client(error)) => return Err(error.into()),
-                Err(RelayError::Backend(error) | RelayError::Silence(error)) => {
+                Err(RelayError::Backend(error) | RelayError::NoResponse(error)) => {
                     return Err(error.to_client_error().into());
                 }
             };

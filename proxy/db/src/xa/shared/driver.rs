@@ -52,7 +52,8 @@ enum Waiter {
     /// The task that is opening the log.
     Opening(oneshot::Sender<OpenedState>),
     Reply(LogReply),
-    Nobody,
+    /// No caller needs the outcome.
+    Detached,
 }
 
 /// State of a log at the time it was opened.
@@ -186,7 +187,7 @@ impl LogDriver {
         requests.close();
         while let Ok(request) = requests.try_recv() {
             if let WriterRequest::Decide(_, _, reply) | WriterRequest::Reserve(_, reply) = request {
-                let _ = reply.send(Err(LogError::Refused(reason.clone())));
+                let _ = reply.send(Err(LogError::Rejected(reason.clone())));
             }
         }
         reason
@@ -200,7 +201,7 @@ impl LogDriver {
             WriterRequest::Reserve(until_ms, reply) => {
                 self.propose(&Command::Reserve { until_ms }, Waiter::Reply(reply));
             }
-            WriterRequest::Forget(id) => self.propose(&Command::Forget(id), Waiter::Nobody),
+            WriterRequest::Forget(id) => self.propose(&Command::Forget(id), Waiter::Detached),
             WriterRequest::Leave(on_released) => {
                 self.leaving.push(on_released);
                 let now = self.now();
@@ -224,7 +225,7 @@ impl LogDriver {
                             format!("the decision has {bytes} bytes, the maximum is {limit}")
                         }
                     };
-                    let _ = reply.send(Err(LogError::Refused(reason)));
+                    let _ = reply.send(Err(LogError::Rejected(reason)));
                 }
             }
         }
@@ -272,9 +273,9 @@ impl LogDriver {
                 if let Some(Waiter::Reply(reply)) = self.waiting.remove(&ticket) {
                     let _ = reply.send(Err(match outcome {
                         Outcome::NotCarriedOut => {
-                            LogError::Refused("another proxy owns the log".into())
+                            LogError::Rejected("another proxy owns the log".into())
                         }
-                        Outcome::NoSpace => LogError::Refused("the log store is full".into()),
+                        Outcome::NoSpace => LogError::Rejected("the log store is full".into()),
                         Outcome::Unknown => {
                             LogError::Failed("the log store is not responding".into())
                         }
@@ -312,7 +313,7 @@ impl LogDriver {
                 // If the session is gone, the next owner of the log resolves its transaction.
                 let _ = reply.send(Ok(()));
             }
-            Some(Waiter::Nobody) | None => {}
+            Some(Waiter::Detached) | None => {}
         }
         Ok(())
     }
@@ -327,7 +328,7 @@ impl LogDriver {
                         // is unlikely to reuse transaction IDs.
                         let epochs =
                             EPOCHS_LOST_MAX + (random() % (15 * u64::from(EPOCHS_LOST_MAX))) as u32;
-                        self.propose(&Command::Restored { count, epochs }, Waiter::Nobody);
+                        self.propose(&Command::Restored { count, epochs }, Waiter::Detached);
                     }
 
                     let name = self.first_name;

@@ -184,7 +184,7 @@ impl Filter for JwtAuthn {
             metrics.add(Worker::current().index, counter, 1);
             match result {
                 Ok(()) => Verdict::Edit(edits),
-                Err(error) => Verdict::Refuse(token_rejection(&target, &error)),
+                Err(error) => Verdict::Reject(token_rejection(&target, &error)),
             }
         }))
     }

@@ -114,7 +114,7 @@ impl Filter for Plugin {
                 // MOSN's example plugin returns -1 to reject. Any other status allows the request.
                 Ok(-1) => {
                     let text = format!("{target}: rejected by plugin {}", process.name);
-                    Verdict::Refuse(Failure::new(Cause::Denied, text))
+                    Verdict::Reject(Failure::new(Cause::Denied, text))
                 }
                 Ok(_) => Verdict::Continue,
                 Err(error) => {
@@ -123,7 +123,7 @@ impl Filter for Plugin {
                         return Verdict::Continue;
                     }
                     let text = format!("{target}: plugin {} failed: {error}", process.name);
-                    Verdict::Refuse(Failure::new(Cause::Internal, text))
+                    Verdict::Reject(Failure::new(Cause::Internal, text))
                 }
             }
         }))

@@ -32,7 +32,7 @@ pub(super) enum NameScope {
     /// Names refer to table columns.
     Columns,
     /// Names refer to select items first, as in HAVING.
-    Answer,
+    SelectItems,
 }
 
 /// Maximum number of decimals for ROUND, equal to MySQL's limit.
@@ -75,7 +75,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
                 .collect()
         };
         let translated = match &value.kind {
-            ExpressionKind::Column(column) if scope == NameScope::Answer => {
+            ExpressionKind::Column(column) if scope == NameScope::SelectItems => {
                 return self.translate_having_name(value, column);
             }
             ExpressionKind::And(items) => {

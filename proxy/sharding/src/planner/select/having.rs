@@ -9,7 +9,7 @@ impl MergeBuilder<'_, '_, '_> {
     pub(super) fn can_merge_having(&self) -> bool {
         let mut having = self.select.having.iter();
         having.all(|having| {
-            self.translate_expression(having, NameScope::Answer)
+            self.translate_expression(having, NameScope::SelectItems)
                 .is_some()
         })
     }
@@ -20,7 +20,7 @@ impl MergeBuilder<'_, '_, '_> {
         let select = self.select;
         let draft = select.having.as_ref();
         let Some(draft) =
-            draft.and_then(|having| self.translate_expression(having, NameScope::Answer))
+            draft.and_then(|having| self.translate_expression(having, NameScope::SelectItems))
         else {
             return Ok(());
         };
