@@ -41,7 +41,7 @@ pub(crate) async fn log_in_relayed(
     peer: IpAddr,
 ) -> Result<RelayedConnection, LoginError> {
     let source = &settings.sources[0];
-    // Connect to the database first, because the client's handshake is derived from its one.
+    // Connect to the database first, because the proxy's handshake is based on the server's.
     let (stream, first_packet) = match connect_and_read_handshake(source).await {
         Ok(connected) => connected,
         Err(error) => {

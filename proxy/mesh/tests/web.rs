@@ -34,7 +34,8 @@ pub fn cluster_config(name: &str, hosts: &[SocketAddr]) -> Value {
 }
 
 /// A proxy with one worker and one listener for all protocols. The parts that `setup` may have are
-/// `clusters`, `filters`, `routes`, `virtual_hosts`, `proxy`, `network_filter`, `tls` and `tracing`.
+/// `clusters`, `filters`, `routes`, `virtual_hosts`, `proxy`, `network_filter`, `tls` and
+/// `tracing`.
 pub struct WebProxy {
     pub addr: SocketAddr,
     admin: SocketAddr,

@@ -360,6 +360,8 @@ fn are_equivalent(sql: &str, actual: &[PhysicalStatement], expected: &[PhysicalS
         })
 }
 
+/// Plans each statement of ShardingSphere's rewrite tests. A case must match its recorded result if
+/// and only if it is not listed in [`KNOWN_DIFFERENCES`].
 #[test]
 fn rewritten_statements_match_shardingsphere() {
     let planner = Planner::new(

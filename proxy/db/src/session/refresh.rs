@@ -82,7 +82,8 @@ impl Session {
     pub(super) async fn publish_schema(&mut self, sources: &[usize]) {
         self.live.cluster().read_schemas(sources, self.core).await;
 
-        // The announcement waits for a suspension of writes, which must not wait for this statement.
+        // The announcement waits for a suspension of writes, which must not wait for this
+        // statement.
         self.handle.begin_activity(Some(b"REFRESH TABLE METADATA"));
         let live = self.live.clone();
         let announced = self

@@ -233,8 +233,10 @@ impl Session {
             Err(error) => Err(error),
         };
 
-        if matches!(&outcome, Err(CommandError::Recoverable(error)) if SCHEMA_ERRORS.contains(&error.number))
-        {
+        if matches!(
+            &outcome,
+            Err(CommandError::Recoverable(error)) if SCHEMA_ERRORS.contains(&error.number)
+        ) {
             Box::pin(self.cluster.read_suspect_schemas(&self.database, self.core)).await;
         }
         outcome

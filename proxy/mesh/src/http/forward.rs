@@ -383,16 +383,8 @@ impl Forwarding<'_> {
 
                 let send_frame = async |frame: &[u8]| {
                     let (sender, outcome) = oneshot::channel();
-                    let mut call = Call::without_caller(service.as_str().into(), record.started);
-                    call.group = group;
-                    call.timeout = time_limit;
-                    call.hash = self
-                        .route
-                        .hash
-                        .as_ref()
-                        .and_then(|key| key.hash(self.request));
+                    let mut call = self.new_rpc_call(&service, record, group, time_limit);
                     call.extras_mut().outcome = Some(sender);
-                    call.extras_mut().outliers = self.options.outliers.clone();
                     call.send(
                         &self.caller.worker,
                         codec,
@@ -425,5 +417,25 @@ impl Forwarding<'_> {
                 Ok(response)
             }
         }
+    }
+
+    /// Creates the call of a transcoded request, with the route's load balancing settings.
+    fn new_rpc_call(
+        &self,
+        service: &str,
+        record: &RequestRecord,
+        group: usize,
+        time_limit: Duration,
+    ) -> Call {
+        let mut call = Call::without_caller(service.into(), record.started);
+        call.group = group;
+        call.timeout = time_limit;
+        call.hash = self
+            .route
+            .hash
+            .as_ref()
+            .and_then(|key| key.hash(self.request));
+        call.extras_mut().outliers = self.options.outliers.clone();
+        call
     }
 }

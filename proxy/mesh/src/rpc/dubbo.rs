@@ -151,7 +151,8 @@ impl Codec for Dubbo {
         headers
     }
 
-    /// Replaces the attachments. The leading fields, and attachments with their names, are read-only.
+    /// Replaces the attachments. The leading fields, and attachments with their names, are
+    /// read-only.
     fn replace_headers(&self, frame: &[u8], headers: &[(String, String)]) -> Option<Vec<u8>> {
         let attachments = decode_attachments(frame)?;
         let read_only = attachments

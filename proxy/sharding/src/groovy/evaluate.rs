@@ -515,6 +515,7 @@ fn convert_to_type(value: Value, kind: &str) -> Result<Value, EvaluationError> {
     }))
 }
 
+/// Calls one of the supported static methods of `Math`, `String`, `Long` and `Integer`.
 fn call_static_method(
     class: &str,
     name: &str,
@@ -528,6 +529,7 @@ fn call_static_method(
         return format_text(&arguments);
     }
 
+    // All other methods take one or two arguments.
     let second = (arguments.len() == 2).then(|| arguments.pop()).flatten();
     let (Some(first), true) = (arguments.pop(), arguments.is_empty()) else {
         return Err(unsupported_error());
@@ -540,6 +542,7 @@ fn call_static_method(
             Value::Key(Key::Double(value)) => Ok(Value::Key(Key::Double(value.abs()))),
             _ => Err(unsupported_error()),
         },
+        // `(a % b + b) % b` has the sign of the divisor.
         ("Math", "floorMod", Some(second)) => {
             let rest = apply_binary_operator("%", first, second.clone())?;
             let sum = apply_binary_operator("+", rest, second.clone())?;

@@ -370,7 +370,7 @@ impl<'a> PlanRequest<'a> {
             }
         }
 
-        // No row can match, but one shard must still produce the empty result.
+        // If no row can match, one shard must still produce the empty result.
         if root_nodes.is_empty() {
             root_nodes.push(root.nodes[0]);
         }

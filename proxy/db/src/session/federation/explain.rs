@@ -121,40 +121,33 @@ impl Session {
         fragment: &Fragment,
         statement: &LogicalStatement,
     ) -> Result<(Vec<String>, Vec<u8>), CommandError> {
-        Ok(match &fragment.rows {
+        let query = match &fragment.rows {
+            FragmentRows::Subquery(query) | FragmentRows::Table { query, .. } => query,
             FragmentRows::Catalog(read) => {
                 let parts = self.catalog_parts(read)?;
                 let sql = parts
                     .first()
                     .map(|(.., part)| part.sql.clone())
                     .unwrap_or_default();
-                (
-                    parts
-                        .iter()
-                        .map(|(.., part)| part.source.to_string())
-                        .collect(),
-                    sql,
-                )
+                let sources = parts.iter().map(|(.., part)| part.source.to_string());
+                return Ok((sources.collect(), sql));
             }
-            FragmentRows::Subquery(query) | FragmentRows::Table { query, .. } => {
-                let mut query = statement.derived(query);
-                let sources = self.source_names(&query).unwrap_or_default();
-                if let FragmentRows::Table {
-                    keys: Some(keys), ..
-                } = &fragment.rows
-                {
-                    query
-                        .sql
-                        .extend(format!(" AND {} IN ({})", keys.column, keys.query).into_bytes());
-                }
-                if let FragmentRows::Table {
-                    page: Some(page), ..
-                } = &fragment.rows
-                {
-                    query.sql.extend(page);
-                }
-                (sources, query.sql)
+        };
+
+        let mut query = statement.derived(query);
+        let sources = self.source_names(&query).unwrap_or_default();
+
+        // The join keys are not known yet, so show the query that will supply them.
+        if let FragmentRows::Table { keys, page, .. } = &fragment.rows {
+            if let Some(keys) = keys {
+                query
+                    .sql
+                    .extend(format!(" AND {} IN ({})", keys.column, keys.query).into_bytes());
             }
-        })
+            if let Some(page) = page {
+                query.sql.extend(page);
+            }
+        }
+        Ok((sources, query.sql))
     }
 }
