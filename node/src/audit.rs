@@ -318,6 +318,8 @@ impl Audit {
         }
     }
 
+    /// Passes a request to `handler`, and records it with its user and outcome. `what` describes
+    /// the request, and `should_sync` makes the entry durable before the response is returned.
     async fn run_and_record<F: Future<Output = Response>>(
         &self,
         from: SocketAddr,
@@ -346,6 +348,8 @@ impl Audit {
                 self.build_entry(Some(who), from, &method, &what, StatusCode::OK),
             )
         });
+        // If the client disconnects, this future is dropped and the guard records the entry.
+        // Otherwise the guard is disarmed.
         let mut guard = PendingChangeGuard(pending_entry);
         let response = handler(request).await;
         guard.0.take();
@@ -365,6 +369,7 @@ impl Audit {
         }
 
         let who = authenticated_user.or(local_user);
+        // A handler can mark a change as failed, whatever the status of its response.
         let outcome = match response.extensions().get() {
             Some(ChangeFailed) => StatusCode::CONFLICT,
             None => response.status(),

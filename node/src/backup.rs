@@ -48,6 +48,13 @@ pub(crate) fn last_completed_ms(data: &std::path::Path) -> Option<u64> {
         .ok()
 }
 
+/// Stores the current time in the file `marker`, for [`last_completed_ms`].
+fn record_completion(marker: &std::path::Path) {
+    if let Err(error) = std::fs::write(marker, diwan_core_clock::unix_ms().to_string()) {
+        tracing::warn!(%error, "cannot record the time of the backup");
+    }
+}
+
 /// The archives of a node's roles, by log.
 pub(crate) type Archives = Arc<Mutex<Vec<(String, Archive)>>>;
 
@@ -73,6 +80,7 @@ impl BackupSources {
         value.as_str().map(str::to_owned)
     }
 
+    /// Starts a backup on its own thread, and returns a response that streams it.
     pub(crate) async fn stream(self, query: &BackupQuery) -> Response {
         if let Some(engine) = &self.engine {
             let reason = format!(
@@ -137,11 +145,7 @@ impl BackupSources {
             match written {
                 Ok(total) => {
                     tracing::info!(bytes = total.bytes, "backup completed");
-                    if let Err(error) =
-                        std::fs::write(marker, diwan_core_clock::unix_ms().to_string())
-                    {
-                        tracing::warn!(%error, "cannot record the time of the backup");
-                    }
+                    record_completion(&marker);
                 }
                 Err(error) => {
                     tracing::warn!(%error, "backup aborted");
@@ -155,6 +159,7 @@ impl BackupSources {
             return ApiError::with_status(StatusCode::SERVICE_UNAVAILABLE, reason).into_response();
         }
 
+        // Wait for the first chunk, so that an early failure can still set the HTTP status.
         match chunks.recv().await {
             Some(Ok(first)) => Body::new(BackupBody {
                 first: Some(first),

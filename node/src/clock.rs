@@ -41,6 +41,7 @@ pub(crate) async fn read_clock_status(node: &NodeHandle) -> Option<ClockStatus> 
     node.ask(|node| describe_clock(node, logs)).await
 }
 
+/// Describes the node's clock, and the problems of that clock and of `logs` with their remedies.
 fn describe_clock(node: &Node, logs: Vec<LogClock>) -> ClockStatus {
     let name = node.id();
     let reading = node.clock().read();

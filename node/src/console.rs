@@ -251,6 +251,7 @@ async fn watch_paths(
         );
     }
 
+    // The guard decrements the count, also if the stream is rejected here.
     let page = OpenPageGuard(console.clone());
     if console.0.pages.open.fetch_add(1, Relaxed) >= PAGES_MAX {
         return console.reject_stream(
@@ -259,6 +260,7 @@ async fn watch_paths(
         );
     }
 
+    // One task per path forwards each new response, starting with the current one.
     let (events, receiver) = mpsc::channel(PATHS_MAX);
     let mut followers = JoinSet::new();
     for path in &paths {
@@ -267,15 +269,17 @@ async fn watch_paths(
         followers.spawn(async move {
             response_channel.mark_changed();
             while response_channel.changed().await.is_ok() {
-                let new = response_channel.borrow_and_update().clone();
+                let response = response_channel.borrow_and_update().clone();
                 // An empty value means that the first poll has not completed yet.
-                if !new.is_empty() && events.send(new).await.is_err() {
+                if !response.is_empty() && events.send(response).await.is_err() {
                     return;
                 }
             }
         });
     }
 
+    // This task owns the page and its followers until the client disconnects. The stream of a
+    // logged-in user also ends periodically, so that the reconnect checks the login again.
     tokio::spawn(async move {
         let _guards = (page, followers);
         let heartbeat = Bytes::from_static(b"retry: 250\nevent: beat\ndata:\n\n");

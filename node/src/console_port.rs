@@ -12,7 +12,9 @@ use axum::extract::{ConnectInfo, Query, Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
-use diwan_core_auth::{AuthError, Authenticator, BrowserPolicy, TOKEN_SECONDS, bearer_token};
+use diwan_core_auth::{
+    AuthError, Authenticator, BrowserPolicy, Principal, TOKEN_SECONDS, bearer_token,
+};
 use diwan_core_metrics::{Counter, Gauge, Named};
 use diwan_core_net::{ClientStream, Encryption, Listener, PortPolicy, ServerTls};
 use tokio::sync::mpsc;
@@ -217,6 +219,8 @@ fn cookie_value<'h>(headers: &'h HeaderMap, wanted: &str) -> Option<&'h str> {
     Some(cookies.find(|(name, _)| *name == wanted)?.1)
 }
 
+/// Serves the login routes and `/whoami`, and passes any other request on with its authenticated
+/// caller. Without a valid session, a browser is redirected to the login page.
 async fn require_login(
     State((admin, oidc)): State<(Admin, Option<Arc<Oidc>>)>,
     ConnectInfo(remote): ConnectInfo<SocketAddr>,
@@ -230,6 +234,7 @@ async fn require_login(
 
     let users = &admin.users;
     let token = session_token(request.headers()).unwrap_or_default();
+    // These routes work without a session.
     match (request.method(), request.uri().path()) {
         (&Method::GET, "/login") => {
             let is_wrong = request.uri().query() == Some("wrong");
@@ -269,23 +274,31 @@ async fn require_login(
     };
 
     if request.uri().path() == "/whoami" {
-        let namespaces = caller
-            .namespaces()
-            .map(|value| if value.is_empty() { "public" } else { value });
-        let namespaces: Vec<String> = namespaces.map(str::to_owned).collect();
-        let identity = Identity {
-            has_password: caller
-                .name()
-                .is_some_and(|name| caller.is_stored_user(name)),
-            name: caller.name().map(str::to_owned),
-            role: caller.role().map(|role| role.name().to_owned()),
-            namespaces: (!namespaces.is_empty()).then_some(namespaces),
-        };
-        return axum::Json(identity).into_response();
+        return axum::Json(describe_caller(&caller)).into_response();
     }
 
     request.extensions_mut().insert(caller);
     next.run(request).await
+}
+
+fn describe_caller(caller: &Principal) -> Identity {
+    let namespaces = caller.namespaces().map(|namespace| {
+        if namespace.is_empty() {
+            "public"
+        } else {
+            namespace
+        }
+    });
+    let namespaces: Vec<String> = namespaces.map(str::to_owned).collect();
+
+    Identity {
+        has_password: caller
+            .name()
+            .is_some_and(|name| caller.is_stored_user(name)),
+        name: caller.name().map(str::to_owned),
+        role: caller.role().map(|role| role.name().to_owned()),
+        namespaces: (!namespaces.is_empty()).then_some(namespaces),
+    }
 }
 
 fn unavailable_response(message: impl std::fmt::Display) -> Response {

@@ -30,11 +30,13 @@ pub(crate) fn merge_variables(
             return Err(ConfigError(format!("{}: unknown setting", variable.name)));
         }
 
+        // Parse the file only when the first variable needs it.
         let settings = match &mut merged {
             Some(settings) => settings,
             None => merged.insert(toml::from_str(text).map_err(redacted_toml_error)?),
         };
 
+        // A variable is a string, so the setting's default determines the type to convert it to.
         let defaults = |name: &str| {
             Some((settings_tables()
                 .find(|(table, _)| *table == name)?
@@ -42,8 +44,8 @@ pub(crate) fn merge_variables(
                 .defaults)())
         };
         // A variable may also contain a whole table.
-        let whole = defaults(&name).map(Value::Table);
-        let default = whole.or_else(|| defaults(table)?.remove(key));
+        let table_default = defaults(&name).map(Value::Table);
+        let default = table_default.or_else(|| defaults(table)?.remove(key));
 
         let path = table.split_terminator('.').chain([key]);
         diwan_core_environment::set_at_path(

@@ -65,6 +65,7 @@ pub async fn copy(
     };
 
     match (from.contains("://"), to.contains("://")) {
+        // From one external store to another.
         (true, true) => {
             let from = connect(from).await?;
             let to = connect(to).await?;
@@ -73,6 +74,7 @@ pub async fn copy(
                 report(log, Some(&copied.map_err(|error| log_error(log, error))?));
             }
         }
+        // From the comma-separated data directories of stopped nodes to an external store.
         (false, true) => {
             let nodes = from.split(',').map(|path| Stopped::open(path.as_ref()));
             let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
@@ -95,6 +97,7 @@ pub async fn copy(
                 }
             }
         }
+        // From an external store to the data directory of a new node.
         (true, false) => {
             let node = node.ok_or(LogCopyError::NodeMissing)?;
             let from = connect(from).await?;

@@ -198,6 +198,7 @@ pub(crate) fn role_name(role: Role) -> &'static str {
 /// Statistics of the node port: the number of open connections, and counters by name.
 pub(crate) type ConnectionStats = (u64, Vec<(&'static str, u64)>);
 
+/// Adds the metrics of the node's Raft groups, disks, replication and node port.
 pub(crate) fn read_node_metrics(
     node: &NodeMetrics,
     connections: Option<ConnectionStats>,
@@ -213,6 +214,19 @@ pub(crate) fn read_node_metrics(
         read_disk_metrics("entries", entries, readings);
     }
 
+    read_replication_metrics(node, readings);
+
+    if let Some((open, counters)) = connections {
+        let help = "Open connections on the node port";
+        readings.add("diwan_net_connections", help, &[], open as f64);
+        for (name, value) in counters {
+            let help = format!("{} (diwan_core_net::Stats)", name.replace('_', " "));
+            readings.add(&format!("diwan_net_{name}_total"), &help, &[], value as f64);
+        }
+    }
+}
+
+fn read_replication_metrics(node: &NodeMetrics, readings: &Readings) {
     let (batches, messages) = node.batches_sent;
     let figures = [
         (
@@ -292,17 +306,9 @@ pub(crate) fn read_node_metrics(
         ),
     ];
     readings.add_all("diwan_node_", figures);
-
-    if let Some((open, counters)) = connections {
-        let help = "Open connections on the node port";
-        readings.add("diwan_net_connections", help, &[], open as f64);
-        for (name, value) in counters {
-            let help = format!("{} (diwan_core_net::Stats)", name.replace('_', " "));
-            readings.add(&format!("diwan_net_{name}_total"), &help, &[], value as f64);
-        }
-    }
 }
 
+/// Adds the metrics of one Raft group. Those of the other members exist only on the leader.
 fn read_group_metrics(group: &GroupMetrics, readings: &Readings) {
     let label = ("group", &*group.name);
     let status = &group.status;

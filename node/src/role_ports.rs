@@ -86,6 +86,8 @@ impl RolePorts {
         &*self.keys_in_use() | &*self.closed.lock()
     }
 
+    /// Serves `router` under the prefixes `paths` at `addr`, and returns the bound address. The
+    /// port is opened unless another role already uses it. `key` is the name of the port's setting.
     async fn add_routes(
         &self,
         key: &str,
@@ -97,6 +99,7 @@ impl RolePorts {
         let policy = self.transport.policy(key);
         let router = reject_while_suspended(policy.clone(), router);
 
+        // Share an open port, unless a prefix is already in use.
         if let Some(SharedPort {
             routers, bindings, ..
         }) = ports.get_mut(&addr)
@@ -114,6 +117,7 @@ impl RolePorts {
             return Ok(addr);
         }
 
+        // Another role listens on this port of all addresses, so the two would conflict.
         let covers = |wildcard: SocketAddr| {
             wildcard != addr
                 && wildcard.port() == addr.port()

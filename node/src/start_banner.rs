@@ -50,6 +50,8 @@ impl StartBanner {
         }
     }
 
+    /// Returns the banner's text. `closed` has the keys of the ports that were not opened, which
+    /// are left out.
     fn render(&self, closed: &BTreeSet<&'static str>, is_ready: bool) -> String {
         let Self { node, admin, .. } = self;
         let data = std::path::absolute(&self.data);

@@ -45,6 +45,7 @@ fn guarded(resource: &Resource, now_ns: &mut u64) {
     }
 }
 
+/// Returns the mean time of a call in nanoseconds. Each thread gets its own closure from `one`.
 fn time(threads: usize, calls: u64, one: &(dyn Fn() -> Box<dyn FnMut() + Send> + Sync)) -> f64 {
     let barrier = Arc::new(Barrier::new(threads));
     let spent = std::thread::scope(|scope| {
@@ -70,12 +71,19 @@ fn time(threads: usize, calls: u64, one: &(dyn Fn() -> Box<dyn FnMut() + Send> +
     spent.iter().sum::<f64>() / spent.len() as f64
 }
 
+/// A case's name, number of threads, calls per thread, and a factory for the call to measure.
 type Case<'a> = (&'a str, usize, u64, Box<dyn Fn() -> Box<dyn FnMut() + Send> + Sync>);
 
+/// Compares the time of a guarded call with that of three other crates, and then measures the
+/// guard's allocations and its memory per resource.
 fn main() {
     let guard = Guard::default();
+
+    // The limits are so high that every call passes.
     let rules = r#"{"flow": [{"resource": "r", "count": 1e9}], "degrade": [{"resource": "r", "grade": 1, "count": 0.5, "timeWindow": 1}]}"#;
     guard.set_rules(Rules::parse(rules).unwrap());
+
+    // Returns a factory for guarded calls to the resource `name`.
     let of = |name: &str| {
         let resource = guard.resource(name);
         move || -> Box<dyn FnMut() + Send> {
@@ -84,6 +92,8 @@ fn main() {
             Box::new(move || guarded(&resource, &mut now_ns))
         }
     };
+
+    // Set up the other crates with limits that are never reached.
     let governor = Arc::new(governor::RateLimiter::direct(governor::Quota::per_second(NonZeroU32::MAX)));
     let breaker = failsafe::Config::new().build();
     sentinel_core::init_default().unwrap();
@@ -115,6 +125,8 @@ fn main() {
             }
         }))),
     ];
+
+    // The cases alternate, so that a slow period of the host affects all of them.
     let mut found = vec![Vec::new(); cases.len()];
     for _ in 0..ROUNDS {
         for (place, (_, threads, calls, one)) in cases.iter().enumerate() {
@@ -125,11 +137,15 @@ fn main() {
         times.sort_by(f64::total_cmp);
         println!("{name:40} {:8.1} ns (from {:.1} to {:.1})", times[ROUNDS / 2], times[0], times[ROUNDS - 1]);
     }
+
+    // Count the allocations of calls to a resource that has rules.
     let resource = guard.resource("r");
     let before = ALLOCATIONS.load(Relaxed);
     let mut now_ns = 1_800_000_000_000_000_000;
     (0..100_000).for_each(|_| guarded(&resource, &mut now_ns));
     println!("{:40} {:8}", "allocations in 100,000 calls", ALLOCATIONS.load(Relaxed) - before);
+
+    // Measure the memory of 100,000 resources that each match both rules.
     let all = r#"{"flow": [{"resource": "x.*", "count": 100, "regex": true}], "degrade": [{"resource": "x.*", "regex": true, "grade": 1, "count": 0.5, "timeWindow": 1}]}"#;
     guard.set_rules(Rules::parse(all).unwrap());
     let before = BYTES.load(Relaxed);

@@ -57,6 +57,7 @@ impl Executor {
         let address = listener.local_addr()?;
         let runs = Arc::<Mutex<RunLog>>::default();
 
+        // Accept the scheduler's requests to run jobs.
         let server_runs = runs.clone();
         thread::Builder::new().spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -65,6 +66,7 @@ impl Executor {
             }
         })?;
 
+        // Renew the registration periodically, as an XXL-JOB executor does.
         let registration = format!(
             "{{\"registryGroup\":\"EXECUTOR\",\"registryKey\":\"{app}\",\"registryValue\":\"http://{address}/\"}}"
         );
@@ -77,6 +79,7 @@ impl Executor {
             }
         })?;
 
+        // Report every received run as successful.
         let reporter_runs = runs.clone();
         thread::Builder::new().spawn(move || {
             let mut client = SchedulerClient::new(admins);

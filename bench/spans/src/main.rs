@@ -55,6 +55,8 @@ fn time(one: &dyn Fn()) -> f64 {
     batches[batches.len() / 2]
 }
 
+/// Compares the cost of a span with four attributes in Diwan and in OpenTelemetry's SDK, both
+/// directly and through `tracing`.
 fn main() -> std::io::Result<()> {
     // This listener never responds, so spans are queued until the queue overflows, and then counted
     // as dropped.
@@ -93,6 +95,8 @@ fn main() -> std::io::Result<()> {
     let cases: Vec<_> = cases.collect();
     let mut found = vec![Vec::new(); cases.len()];
     let rounds = std::env::args().nth(2).and_then(|rounds| rounds.parse().ok());
+
+    // The cases alternate, so that a slow period of the host affects all of them.
     for _ in 0..rounds.unwrap_or(ROUNDS) {
         for ((_, one), times) in cases.iter().zip(&mut found) {
             times.push(time(one));

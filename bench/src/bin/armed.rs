@@ -77,8 +77,9 @@ fn schedule_and_params(kind: &str, number: u64) -> (Schedule, String) {
     (schedule, params)
 }
 
+/// Schedules `count` jobs of one kind, and prints their memory usage and the cost of a snapshot.
 fn measure_schedule_kind(kind: &str, count: u64) {
-    let before = resident_bytes();
+    let resident_before = resident_bytes();
     let (state, _signals) = State::new(Scheduler::default(), None);
 
     for number in 0..count {
@@ -108,13 +109,14 @@ fn measure_schedule_kind(kind: &str, count: u64) {
         apply_command(&mut state.lock(), plan.compute_plan());
     }
 
-    let bytes = (resident_bytes() - before) / count as f64;
+    let bytes_per_job = (resident_bytes() - resident_before) / count as f64;
+    // Only freezing the state blocks the log. The returned function writes the snapshot later.
     let started = Instant::now();
-    let write = Scheduler::snapshot(&state);
+    let write_snapshot = Scheduler::snapshot(&state);
     let freeze_time = started.elapsed();
 
     let mut snapshot = Vec::new();
-    let (written, write_time) = measure_cpu_time(|| write(&mut snapshot));
+    let (written, write_time) = measure_cpu_time(|| write_snapshot(&mut snapshot));
     written.expect("cannot write the snapshot to memory");
 
     let (restored, load_time) =
@@ -126,7 +128,7 @@ fn measure_schedule_kind(kind: &str, count: u64) {
     );
 
     println!(
-        "{count} {kind}: {bytes:.0} B of memory each, {} B in a snapshot; log blocked for \
+        "{count} {kind}: {bytes_per_job:.0} B of memory each, {} B in a snapshot; log blocked for \
          {freeze_time:.1?}, written in {write_time:.2?}, loaded in {load_time:.2?}",
         snapshot.len() as u64 / count
     );

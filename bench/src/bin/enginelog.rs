@@ -61,44 +61,15 @@ async fn main() {
     LocalSet::new().run_until(run_benchmark(arguments)).await;
 }
 
+/// Measures, in each round, a bare store transaction, sequential commands and concurrent commands.
+/// Prints each round and the medians.
 async fn run_benchmark(arguments: Arguments) {
     let timeout = Duration::from_secs(5);
     let client = Client::connect(&arguments.url, timeout).await.unwrap();
     let baseline_log = format!("own-{}", std::process::id());
-    client.open(&baseline_log).await.unwrap();
+    let term = take_ownership(&client, &baseline_log).await;
 
-    let Reply::Head(head) = client.call(&baseline_log, Request::Look).await.unwrap() else {
-        panic!("expected a Head reply");
-    };
-    let take = Request::Take {
-        seen: head.seen,
-        owner: "v1 0 1000 bench".to_owned(),
-    };
-    let Reply::Taken { term } = client.call(&baseline_log, take).await.unwrap() else {
-        panic!("cannot take ownership of the log");
-    };
-
-    let name = format!("log-{}", std::process::id());
-    let options = Options {
-        node: "bench".to_owned(),
-        members: vec!["bench".to_owned()],
-        lease: Duration::from_secs(3),
-        lease_reads: false,
-        snapshot_log_bytes: 64 << 20,
-        snapshot_bytes_max: 1 << 30,
-        seed: u64::from(std::process::id()),
-    };
-
-    let log = LogOptions {
-        name: name.clone(),
-        plain: false,
-        machine: Box::new(|| Box::new(NoOpStateMachine)),
-    };
-    let on_failure = |reason: String| panic!("{reason}");
-    let host = Host::start(client.clone(), options, vec![log], on_failure)
-        .await
-        .unwrap();
-
+    let host = start_host(&client).await;
     let (_, log) = host.logs().next().unwrap();
     while !host.status()[0].leading {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -109,6 +80,7 @@ async fn run_benchmark(arguments: Arguments) {
     let mut sequential_medians = Vec::new();
     let mut concurrent_rates = Vec::new();
     for _ in 0..arguments.rounds {
+        // The baseline is a heartbeat of the log's owner, which is one durable transaction.
         let mut latencies = Vec::new();
         let started = Instant::now();
         while started.elapsed() < duration {
@@ -122,14 +94,16 @@ async fn run_benchmark(arguments: Arguments) {
         }
 
         let transaction_median = median(latencies);
-        let before = host.status()[0].counts;
+
+        let counts_before = host.status()[0].counts;
         let sequential_median = median(keep_commands_in_flight(&log, 1, duration).await.1);
+
         let started = Instant::now();
-        let (outcome, latencies) =
+        let (applied, latencies) =
             keep_commands_in_flight(&log, arguments.in_flight, duration).await;
-        let rate = outcome as f64 / started.elapsed().as_secs_f64();
-        let after = host.status()[0].counts;
-        let blocks = after.applied.0 - before.applied.0;
+        let rate = applied as f64 / started.elapsed().as_secs_f64();
+        let counts_after = host.status()[0].counts;
+        let blocks = counts_after.applied.0 - counts_before.applied.0;
 
         println!(
             "store transaction p50 {:.0} us; one in flight p50 {:.0} us = {:.2}x; {} in \
@@ -159,6 +133,47 @@ async fn run_benchmark(arguments: Arguments) {
     host.stop(Duration::from_secs(1)).await;
 }
 
+/// Opens `log` in the store and becomes its owner. Returns the term.
+async fn take_ownership(client: &Client, log: &str) -> u64 {
+    client.open(log).await.unwrap();
+
+    let Reply::Head(head) = client.call(log, Request::Look).await.unwrap() else {
+        panic!("expected a Head reply");
+    };
+    let take = Request::Take {
+        seen: head.seen,
+        owner: "v1 0 1000 bench".to_owned(),
+    };
+    let Reply::Taken { term } = client.call(log, take).await.unwrap() else {
+        panic!("cannot take ownership of the log");
+    };
+    term
+}
+
+/// Starts a single-node host with one new log, whose state machine ignores all commands.
+async fn start_host(client: &Client) -> Host {
+    let name = format!("log-{}", std::process::id());
+    let options = Options {
+        node: "bench".to_owned(),
+        members: vec!["bench".to_owned()],
+        lease: Duration::from_secs(3),
+        lease_reads: false,
+        snapshot_log_bytes: 64 << 20,
+        snapshot_bytes_max: 1 << 30,
+        seed: u64::from(std::process::id()),
+    };
+
+    let log = LogOptions {
+        name,
+        plain: false,
+        machine: Box::new(|| Box::new(NoOpStateMachine)),
+    };
+    let on_failure = |reason: String| panic!("{reason}");
+    Host::start(client.clone(), options, vec![log], on_failure)
+        .await
+        .unwrap()
+}
+
 /// Keeps `in_flight` commands in flight for `duration`. Returns the number of applied commands and
 /// the latency of each.
 async fn keep_commands_in_flight(
@@ -174,6 +189,7 @@ async fn keep_commands_in_flight(
         finished: Notify,
     }
 
+    /// Proposes a command. Its commit proposes the next one, until the deadline.
     fn propose_next(run: Rc<LoadState>) {
         let sent_at = Instant::now();
         let log = run.log.clone();

@@ -78,9 +78,9 @@ fn measure_saga_snapshot(count: u64) {
 
 fn main() {
     let mut arguments = std::env::args().skip(1).map(|text| text.parse::<u64>());
-    let mut next = |default| arguments.next().and_then(Result::ok).unwrap_or(default);
-    let entries = next(1 << 20);
-    let value_bytes = next(1024);
+    let mut next_argument_or = |default| arguments.next().and_then(Result::ok).unwrap_or(default);
+    let entries = next_argument_or(1 << 20);
+    let value_bytes = next_argument_or(1024);
     let value = || bytes::Bytes::from(vec![7; usize::try_from(value_bytes).unwrap_or(0)]);
 
     let mut table = Table::new(1);
@@ -90,7 +90,8 @@ fn main() {
         }
     });
 
-    let write = |table: &mut Table<u64, bytes::Bytes>| {
+    // Overwrites scattered keys, and returns the mean and the maximum time of a write.
+    let measure_writes = |table: &mut Table<u64, bytes::Bytes>| {
         let mut slowest = Duration::ZERO;
         let ((), total_time) = measure_elapsed(|| {
             for number in 0..WRITES {
@@ -102,16 +103,18 @@ fn main() {
         (total_time / u32::try_from(WRITES).unwrap_or(1), slowest)
     };
 
-    let (mean, slowest) = write(&mut table);
+    let (mean, slowest) = measure_writes(&mut table);
     println!(
         "{entries} entries of {value_bytes} B, filled in {fill_time:.1?}; write mean {mean:.0?}, \
          max {slowest:.1?}"
     );
 
+    // A clone of a table is a frozen view. Repeat the writes while it exists.
     let (frozen, freeze_time) = measure_elapsed(|| table.clone());
-    let (mean, slowest) = write(&mut table);
+    let (mean, slowest) = measure_writes(&mut table);
     println!("Table frozen in {freeze_time:.1?}; write mean {mean:.0?}, max {slowest:.1?}");
 
+    // For comparison, a snapshot of a `HashMap` must copy all entries.
     let map: HashMap<u64, bytes::Bytes> = frozen
         .iter()
         .map(|(key, value)| (*key, value.clone()))

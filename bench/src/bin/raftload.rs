@@ -46,6 +46,8 @@ struct Arguments {
 
 const KEYS: u64 = 10_000;
 
+/// Runs a warm-up and a measurement for each value of `--in-flight`, and prints a JSON line for
+/// each.
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let arguments = Arguments::parse();
     let mut lanes = connect_to_leaders(&arguments)?;
@@ -65,7 +67,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             stop_condition(arguments.warmup),
         )?;
 
-        let before = total_cpu_us(&arguments.pids)?;
+        let cpu_before_us = total_cpu_us(&arguments.pids)?;
         let started = Instant::now();
         let mut latencies = run_on_all_leaders(
             &mut lanes,
@@ -76,9 +78,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         )?;
 
         let seconds = started.elapsed().as_secs_f64();
-        let cpu = total_cpu_us(&arguments.pids)? - before;
-        let rss = arguments.pids.iter().map(|pid| process::rss_mb(*pid));
-        let rss = rss.collect::<Result<Vec<f64>, String>>()?;
+        let cpu_us = total_cpu_us(&arguments.pids)? - cpu_before_us;
+        let rss_mib = arguments.pids.iter().map(|pid| process::rss_mb(*pid));
+        let rss_mib = rss_mib.collect::<Result<Vec<f64>, String>>()?;
 
         latencies.sort_unstable();
         let latency_at =
@@ -94,8 +96,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             latency_at(0.5),
             latency_at(0.99),
             latency_at(1.0),
-            cpu as f64 / ops as f64,
-            rss,
+            cpu_us as f64 / ops as f64,
+            rss_mib,
         );
     }
     Ok(())
@@ -300,7 +302,7 @@ impl BoltClient {
         reads: bool,
         stop_condition: StopCondition,
     ) -> io::Result<Vec<u32>> {
-        let mut send_times: std::collections::HashMap<u32, Instant> =
+        let mut outstanding: std::collections::HashMap<u32, Instant> =
             std::collections::HashMap::new();
         let mut latencies = Vec::new();
         let mut sent = 0;
@@ -312,22 +314,25 @@ impl BoltClient {
                 StopCondition::AllKeys => sent < keys.len(),
                 StopCondition::Time(end) => Instant::now() < end,
             };
-            if !should_send && send_times.is_empty() {
+            if !should_send && outstanding.is_empty() {
                 return Ok(latencies);
             }
 
             let now = Instant::now();
-            while should_send && send_times.len() < in_flight {
+            while should_send && outstanding.len() < in_flight {
+                // Advance a linear congruential generator, whose high bits select the key.
                 self.random = self
                     .random
                     .wrapping_mul(6_364_136_223_846_793_005)
                     .wrapping_add(1);
-                let key = match stop_condition {
+                let key_index = match stop_condition {
                     StopCondition::AllKeys => sent % keys.len(),
                     StopCondition::Time(_) => (self.random >> 33) as usize % keys.len(),
                 };
+                let key = &keys[key_index];
 
-                let key = &keys[key];
+                // A request is an operation (1 = put, 2 = get), the key with its length, and the
+                // value.
                 content.clear();
                 content.push(if reads { 2 } else { 1 });
                 content.extend_from_slice(&(key.len() as u32).to_be_bytes());
@@ -338,13 +343,14 @@ impl BoltClient {
 
                 let class = b"harness.KvRequest";
                 self.send(class, &content)?;
-                send_times.insert(self.next_id, now);
+                outstanding.insert(self.next_id, now);
                 sent += 1;
             }
 
             if !self.out.is_empty() {
                 self.flush()?;
             }
+            // A response starts with 0 on success.
             let ids = self.receive(|_, content| match content.first() {
                 Some(0) => Ok(()),
                 _ => Err(io::Error::other(
@@ -354,9 +360,8 @@ impl BoltClient {
 
             let now = Instant::now();
             for id in ids {
-                if let Some(send_times) = send_times.remove(&id) {
-                    latencies
-                        .push(u32::try_from((now - send_times).as_micros()).unwrap_or(u32::MAX));
+                if let Some(sent_at) = outstanding.remove(&id) {
+                    latencies.push(u32::try_from((now - sent_at).as_micros()).unwrap_or(u32::MAX));
                 }
             }
         }

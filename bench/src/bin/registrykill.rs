@@ -108,6 +108,8 @@ async fn wait_for_instance_count(
     Ok((Instant::now(), fewest))
 }
 
+/// Kills one registry node under connected publishers and subscribers. Returns a JSON line with the
+/// time that its clients needed to reconnect, to register again and to receive updates.
 async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
     let histories = ClientHistories::default();
     let client_count = arguments.instances + arguments.clients;
@@ -128,16 +130,7 @@ async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
         wait_for_instance_count(list, servers.len()).await?;
     }
 
-    let victim_clients: Vec<usize> = {
-        let histories = histories.lock();
-        let on_victim = |history: &ClientHistory| {
-            history
-                .connected
-                .is_some_and(|(addr, _)| addr == arguments.victim)
-        };
-        let on_victim = histories.iter().filter(|(_, history)| on_victim(history));
-        on_victim.map(|(number, _)| *number).collect()
-    };
+    let victim_clients = clients_connected_to(&histories, arguments.victim);
 
     let killed_at = Instant::now();
     let status = Command::new("kill")
@@ -154,10 +147,10 @@ async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
     let _new_provider = start_provider(&publishers[survivor])?;
 
     let mut recovery_times = Vec::new();
-    let mut fewest = usize::MAX;
+    let mut fewest_instances = usize::MAX;
     for (number, list) in provider_lists.iter_mut().enumerate() {
         let (recovered_at, fewest_seen) = wait_for_instance_count(list, servers.len() + 1).await?;
-        fewest = fewest.min(fewest_seen);
+        fewest_instances = fewest_instances.min(fewest_seen);
         if victim_clients.contains(&(arguments.instances + number)) {
             recovery_times.push(recovered_at.duration_since(killed_at));
         }
@@ -165,14 +158,14 @@ async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
 
     // Wait until the grace period of the killed node's instances has expired.
     tokio::time::sleep(Duration::from_secs(3)).await;
-    fewest = provider_lists
+    fewest_instances = provider_lists
         .iter()
         .map(|list| list.borrow().len())
-        .fold(fewest, usize::min);
+        .fold(fewest_instances, usize::min);
 
     let histories = histories.lock();
-    let mut connected = Vec::new();
-    let mut registered = Vec::new();
+    let mut reconnect_times = Vec::new();
+    let mut registration_times = Vec::new();
     for number in &victim_clients {
         let Some(ClientHistory {
             connected: Some((_, connected_at)),
@@ -181,21 +174,31 @@ async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
         else {
             return Err(format!("client {number} did not reconnect"));
         };
-        connected.push(connected_at.duration_since(killed_at));
-        registered.push(registered_at.duration_since(*connected_at));
+        reconnect_times.push(connected_at.duration_since(killed_at));
+        registration_times.push(registered_at.duration_since(*connected_at));
     }
 
     let longest_ms =
         |times: &[Duration]| times.iter().max().map_or(0.0, Duration::as_secs_f64) * 1e3;
     Ok(format!(
         "{{\"at_victim\": {}, \"connected_ms_max\": {:.1}, \"registered_after_connect_ms_max\": {:.1}, \
-         \"served_ms_max\": {:.1}, \"instances\": {}, \"fewest_seen\": {fewest}}}",
+         \"served_ms_max\": {:.1}, \"instances\": {}, \"fewest_seen\": {fewest_instances}}}",
         victim_clients.len(),
-        longest_ms(&connected),
-        longest_ms(&registered),
+        longest_ms(&reconnect_times),
+        longest_ms(&registration_times),
         longest_ms(&recovery_times),
         servers.len(),
     ))
+}
+
+/// Returns the numbers of the clients whose latest connection is to `node`.
+fn clients_connected_to(histories: &ClientHistories, node: SocketAddr) -> Vec<usize> {
+    histories
+        .lock()
+        .iter()
+        .filter(|(_, history)| history.connected.is_some_and(|(addr, _)| addr == node))
+        .map(|(number, _)| *number)
+        .collect()
 }
 
 #[tokio::main(flavor = "current_thread")]

@@ -165,6 +165,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         ..Config::default()
     };
 
+    // Start a single-node log, and the saga engine on top of it.
     let (shared, signals) = Shared::new(config, None);
     let replica = shared.clone();
     let members = Configuration::of(vec![arguments.node.clone()]);
@@ -188,27 +189,29 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .await?;
 
     for round in 0..arguments.rounds {
-        let number = Arc::new(AtomicU64::new(0));
+        let next_number = Arc::new(AtomicU64::new(0));
         let finished = Arc::new(AtomicU64::new(0));
         let started = Instant::now();
-        let cpu = cpu_seconds();
+        let cpu_before_s = cpu_seconds();
         let syncs_before = sync_count(&node).await;
         let deadline = started + Duration::from_secs(arguments.seconds);
 
+        // Each worker runs one saga after the other until the deadline.
         let workers = (0..arguments.in_flight).map(|_| {
             let host = host.clone();
             let participants = participants.clone();
-            let number = number.clone();
+            let next_number = next_number.clone();
             let finished = finished.clone();
             tokio::spawn(async move {
                 while Instant::now() < deadline {
-                    let id = format!("{round}-{}", number.fetch_add(1, Relaxed));
+                    let id = format!("{round}-{}", next_number.fetch_add(1, Relaxed));
                     run_saga(&host, &participants, id).await;
                     finished.fetch_add(1, Relaxed);
                 }
             })
         });
 
+        // Collecting spawns all workers before the first one is awaited.
         for worker in workers.collect::<Vec<_>>() {
             worker.await?;
         }
@@ -218,7 +221,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let report = json!({
             "mode": "durable-sagas", "steps": 3, "in_flight": arguments.in_flight,
             "sagas_per_s": (finished / seconds).round(),
-            "cpu_us": ((cpu_seconds() - cpu) * 1e6 / finished * 10.0).round() / 10.0,
+            "cpu_us": ((cpu_seconds() - cpu_before_s) * 1e6 / finished * 10.0).round() / 10.0,
             "syncs_per_s": ((sync_count(&node).await - syncs_before) as f64 / seconds).round(),
             "calls_asserted": participants.checked_calls.swap(0, Relaxed),
         });

@@ -51,6 +51,15 @@ fn connect_to_closing_server(
 
 fn main() -> std::io::Result<()> {
     connect_to_closing_server(Tracer::global(), |options| options)?;
+    measure_span_recording();
+    measure_digest_log()?;
+    measure_span_decoding();
+    Ok(())
+}
+
+/// Measures the time that an application spends on recording a span. It pauses between batches, so
+/// that the exporter can drain the ring buffer.
+fn measure_span_recording() {
     print_median("record a span with 4 attributes", || {
         let mut spent = Duration::ZERO;
         let mut span_count = 0;
@@ -63,8 +72,10 @@ fn main() -> std::io::Result<()> {
         }
         spent.as_nanos() as f64 / f64::from(span_count)
     });
+}
 
-    measure_digest_log()?;
+/// Measures the time that a node spends on decoding an OTLP span with 8 attributes.
+fn measure_span_decoding() {
     let span = |number: usize| Span {
         trace_id: vec![number as u8; 16].into(),
         span_id: vec![number as u8; 8].into(),
@@ -95,7 +106,6 @@ fn main() -> std::io::Result<()> {
         }
         started.elapsed().as_nanos() as f64 / span_count as f64
     });
-    Ok(())
 }
 
 /// Prints the median of several rounds.
@@ -110,6 +120,7 @@ fn print_median(label: &str, mut round: impl FnMut() -> f64) {
 fn measure_digest_log() -> std::io::Result<()> {
     let directory = std::env::temp_dir().join(format!("diwan-spans-{}", std::process::id()));
     let micros = |us| Some(Duration::from_micros(us));
+    // Returns the CPU time per call, with digest logs in the directory `logs` or without any.
     let measure_cost = |logs: Option<PathBuf>| {
         let tracer = Tracer::default();
         let has_logs = logs.is_some();
@@ -150,6 +161,7 @@ fn measure_digest_log() -> std::io::Result<()> {
             };
             tracer.ended_in_detail(ended, details);
 
+            // Pause regularly, so that the background thread can write the queued calls.
             if number % 50_000 == 49_999 {
                 sleep(Duration::from_millis(1_200));
             }

@@ -102,6 +102,7 @@ struct LoadGenerator {
 }
 
 impl LoadGenerator {
+    /// Connects to the coordinator `tc`, and registers each connection as a transaction manager.
     fn connect(tc: SocketAddr, connections: usize) -> io::Result<Self> {
         let poll = Poll::new()?;
         let mut links = Vec::new();
@@ -178,6 +179,7 @@ impl LoadGenerator {
                 let response = binary::decode(frame.body).map_err(io::Error::other)?;
                 let id = frame.id;
                 consumed += bytes;
+                // Ignore frames that do not respond to an outstanding request.
                 let Some(started_at) = link.start_times.remove(&id) else {
                     continue;
                 };
@@ -191,6 +193,8 @@ impl LoadGenerator {
                             xid,
                             extra_data: String::new(),
                         };
+                        // The commit inherits the start time, so the latency covers the whole
+                        // transaction. Without `commit`, the transaction stays open.
                         if commit {
                             link.send(&Message::GlobalCommit(xid), started_at);
                         } else if should_continue() {
@@ -256,6 +260,7 @@ impl LoadGenerator {
     }
 }
 
+/// Runs a warm-up and one round for each value of `--in-flight`, and prints a JSON line per round.
 fn run_benchmark(arguments: &Arguments) -> Result<(), Box<dyn std::error::Error>> {
     let in_flight_max = arguments.in_flight.iter().copied().max().unwrap_or(1);
     let mut load = LoadGenerator::connect(
@@ -264,28 +269,7 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), Box<dyn std::error::Error>
     )?;
 
     if let Some(open) = arguments.open {
-        let mut remaining = open.saturating_sub(in_flight_max as u64);
-        for number in 0..in_flight_max {
-            let links = load.links.len();
-            load.links[number % links].begin_transaction();
-        }
-        load.links.iter_mut().try_for_each(Connection::flush)?;
-
-        while load.begun < open {
-            load.poll_once(Duration::from_millis(10), false, || {
-                let has_more = remaining > 0;
-                remaining -= u64::from(has_more);
-                has_more
-            })?;
-        }
-
-        let rss = arguments.pid.map(rss_mb).transpose()?;
-        println!(
-            "{{\"open\": {}, \"server_rss_mb\": {:.1}}}",
-            load.begun,
-            rss.unwrap_or(0.0)
-        );
-        return Ok(());
+        return leave_transactions_open(&mut load, open, in_flight_max, arguments.pid);
     }
 
     if arguments.warmup > 0.0 {
@@ -293,11 +277,13 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), Box<dyn std::error::Error>
     }
 
     for in_flight in &arguments.in_flight {
-        let before = arguments.pid.map(cpu_us).transpose()?;
+        let cpu_before_us = arguments.pid.map(cpu_us).transpose()?;
         let elapsed_s = load.run_round(*in_flight, arguments.seconds, arguments.rate)?;
-        let after = arguments.pid.map(cpu_us).transpose()?;
-        let cpu = match (before, after) {
-            (Some(before), Some(after)) => (after - before) as f64 / load.completed.max(1) as f64,
+        let cpu_after_us = arguments.pid.map(cpu_us).transpose()?;
+        let cpu = match (cpu_before_us, cpu_after_us) {
+            (Some(cpu_before_us), Some(cpu_after_us)) => {
+                (cpu_after_us - cpu_before_us) as f64 / load.completed.max(1) as f64
+            }
             _ => 0.0,
         };
 
@@ -314,6 +300,37 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), Box<dyn std::error::Error>
             load.histogram.max_us(),
         );
     }
+    Ok(())
+}
+
+/// Begins `open` transactions without committing them, and prints the coordinator's memory usage.
+fn leave_transactions_open(
+    load: &mut LoadGenerator,
+    open: u64,
+    in_flight_max: usize,
+    pid: Option<u32>,
+) -> Result<(), Box<dyn std::error::Error>> {
+    let mut remaining = open.saturating_sub(in_flight_max as u64);
+    for number in 0..in_flight_max {
+        let links = load.links.len();
+        load.links[number % links].begin_transaction();
+    }
+    load.links.iter_mut().try_for_each(Connection::flush)?;
+
+    while load.begun < open {
+        load.poll_once(Duration::from_millis(10), false, || {
+            let has_more = remaining > 0;
+            remaining -= u64::from(has_more);
+            has_more
+        })?;
+    }
+
+    let rss = pid.map(rss_mb).transpose()?;
+    println!(
+        "{{\"open\": {}, \"server_rss_mb\": {:.1}}}",
+        load.begun,
+        rss.unwrap_or(0.0)
+    );
     Ok(())
 }
 

@@ -109,6 +109,7 @@ fn response_to(request: &Message, last_xid: &mut i64) -> Option<Message> {
     })
 }
 
+/// Runs the event loop: accepts connections and responds to their requests.
 fn main() -> io::Result<()> {
     let arguments = Arguments::parse();
     let mut poll = Poll::new()?;
@@ -117,6 +118,7 @@ fn main() -> io::Result<()> {
     poll.registry()
         .register(&mut listener, LISTENER, Interest::READABLE)?;
 
+    // A connection's token is its index. The slot of a closed connection is not reused.
     let mut links: Vec<Option<Connection>> = Vec::new();
     let mut buffer = vec![0; 256 << 10];
     let mut last_xid = 0;
@@ -139,13 +141,13 @@ fn main() -> io::Result<()> {
                         output: Vec::new(),
                     }));
                 }
-            } else if let Some(link) = links.get_mut(event.token().0)
-                && let Some(open) = link
-                && !open
+            } else if let Some(slot) = links.get_mut(event.token().0)
+                && let Some(connection) = slot
+                && !connection
                     .serve_requests(&mut buffer, &mut last_xid)
                     .unwrap_or(false)
             {
-                *link = None;
+                *slot = None;
             }
         }
     }

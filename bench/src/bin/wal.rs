@@ -47,6 +47,8 @@ fn main() -> BenchResult<()> {
     outcome
 }
 
+/// Times the first open of a log in `directory`, large and small batches next to raw writes, and
+/// the recovery.
 fn run_benchmark(arguments: &Arguments, directory: &Path) -> BenchResult<()> {
     let options = Options {
         segment_bytes: SEGMENT_BYTES,
@@ -55,6 +57,7 @@ fn run_benchmark(arguments: &Arguments, directory: &Path) -> BenchResult<()> {
 
     let started = Instant::now();
     let (mut wal, _) = Wal::open(OsDirectory::open(directory.join("wal"))?, options)?;
+    // Finish preparing the segments, so that this work does not disturb the rounds.
     while wal.maintain(1 << 20)?.has_more_work {}
     println!(
         "first open, creating three segments: {:?}",

@@ -39,6 +39,7 @@ fn write_until_stopped(
 
         let message = json!({ "body": format!("message {number}") });
         node.wait_for_ok("POST /mq/v1/topics/orders/messages", &message.to_string());
+        // Messages have no path of their own, so the key is the body and the value is empty.
         written.insert(format!("message {number}"), String::new());
 
         let job = format!("/job/v1/jobs/job{number}");
@@ -114,7 +115,8 @@ fn backup_under_load_contains_all_acknowledged_writes() {
     let backup = root.path().join("backup.diwan").display().to_string();
     let stop = AtomicBool::new(false);
     let acknowledged = AtomicU32::new(0);
-    let (before, written) = std::thread::scope(|scope| {
+    // Take the backup while another thread keeps writing.
+    let (rounds_before_backup, written) = std::thread::scope(|scope| {
         let writer = scope.spawn(|| write_until_stopped(&node, &stop, &acknowledged));
         eventually("30 acknowledged writes", || {
             assert!(!writer.is_finished());
@@ -124,12 +126,12 @@ fn backup_under_load_contains_all_acknowledged_writes() {
         // Snapshot some logs, so that the backup contains both snapshots and log entries.
         node.wait_for_ok("POST /raft/config/snapshot", "");
         node.wait_for_ok("POST /raft/mq/snapshot", "");
-        let before = acknowledged.load(Relaxed);
+        let rounds_before_backup = acknowledged.load(Relaxed);
         assert!(send_span(&format!("{}:4318", node.host), &"7".repeat(32)));
         let output = node.cli_ok(&["backup", &backup, "--traces"]);
         assert!(output.contains("mq"), "{output}");
         stop.store(true, Relaxed);
-        (before, writer.join().unwrap())
+        (rounds_before_backup, writer.join().unwrap())
     });
 
     let verified = decode_output(
@@ -158,30 +160,7 @@ fn backup_under_load_contains_all_acknowledged_writes() {
     restored.wait_for_roles();
     restored.wait_for_ok(&format!("GET /observe/v1/traces/{}", "7".repeat(32)), "");
 
-    let messages = read_message_bodies(&restored);
-    let is_before = |text: &str| {
-        let number = text
-            .rsplit_once(|char: char| !char.is_ascii_digit())
-            .unwrap()
-            .1;
-        number.parse::<u32>().unwrap() < before
-    };
-
-    let mut compared = 0;
-    for (path, value) in &written {
-        let number = if value.is_empty() { path } else { value };
-        if !is_before(number) {
-            continue;
-        }
-        compared += 1;
-        let found = if path.starts_with("message ") {
-            messages.contains(path)
-        } else {
-            response_contains(&restored, path, value)
-        };
-        assert!(found, "{path} {value}");
-    }
-    assert_eq!(compared, before as usize * 6);
+    assert_first_rounds_are_restored(&restored, &written, rounds_before_backup);
 
     // The restored cluster must not reuse an ID of the old cluster. The bits of an ID above the
     // lowest 22 are milliseconds since 2020.
@@ -223,6 +202,38 @@ fn backup_under_load_contains_all_acknowledged_writes() {
     restore_command.args(["restore", &backup, "--data"]);
     let (code, _, err) = decode_output(restore_command.arg(&other).output().unwrap());
     assert_eq!(code, 0, "again after a try that was broken off: {err}");
+}
+
+/// Checks that `restored` has every value from the first `rounds` rounds of
+/// [`write_until_stopped`]. Later values may be missing, because they raced with the backup.
+fn assert_first_rounds_are_restored(restored: &Node, written: &AcknowledgedValues, rounds: u32) {
+    const WRITES_PER_ROUND: usize = 6;
+    let messages = read_message_bodies(restored);
+
+    // Each value ends with the number of its round.
+    let round_of = |text: &str| {
+        let number = text
+            .rsplit_once(|char: char| !char.is_ascii_digit())
+            .unwrap()
+            .1;
+        number.parse::<u32>().unwrap()
+    };
+
+    let mut compared = 0;
+    for (path, value) in written {
+        let numbered_text = if value.is_empty() { path } else { value };
+        if round_of(numbered_text) >= rounds {
+            continue;
+        }
+        compared += 1;
+        let is_restored = if path.starts_with("message ") {
+            messages.contains(path)
+        } else {
+            response_contains(restored, path, value)
+        };
+        assert!(is_restored, "{path} {value}");
+    }
+    assert_eq!(compared, rounds as usize * WRITES_PER_ROUND);
 }
 
 #[test]

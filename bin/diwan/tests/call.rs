@@ -82,6 +82,7 @@ fn results_exceptions_and_usage_errors_have_distinct_output() {
         .unwrap();
     let run_call = |arguments: &[&str]| call_server(&server, arguments);
 
+    // A result goes to standard output. A guessed signature is shown, but a declared one is not.
     let (code, out, err) = run_call(&["com.x.Shop:1.0", "add", "[1, 2]"]);
     assert_eq!(
         (code, out.as_str(), err.as_str()),
@@ -90,6 +91,7 @@ fn results_exceptions_and_usage_errors_have_distinct_output() {
     let (code, out, err) = run_call(&["com.x.Shop:1.0", "add(long,long)", r#"[1, 2]"#]);
     assert_eq!((code, out.as_str(), err.as_str()), (0, "3", ""));
 
+    // Objects are written as JSON with a `$class` field in both directions.
     let order = r#"[{"$class": "com.x.Order", "id": {"$long": 9}, "skus": ["a", "b"]}]"#;
     let (code, out, _) = run_call(&["com.x.Shop", "order", order]);
     let response: serde_json::Value = serde_json::from_str(&out).unwrap();
@@ -100,6 +102,7 @@ fn results_exceptions_and_usage_errors_have_distinct_output() {
     assert_eq!((code, out.as_str()), (0, "3"));
     assert!(err.contains("50 sequential calls"), "{err}");
 
+    // An exception of the service has exit code 2.
     let (code, out, err) = run_call(&["com.x.Shop:1.0", "fail"]);
     assert_eq!((code, out.as_str()), (2, ""));
     assert!(
@@ -107,6 +110,7 @@ fn results_exceptions_and_usage_errors_have_distinct_output() {
         "{err}"
     );
 
+    // All other failures have exit code 1.
     for (arguments, problem) in [
         (
             &["com.x.Nowhere:1.0", "add", "[1,2]"][..],

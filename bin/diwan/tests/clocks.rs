@@ -144,6 +144,7 @@ fn leader_with_an_outvoted_clock_transfers_leadership() {
         .for_each(Node::wait_for_roles);
     skewed_node.wait_for_upgrade();
 
+    // Make the node whose clock will be shifted the leader of the logs that have timed work.
     schedule_work(&skewed_node);
     for group in ["mq", "job", "config"] {
         let transfer = format!("POST /raft/{group}/transfer-leader?peer={}", skewed_node.id);
@@ -155,10 +156,12 @@ fn leader_with_an_outvoted_clock_transfers_leadership() {
         });
     }
 
+    // It can be outvoted only after it has measured the clocks of both peers.
     skewed_node.wait_for_json("/clock", |clock| {
         (0..2).all(|peer| !clock["peers"][peer]["ahead_ms"].is_null())
     });
 
+    // Its clock jumps a year ahead. It must give up leadership instead of running the work early.
     clock.shift(YEAR_S);
     assert_nothing_is_early(&skewed_node);
     skewed_node.wait_for_text("GET /metrics", "diwan_clock_outvoted 1");
@@ -168,6 +171,7 @@ fn leader_with_an_outvoted_clock_transfers_leadership() {
         });
     }
 
+    // The other nodes report the problem, and it clears when the clock is corrected.
     others[0].wait_for_text("GET /cluster", &format!("The clock of {}", skewed_node.id));
     assert_nothing_is_early(&skewed_node);
     others[0].cli_ok(&["clock", "repair"]);

@@ -24,18 +24,11 @@ fn nodes_can_be_added_replaced_and_removed() {
     );
     first.wait_for_ok("PUT /meta/owner", "Ann");
 
+    // Grow to three nodes.
     let join = |host: &str| start_on_host(root.path(), host, &["--join"]);
     let mut others = [join(&free_host()), join(&free_host())];
     for other in &others {
-        other.wait_for_ok("GET /livez", "");
-        for command in [&["backup", "-"][..], &["cluster", "add", "127.0.0.1:1"]] {
-            assert_eq!(other.cli(command).0, 1, "{command:?}");
-        }
-        let added = first.cli_ok(&["cluster", "add", &other.id]);
-        assert!(!added.contains("unchanged"), "{added}");
-        let again = first.cli_ok(&["cluster", "add", &other.id]);
-        assert!(!again.contains(" changed"), "{again}");
-        other.wait_for_roles();
+        check_node_is_added(&first, other);
     }
 
     // The status must also be correct after the groups have become quiescent.
@@ -73,6 +66,7 @@ fn nodes_can_be_added_replaced_and_removed() {
         "{status}"
     );
 
+    // With one node down, removing a live one would lose the majority. The attempt is audited.
     let (code, out, _) = first.cli(&["cluster", "remove", &others[1].id]);
     assert!(
         code == 1 && out.contains("would not form a majority"),
@@ -84,6 +78,7 @@ fn nodes_can_be_added_replaced_and_removed() {
             .contains(" 409 ")
     );
 
+    // Replace the lost node. The new one receives the existing data.
     let fourth = join(&free_host());
     fourth.wait_for_ok("GET /livez", "");
     let (code, out, err) = first.cli(&["cluster", "replace", "127.0.0.1:1", &fourth.id]);
@@ -100,17 +95,7 @@ fn nodes_can_be_added_replaced_and_removed() {
         "{status}"
     );
 
-    first.cli_ok(&["cluster", "remove", &fourth.id]);
-    assert_eq!(fourth.cli(&["backup", "-"]).0, 1);
-    let (code, out, _) = first.cli(&["cluster", "add", &lost, "--wait", "0"]);
-    assert!(code == 1 && out.contains("not connected"), "{out}");
-    let again = first.cli_ok(&["cluster", "remove", &fourth.id]);
-    assert!(again.contains("is not a member of the cluster"), "{again}");
-    let (code, _, error) = first.cli(&["cluster", "add", "host:port"]);
-    assert!(
-        code == 2 && error.contains("invalid peer ID"),
-        "{code} {error}"
-    );
+    check_node_is_removed(&first, &fourth, &lost);
 
     // Without a majority, the status still reports which node is unreachable.
     others[1].kill();
@@ -120,6 +105,39 @@ fn nodes_can_be_added_replaced_and_removed() {
     );
     let missing = format!("{} is unreachable", others[1].id);
     assert!(status.contains(&missing), "{status}");
+}
+
+/// Adds `joining`, which was started with `--join`, to the cluster of `member`.
+fn check_node_is_added(member: &Node, joining: &Node) {
+    // Until it is a member, the node rejects commands that need the cluster.
+    joining.wait_for_ok("GET /livez", "");
+    for command in [&["backup", "-"][..], &["cluster", "add", "127.0.0.1:1"]] {
+        assert_eq!(joining.cli(command).0, 1, "{command:?}");
+    }
+
+    // Adding is idempotent.
+    let added = member.cli_ok(&["cluster", "add", &joining.id]);
+    assert!(!added.contains("unchanged"), "{added}");
+    let again = member.cli_ok(&["cluster", "add", &joining.id]);
+    assert!(!again.contains(" changed"), "{again}");
+    joining.wait_for_roles();
+}
+
+/// Removes `leaving` from the cluster of `member`, and then tries changes that cannot take effect.
+/// `lost` is the ID of a node that is not running.
+fn check_node_is_removed(member: &Node, leaving: &Node, lost: &str) {
+    member.cli_ok(&["cluster", "remove", &leaving.id]);
+    assert_eq!(leaving.cli(&["backup", "-"]).0, 1);
+
+    let (code, out, _) = member.cli(&["cluster", "add", lost, "--wait", "0"]);
+    assert!(code == 1 && out.contains("not connected"), "{out}");
+    let again = member.cli_ok(&["cluster", "remove", &leaving.id]);
+    assert!(again.contains("is not a member of the cluster"), "{again}");
+    let (code, _, error) = member.cli(&["cluster", "add", "host:port"]);
+    assert!(
+        code == 2 && error.contains("invalid peer ID"),
+        "{code} {error}"
+    );
 }
 
 #[test]
@@ -205,6 +223,7 @@ fn wait_for_failed_elections(node: &Node) {
 fn catching_up_node_is_unready_and_does_not_elect_a_lagging_member() {
     let root = tempfile::tempdir().unwrap();
     let ([mut keeper, mut loser, mut lagging], start) = start_three_nodes(root.path());
+    // Commit a large value that only `keeper` and `loser` have.
     lagging.kill();
     let precious = format!(r#"{{"content":"{}"}}"#, "precious".repeat(100_000));
     keeper.wait_for_ok(&format!("PUT {ITEM}"), &precious);
@@ -212,6 +231,7 @@ fn catching_up_node_is_unready_and_does_not_elect_a_lagging_member() {
     keeper.kill();
     loser.kill();
 
+    // Restart `keeper` so that it can send the value only as a snapshot, and only very slowly.
     let mut slow = diwan();
     slow.env("DIWAN__LIMITS__SNAPSHOT_BYTES_PER_SECOND", "100");
     slow.env("DIWAN__RAFT__SNAPSHOT_KEEP_ENTRIES", "0");
@@ -221,6 +241,7 @@ fn catching_up_node_is_unready_and_does_not_elect_a_lagging_member() {
     keeper.wait_for_roles();
     keeper.wait_for_ok("POST /raft/config/snapshot", "");
 
+    // `loser` loses its data and comes back as `empty`, which is stuck in the transfer.
     loser.kill();
     let mut lagging = start(&lagging.data, &lagging.host);
     let mut empty = start(&root.path().join("empty"), &loser.host);
@@ -239,6 +260,7 @@ fn catching_up_node_is_unready_and_does_not_elect_a_lagging_member() {
     let empty = start(&empty.data, &empty.host);
     empty.wait_for_ok("GET /livez", "");
     let lagging = start(&lagging.data, &lagging.host);
+    // Together the two are a majority, but electing `lagging` would lose the value.
     wait_for_failed_elections(&lagging);
     let _keeper = start(&keeper.data, &keeper.host);
     for node in [&lagging, &empty] {

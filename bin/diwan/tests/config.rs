@@ -93,14 +93,27 @@ fn gray_release_rollback_export_and_import_work_end_to_end() {
     server.wait_for_api();
 
     let file = root.path().join("limits.properties");
-    let put = |value: &str, extra: &[&str]| {
-        fs::write(&file, value).unwrap();
-        let put = ["put", "limits.properties", file.to_str().unwrap()];
-        server.config_cli_ok(&[&put[..], extra].concat())
-    };
-    put("limit=100", &["--description", "per transfer"]);
+    server.put_limits(&file, "limit=100", &["--description", "per transfer"]);
     assert_eq!(server.read_nacos_config(""), "limit=100");
 
+    check_gray_release_reaches_only_the_canary(&server, &file);
+    check_promotion_and_rollback(&server, &file);
+    check_export_and_import(&server, &root.path().join("all.zip"));
+    check_namespace_diff(&server, &file);
+    check_invalid_input_is_rejected(&server, &file);
+}
+
+impl ConfigNode {
+    /// Writes `value` to `file` and publishes it as `limits.properties`, with the `extra` options.
+    fn put_limits(&self, file: &Path, value: &str, extra: &[&str]) -> String {
+        fs::write(file, value).unwrap();
+        let put = ["put", "limits.properties", file.to_str().unwrap()];
+        self.config_cli_ok(&[&put[..], extra].concat())
+    }
+}
+
+/// Publishes `limit=200` for clients with the tag `canary`, and then halts that gray release.
+fn check_gray_release_reaches_only_the_canary(server: &ConfigNode, file: &Path) {
     // A long-polling client is notified immediately. Only the canary client gets the new value.
     std::thread::scope(|scope| {
         let old = server
@@ -113,24 +126,29 @@ fn gray_release_rollback_export_and_import_work_end_to_end() {
         let old: Value = serde_json::from_str(&old).unwrap();
         let md5 = old["live"]["md5"].as_str().unwrap().to_owned();
         let canary = "Vipserver-Tag: canary\r\nLong-Pulling-Timeout: 30000\r\n";
+        // Nacos separates the data ID, the group and the MD5 with 0x02, and ends an entry with
+        // 0x01.
         let listening = format!("Listening-Configs=limits.properties%02DEFAULT_GROUP%02{md5}%01");
-        let server = &server;
         let waiting = scope.spawn(move || {
             server.nacos_request("POST /nacos/v1/cs/configs/listener", canary, &listening)
         });
 
+        // Wait until the long poll has arrived.
         eventually_value(
             || server.config_cli_ok(&["watchers", "limits.properties"]),
             |watchers| watchers.contains("127.0.0.1"),
         );
 
-        let dry = put("limit=200", &["--label", "tag=canary", "--dry-run"]);
+        // A dry run lists the client, but publishes nothing.
+        let dry = server.put_limits(file, "limit=200", &["--label", "tag=canary", "--dry-run"]);
         assert!(dry.contains("127.0.0.1"), "{dry}");
         assert_eq!(
             server.read_nacos_config("Vipserver-Tag: canary\r\n"),
             "limit=100"
         );
-        put("limit=200", &["--label", "tag=canary"]);
+
+        // The real release ends the long poll with the name of the changed configuration.
+        server.put_limits(file, "limit=200", &["--label", "tag=canary"]);
         let (code, changed) = waiting.join().unwrap();
         assert_eq!(
             (code, &*changed),
@@ -143,15 +161,22 @@ fn gray_release_rollback_export_and_import_work_end_to_end() {
         "limit=200"
     );
     assert_eq!(server.read_nacos_config(""), "limit=100");
+
+    // After a halt, the canary gets the regular value again.
     server.config_cli_ok(&["halt", "limits.properties"]);
     assert_eq!(
         server.read_nacos_config("Vipserver-Tag: canary\r\n"),
         "limit=100"
     );
+}
 
-    put("limit=300", &["--percent", "1"]);
+/// Promotes a gray release to all clients, and then rolls back to release 1, `limit=100`.
+fn check_promotion_and_rollback(server: &ConfigNode, file: &Path) {
+    server.put_limits(file, "limit=300", &["--percent", "1"]);
     server.config_cli_ok(&["rollout", "limits.properties", "--all"]);
     assert_eq!(server.read_nacos_config(""), "limit=300");
+
+    // Like diff(1), the command exits with 1 if there is a difference.
     let (code, difference, _) = server.config_cli(&["diff", "limits.properties", "--from", "1"]);
     assert_eq!(
         (code, &*difference),
@@ -163,12 +188,18 @@ fn gray_release_rollback_export_and_import_work_end_to_end() {
         server.config_cli_ok(&["get", "limits.properties"]),
         "limit=100"
     );
+
+    // The rollback is a new release, which repeats the description of release 1.
     let history = server.config_cli_ok(&["history", "limits.properties"]);
     assert_eq!(history.matches("per transfer").count(), 2, "{history}");
+}
 
-    let zip = root.path().join("all.zip");
+/// Exports the namespace `public` to `zip`, and imports it into other namespaces.
+fn check_export_and_import(server: &ConfigNode, zip: &Path) {
     let zip = zip.to_str().unwrap();
     server.config_cli_ok(&["export", zip]);
+
+    // By default, an import fails if a configuration already exists.
     let (code, _, err) = server.config_cli(&["import", zip]);
     assert!(
         code == 1 && err.contains("public/DEFAULT_GROUP/limits.properties"),
@@ -188,14 +219,18 @@ fn gray_release_rollback_export_and_import_work_end_to_end() {
         imported,
         "Imported 1 configuration into namespace third; 0 already existed.\n"
     );
+    // The archive has the one configuration and the metadata file.
     assert_eq!(
         diwan_wire_zip::list_entries(&std::fs::read(zip).unwrap())
             .unwrap()
             .len(),
         2
     );
+}
 
-    put("limit=7", &[]);
+/// Changes the value in `public`, and compares it with the imported one in `copy`.
+fn check_namespace_diff(server: &ConfigNode, file: &Path) {
+    server.put_limits(file, "limit=7", &[]);
     let (code, difference, _) = server.config_cli(&["diff", "--namespaces", "copy", "public"]);
     assert_eq!(
         (code, &*difference),
@@ -204,11 +239,15 @@ fn gray_release_rollback_export_and_import_work_end_to_end() {
             "DEFAULT_GROUP/limits.properties\n-    1 limit=100\n+    1 limit=7\n"
         )
     );
+}
 
-    fs::write(&file, "{\n \"a\": }").unwrap();
+fn check_invalid_input_is_rejected(server: &ConfigNode, file: &Path) {
+    // A syntax error is reported with its position.
+    fs::write(file, "{\n \"a\": }").unwrap();
     let (code, _, err) = server.config_cli(&["put", "limits.json", file.to_str().unwrap()]);
     assert!(code == 1 && err.contains("line 2, column 7"), "{err}");
 
+    // Like Nacos, the node reports an import without a file as HTTP 200 with an error code.
     let import = "POST /nacos/v1/cs/configs?import=true";
     let (code, reason) = server.nacos_request(import, "", "no file");
     assert!(
@@ -216,6 +255,8 @@ fn gray_release_rollback_export_and_import_work_end_to_end() {
         "{reason}"
     );
     assert_eq!(server.rejected_count("malformed"), 1);
+
+    // There is no release 99.
     let (code, _, err) = server.config_cli(&["rollback", "limits.properties", "--to", "99"]);
     let expected = "earlier release of public/DEFAULT_GROUP/limits.properties does not exist";
     assert!(code == 1 && err.contains(expected), "{err}");
@@ -301,14 +342,15 @@ fn value_survives_leader_loss_and_is_readable_through_apollo() {
     // A listener on one node is visible from another node.
     std::thread::scope(|scope| {
         let wait = "Long-Pulling-Timeout: 30000\r\n";
+        // Listen to the data ID `watched` with an empty MD5. 0x02 separates the fields.
         let listening = "Listening-Configs=watched%02DEFAULT_GROUP%02%01";
         let listener = "POST /nacos/v1/cs/configs/listener";
         let waiting = scope.spawn(|| servers[0].nacos_request(listener, wait, listening));
-        let seen = eventually_value(
+        let watchers_table = eventually_value(
             || servers[1].config_cli_ok(&["watchers", "watched"]),
             |watchers| watchers.contains("127.0.0.1 "),
         );
-        assert!(seen.contains(&ids[0]), "{seen}");
+        assert!(watchers_table.contains(&ids[0]), "{watchers_table}");
         let by_ip = servers[2]
             .nacos_request("GET /nacos/v1/cs/listener?ip=127.0.0.1", "", "")
             .1;
@@ -317,6 +359,7 @@ fn value_survives_leader_loss_and_is_readable_through_apollo() {
         assert_eq!(waiting.join().unwrap().0, 200);
     });
 
+    // Stop the leader. The remaining nodes list it as down, and keep serving reads and writes.
     wait_for_server_lists(&servers);
     let leader_index = servers.iter().position(|server| {
         let group = server.node.http("GET /raft/config", "").1;
@@ -352,30 +395,14 @@ fn unauthenticated_clients_cannot_read_or_write() {
         server.wait_for_api();
     }
 
-    let add = |name: &str, password: &str, extra: &[&str]| {
-        let mut command = diwan();
-        let command = command.args([
-            "config",
-            "users",
-            "add",
-            name,
-            "--admin",
-            &servers[0].node.admin,
-        ]);
-        let mut child = command.args(extra).stdin(Stdio::piped()).spawn().unwrap();
-        child
-            .stdin
-            .take()
-            .unwrap()
-            .write_all(password.as_bytes())
-            .unwrap();
-        child.wait().unwrap().success()
-    };
+    let add = |name: &str, password: &str| add_user(&servers[0], name, password);
 
-    assert!(!add("ann", "short", &[]));
-    assert!(add("ann", "correct horse\n", &[]));
+    // A password has a minimum length. The user may read one group.
+    assert!(!add("ann", "short"));
+    assert!(add("ann", "correct horse\n"));
     servers[0].config_cli_ok(&["users", "grant", "ann", "public/DEFAULT_GROUP"]);
 
+    // A wrong password and an unknown user get the same status.
     let log_in = |server: &ConfigNode, password: &str| {
         let body = format!("password={password}");
         server.nacos_request("POST /nacos/v1/auth/login?username=ann", "", &body)
@@ -400,6 +427,8 @@ fn unauthenticated_clients_cannot_read_or_write() {
     let read = "GET /nacos/v1/cs/configs?dataId=limits.properties&group=DEFAULT_GROUP";
     let bearer = format!("Authorization: Bearer {token}\r\n");
     let read_statuses = || {
+        // Send no token, the valid token and an invalid one. 404 means that the node has not yet
+        // applied the write.
         let headers = ["", &bearer, "Authorization: Bearer a.b\r\n"];
         headers.map(|headers| servers[1].nacos_request(read, headers, "").0)
     };
@@ -407,8 +436,12 @@ fn unauthenticated_clients_cannot_read_or_write() {
     assert_eq!(read_statuses(), [403, 200, 403]);
     assert!(servers[1].rejected_count("forbidden") >= 2);
 
-    let other = format!("{read}2&tenant=team&accessToken={token}");
-    assert_eq!(servers[0].nacos_request(&other, "", "").0, 403);
+    // The grant covers neither another namespace nor, until `--write` is added, publishing.
+    let read_other_namespace = format!("{read}2&tenant=team&accessToken={token}");
+    assert_eq!(
+        servers[0].nacos_request(&read_other_namespace, "", "").0,
+        403
+    );
     let publish = "POST /nacos/v1/cs/configs";
     let body = format!("dataId=a&group=DEFAULT_GROUP&content=x&accessToken={token}");
     assert_eq!(servers[0].nacos_request(publish, "", &body).0, 403);
@@ -423,20 +456,48 @@ fn unauthenticated_clients_cannot_read_or_write() {
             .config_cli_ok(&["users", "list"])
             .contains("public/DEFAULT_GROUP (write)")
     );
+    // Deleting the user invalidates the token.
     servers[0].config_cli_ok(&["users", "rm", "ann"]);
     assert_eq!(servers[0].nacos_request(read, &bearer, "").0, 403);
 
-    // While the login is on, Apollo's port rejects every request without a valid signature.
-    servers[0].config_cli_ok(&["put", "limits", &file.to_string_lossy()]);
+    check_apollo_needs_a_signature(&servers[0], &file);
+}
+
+/// Runs `diwan config users add` with `password` on standard input. Returns whether it succeeded.
+fn add_user(server: &ConfigNode, name: &str, password: &str) -> bool {
+    let mut command = diwan();
+    let command = command.args([
+        "config",
+        "users",
+        "add",
+        name,
+        "--admin",
+        &server.node.admin,
+    ]);
+    let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
+    child
+        .stdin
+        .take()
+        .unwrap()
+        .write_all(password.as_bytes())
+        .unwrap();
+    child.wait().unwrap().success()
+}
+
+/// Checks that, while the login is on, Apollo's port rejects every request without a valid
+/// signature, whether the application has an access key or not.
+fn check_apollo_needs_a_signature(server: &ConfigNode, file: &Path) {
+    server.config_cli_ok(&["put", "limits", &file.to_string_lossy()]);
     let apollo_status = |path: &str, headers: &str| {
-        let headers = format!("Host: {}\r\n{headers}", servers[0].apollo);
-        raw_http_request(&servers[0].apollo, path, &headers, "")
+        let headers = format!("Host: {}\r\n{headers}", server.apollo);
+        raw_http_request(&server.apollo, path, &headers, "")
             .unwrap()
             .0
     };
     let path = "GET /configs/public/DEFAULT_GROUP/limits";
     assert_eq!(apollo_status(path, ""), 401);
-    servers[0].config_cli_ok(&["access-key", "add", "public"]);
+
+    server.config_cli_ok(&["access-key", "add", "public"]);
     assert_eq!(apollo_status(path, ""), 401);
     assert_eq!(
         apollo_status(
@@ -445,7 +506,8 @@ fn unauthenticated_clients_cannot_read_or_write() {
         ),
         401
     );
-    servers[0].config_cli_ok(&["access-key", "rm", "public"]);
+
+    server.config_cli_ok(&["access-key", "rm", "public"]);
     assert_eq!(apollo_status(path, ""), 401);
 }
 

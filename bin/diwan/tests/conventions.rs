@@ -82,6 +82,7 @@ fn writes_name_their_object_and_lists_report_truncation() {
     let (root, node) = start_ready_node();
     let file = write_file(&root, "value", "a: 1");
     let put = |name: &str| node.cli(&["config", "put", name, &file, "--namespace", "prod"]);
+    // A write prints the full name. Only the first write to a namespace gets a note.
     let (_, out, err) = put("a.YAML");
     assert_eq!(out, "Published prod/DEFAULT_GROUP/a.YAML: release 1.\n");
     assert!(
@@ -89,9 +90,11 @@ fn writes_name_their_object_and_lists_report_truncation() {
         "{err}"
     );
     assert_eq!(put("shop/b").2, "");
+    // A name must not contradict `--namespace`.
     assert_eq!(put("test/shop/b").0, 1);
     node.cli_ok(&["config", "put", "preprod/prod/c", &file]);
 
+    // A truncated list says so on standard error. `preprod` does not count as `prod`.
     let (_, out, err) = node.cli(&split_words("config list --namespace prod --limit 1"));
     assert!(out.lines().count() == 2 && out.contains(" yaml "), "{out}");
     assert!(err.contains("truncated (2 entries in total)"), "{err}");
@@ -101,6 +104,7 @@ fn writes_name_their_object_and_lists_report_truncation() {
     let list: Value = serde_json::from_str(&out).unwrap();
     assert_eq!((&list["total"], &*err), (&json!(1), ""));
 
+    // The output distinguishes a creation from an update.
     assert!(
         node.cli_ok(&split_words("mq topic put t --queues 2"))
             .starts_with("Created topic t: queues 2")
@@ -117,6 +121,7 @@ fn writes_name_their_object_and_lists_report_truncation() {
     );
     assert_eq!(node.cli(&split_words("mq dlq resend unknown")).0, 1);
 
+    // The pages of the third-party consoles redirect.
     for page in [":8848/nacos/", ":8080/xxl-job-admin/", ":7091/", ":16686/"] {
         let (port, path) = page.split_at(page.find('/').unwrap());
         let address = format!("{}{port}", node.host);
@@ -224,6 +229,7 @@ fn files_may_have_a_byte_order_mark_and_a_syntax_error_is_located_once() {
         };
 
         assert_eq!(run(&format!("\u{feff}{valid}")), run(valid), "{command}");
+        // Each invalid file has its error at line 2, column 3. The formats word that differently.
         let (code, out, err) = run(invalid);
         let text = out + &err;
         assert!(code != 0 && text.contains(name), "{text}");

@@ -104,6 +104,7 @@ async fn consumers_and_sagas_follow_tags_conditions_and_overrides() {
     ];
 
     let nacos = NacosClient::start(format!("nacos://{host}").parse().unwrap()).unwrap();
+    // Publishes a Dubbo rule of the given kind for the service.
     let publish = async |kind: &str, rule: &str| {
         let key = Key::new("dubbo", format!("com.x.Shop:1.0:.{kind}"));
         nacos.publish(key, rule).await.unwrap();
@@ -120,9 +121,11 @@ async fn consumers_and_sagas_follow_tags_conditions_and_overrides() {
         ..CallOptions::default()
     });
 
+    // Tagged calls reach only the tagged provider, and untagged calls only the others.
     wait_for_providers(&tagged, &["gray"]).await;
     wait_for_providers(&client, &["east", "west"]).await;
 
+    // A condition rule applies to consumers and sagas alike, until it is disabled.
     publish("condition-router", "conditions: ['=> region != east']").await;
     wait_for_providers(&client, &["west"]).await;
     assert_eq!(
@@ -138,6 +141,7 @@ async fn consumers_and_sagas_follow_tags_conditions_and_overrides() {
     publish("condition-router", "enabled: false").await;
     wait_for_providers(&client, &["east", "west"]).await;
 
+    // An override shortens the timeout of one method from 600 s to 20 ms.
     let rule = "configs: [{side: consumer, parameters: {hang.timeout: 20}}]";
     publish("configurators", rule).await;
     let outcome = async || {
@@ -149,12 +153,12 @@ async fn consumers_and_sagas_follow_tags_conditions_and_overrides() {
     // Java consumers leave the items for providers to the providers.
     let rule = "configs: [{side: provider, parameters: {weight: 7}}]";
     publish("configurators", rule).await;
-    let mut listed = nacos.subscribe_service("providers:com.x.Shop:1.0:");
+    let mut providers = nacos.subscribe_service("providers:com.x.Shop:1.0:");
     let is_changed = |instance: &Instance| instance.metadata["weight"].as_deref() == Some("7");
-    let changed = listed.wait_for(|list| {
+    let changed = providers.wait_for(|list| {
         list.iter()
-            .flat_map(|it| it.iter())
-            .filter(|it| is_changed(it))
+            .flat_map(|instances| instances.iter())
+            .filter(|instance| is_changed(instance))
             .count()
             == 3
     });

@@ -92,6 +92,7 @@ fn old_members_stop_serving_after_a_forced_recovery() {
     let (mut cluster, token) = start_cluster(root.path());
     let (survivor, old_members) = cluster.split_first_mut().unwrap();
 
+    // Two of three nodes fail, and the survivor is forced to continue alone.
     old_members.iter_mut().for_each(Node::kill);
     let output = survivor.cli_ok(&["cluster", "recover", "--accept-loss"]);
     assert!(
@@ -100,6 +101,8 @@ fn old_members_stop_serving_after_a_forced_recovery() {
     );
     put_config(survivor, "recovered");
 
+    // The two come back. They are a majority of the old cluster, but must learn of the new epoch
+    // and stop serving.
     old_members.iter_mut().for_each(Node::restart);
     for node in &*old_members {
         node.wait_for_text("GET /readyz", "a forced recovery started epoch 1");
@@ -107,8 +110,8 @@ fn old_members_stop_serving_after_a_forced_recovery() {
         wait_for_coordinator(survivor, &token, node, false);
         node.wait_for_json("/raft/job", |group| group["leader"].is_null());
         eventually("the fence to be stored", || {
-            let memory = fs::read_to_string(node.data.join("members"));
-            memory.is_ok_and(|memory| memory.contains("\"number\":1"))
+            let stored_members = fs::read_to_string(node.data.join("members"));
+            stored_members.is_ok_and(|stored_members| stored_members.contains("\"number\":1"))
         });
     }
 

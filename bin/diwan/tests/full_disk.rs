@@ -88,6 +88,7 @@ fn full_disk_rejects_writes_until_space_is_freed() {
     let mut node = disk.start_node(&host);
     node.wait_for_ok("GET /readyz", "");
 
+    // Write until the node rejects a write, and remember the last acknowledged value of each key.
     disk.fill();
     let mut written = vec![String::new(); KEYS];
     let value = |number: usize| format!("{number} ").repeat(10_000);
@@ -110,6 +111,7 @@ fn full_disk_rejects_writes_until_space_is_freed() {
     let status = node.wait_for_ok("GET /cluster", "");
     assert!(status.contains("has a full disk"), "{status}");
 
+    // Acknowledged values stay readable while the disk is full, also after a restart.
     let assert_values_kept = |node: &Node| {
         for (key, value) in written
             .iter()
@@ -137,6 +139,7 @@ fn full_disk_rejects_writes_until_space_is_freed() {
         "{code} {reason}"
     );
 
+    // Writes resume without a restart once there is space.
     fs::remove_file(disk.file_path("filler")).unwrap();
     node.wait_for_ok("PUT /meta/more", "after all");
     assert_eq!(node.wait_for_ok("GET /meta/more", ""), "after all");

@@ -113,6 +113,7 @@ fn rules_can_be_listed_and_validated_and_keep_their_history() {
     let file = root.path().join("rules.json");
     let file = file.to_str().unwrap();
 
+    // Store two versions. The older one becomes the history.
     for count in [5, 6] {
         let rules = format!(r#"{{"flow": [{{"resource": "pay", "count": {count}}}]}}"#);
         fs::write(file, rules).unwrap();
@@ -139,6 +140,7 @@ fn rules_can_be_listed_and_validated_and_keep_their_history() {
     let checked = server.cli(&["guard", "rules", "check", file]);
     assert_eq!(checked, (0, format!("{file}: 1 rule\n"), String::new()));
 
+    // One invalid rule fails the check, unless `--lenient` is given.
     fs::write(
         file,
         r#"{"flow": [{"resource": "pay", "count": -1}, {"resource": "pay", "count": 1}]}"#,
@@ -159,6 +161,7 @@ fn rules_can_be_listed_and_validated_and_keep_their_history() {
     let lenient = server.cli(&["guard", "rules", "check", "--lenient", file]);
     assert_eq!((lenient.0, lenient.1), (0, format!("{file}: 1 rule\n")));
 
+    // A syntax error fails even a lenient check.
     fs::write(file, "[").unwrap();
     let (code, output, stderr) = server.cli(&["guard", "rules", "check", "--lenient", file]);
     assert!(
@@ -198,8 +201,10 @@ fn a_flow_config_without_a_namespace_applies_to_later_namespaces() {
 fn general_commands_respond_like_sentinel() {
     let root = tempfile::tempdir().unwrap();
     let server = TokenServer::start(root.path());
-    let rule = "%5B%7B%22resource%22%3A%22pay%22%2C%22count%22%3A5%7D%5D";
-    let hot = "%5B%7B%22resource%22%3A%22pay%22%2C%22paramIdx%22%3A0%2C%22count%22%3A5%7D%5D";
+    // URL-encoded: `[{"resource":"pay","count":5}]`, and the same with `"paramIdx":0`.
+    let flow_rule = "%5B%7B%22resource%22%3A%22pay%22%2C%22count%22%3A5%7D%5D";
+    let parameter_rule =
+        "%5B%7B%22resource%22%3A%22pay%22%2C%22paramIdx%22%3A0%2C%22count%22%3A5%7D%5D";
 
     for (command, code, expected) in [
         ("getRules", 400, "invalid type"),
@@ -217,8 +222,16 @@ fn general_commands_respond_like_sentinel() {
         ("setParamFlowRules", 400, "Bad data"),
         ("nonsense", 400, "Unknown command `nonsense`"),
         ("", 400, "Invalid command"),
-        (&format!("setRules?type=flow&data={rule}"), 200, "success"),
-        (&format!("setParamFlowRules?data={hot}"), 200, "success"),
+        (
+            &format!("setRules?type=flow&data={flow_rule}"),
+            200,
+            "success",
+        ),
+        (
+            &format!("setParamFlowRules?data={parameter_rule}"),
+            200,
+            "success",
+        ),
     ] {
         let response = server.send_command(command);
         assert_eq!(response, Some((code, expected.to_owned())), "{command}");
@@ -237,18 +250,20 @@ fn general_commands_respond_like_sentinel() {
     assert_eq!(json("getClusterMode")["mode"], 1);
     assert_eq!(json("cluster/server/info")["appName"], "diwan");
 
-    let all = json("api");
-    let all: Vec<&str> = all
+    // `api` lists the available commands.
+    let commands = json("api");
+    let commands: Vec<&str> = commands
         .as_array()
         .unwrap()
         .iter()
         .filter_map(|entry| entry["url"].as_str())
         .collect();
     assert!(
-        all.contains(&"/metric") && all.contains(&"/cluster/server/info"),
-        "{all:?}"
+        commands.contains(&"/metric") && commands.contains(&"/cluster/server/info"),
+        "{commands:?}"
     );
 
+    // A line of Sentinel's metric format has ten fields.
     let (_, metric) = server.send_command("metric?startTime=1").unwrap();
     if cfg!(target_os = "linux") {
         let line = metric.lines().find(|line| line.contains("|__cpu_usage__|"));
@@ -284,11 +299,12 @@ fn split_and_pipelined_frames_are_handled() {
     let mut slow = connect();
     slow.write_all(&flow(2)[..9]).unwrap();
 
+    // Meanwhile a third client pipelines many requests, and gets all replies in order.
     let mut other = connect();
     let count = 10_000;
-    let mut writing = other.try_clone().unwrap();
-    let all: Vec<u8> = (0..count).flat_map(flow).collect();
-    let writer = std::thread::spawn(move || writing.write_all(&all).unwrap());
+    let mut write_half = other.try_clone().unwrap();
+    let requests: Vec<u8> = (0..count).flat_map(flow).collect();
+    let writer = std::thread::spawn(move || write_half.write_all(&requests).unwrap());
     for id in 0..count {
         let reply = read_reply(&mut other);
         assert_eq!(
@@ -327,6 +343,7 @@ fn application_is_contacted_only_at_its_heartbeat_source_address() {
     };
     let port = caller_listener.local_addr().unwrap().port();
 
+    // The application at 127.0.0.1 acknowledges every request and passes it to the test.
     let (sender, requests) = mpsc::channel();
     std::thread::spawn(move || {
         for stream in caller_listener.incoming() {
@@ -342,6 +359,7 @@ fn application_is_contacted_only_at_its_heartbeat_source_address() {
         }
     });
 
+    // Its heartbeat claims to come from 127.0.0.2. Pushes and polls must still go to the source.
     let file = root.path().join("rules.json");
     fs::write(&file, r#"{"flow": [{"resource": "pay", "count": 5}]}"#).unwrap();
     let put = ["guard", "rules", "put", "shop", file.to_str().unwrap()];
@@ -367,8 +385,6 @@ fn application_is_contacted_only_at_its_heartbeat_source_address() {
 fn node_pushes_rules_to_applications_and_reports_their_calls() {
     let root = tempfile::tempdir().unwrap();
     let server = TokenServer::start(root.path());
-    let node = &server.node;
-    let commands = &server.commands;
     let cli = |arguments: &[&str]| server.cli(arguments);
 
     let rules = root.path().join("rules.json");
@@ -377,7 +393,7 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
     assert_eq!(cli(&["guard", "rules", "put", "shop", rules]).0, 0);
 
     let guard = Guard::default();
-    guard.connect(commands.clone(), "shop").unwrap();
+    guard.connect(server.commands.clone(), "shop").unwrap();
     let pay = guard.resource("pay");
     let call = || {
         let mut entry = Entry::default();
@@ -388,21 +404,36 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
         decision
     };
 
+    // The limit of 0 reaches the application, which reports its rejected calls back.
     eventually("the rules to arrive", || {
         matches!(call(), Decision::Refused(_))
     });
     eventually("the reason to be reported", || {
         call();
-        let (_, stderr, _) = cli(&["guard", "explain", "pay"]);
-        stderr.contains("at most 0 calls per second")
+        let (_, explanation, _) = cli(&["guard", "explain", "pay"]);
+        explanation.contains("at most 0 calls per second")
     });
 
     let (_, top, _) = cli(&["guard", "top", "--once"]);
     let has = |text: &str| top.contains(text);
     assert!(["shop", "pay", "WAITING"].into_iter().all(has), "{top}");
 
-    // Rejected calls are recorded. A replay shows that they would pass with a higher limit.
-    let admin = node.admin.clone();
+    check_recording_and_replay(&server, root.path(), rules, call);
+    check_invalid_rules_and_rollback(&server, rules);
+    check_cluster_server_commands(&server);
+    check_cluster_limit(&server, &guard, rules);
+}
+
+/// Records calls that a limit of 0 rejects. A replay shows that they would pass with a higher
+/// limit. `rules` is the path of a scratch file.
+fn check_recording_and_replay(
+    server: &TokenServer,
+    root: &Path,
+    rules: &str,
+    call: impl Fn() -> Decision,
+) {
+    let cli = |arguments: &[&str]| server.cli(arguments);
+    let admin = server.node.admin.clone();
     let recording = std::thread::spawn(move || {
         let record = [
             "guard",
@@ -422,7 +453,7 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
 
     let (code, calls, stderr) = recording.join().unwrap();
     assert_eq!(code, 0, "{stderr}");
-    let file = root.path().join("calls.jsonl");
+    let file = root.join("calls.jsonl");
     fs::write(&file, &calls).unwrap();
     let file = file.to_str().unwrap();
     let (_, replayed, stderr) = cli(&["guard", "replay", file]);
@@ -431,21 +462,31 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
     fs::write(rules, r#"{"flow": [{"resource": "pay", "count": 1000}]}"#).unwrap();
     let (_, replayed, _) = cli(&["guard", "replay", "--rules", rules, file]);
     assert!(replayed.contains("\tpass*"), "{replayed}");
+}
 
+fn check_invalid_rules_and_rollback(server: &TokenServer, rules: &str) {
+    let cli = |arguments: &[&str]| server.cli(arguments);
     fs::write(rules, r#"{"flow": [{"resource": "pay", "count": -1}]}"#).unwrap();
     let (code, _, stderr) = cli(&["guard", "rules", "put", "shop", rules]);
     assert!(
         code == 1 && stderr.contains("flow rule 0, count"),
         "{stderr}"
     );
+
     fs::write(rules, "{}").unwrap();
     assert_eq!(cli(&["guard", "rules", "put", "shop", rules]).0, 0);
     let (code, ..) = cli(&["guard", "rules", "rollback", "shop"]);
     assert_eq!(code, 0);
+}
 
+/// Sends Sentinel's `cluster/server` commands, and leaves a cluster rule for the resource `r`.
+fn check_cluster_server_commands(server: &TokenServer) {
+    // URL-encoded: `[{"resource":"r","count":5,"clusterMode":true,"clusterConfig":{"flowId":7}}]`.
     let rule = "%5B%7B%22resource%22%3A%22r%22%2C%22count%22%3A5%2C%22clusterMode%22%3Atrue%2C%22clusterConfig%22%3A%7B%22flowId%22%3A7%7D%7D%5D";
     let path = format!("cluster/server/modifyFlowRules?namespace=shop&data={rule}");
     assert_eq!(server.send_command(&path), Some((200, "success".into())));
+
+    // Settings that a command cannot change are accepted only with their current values.
     let moved = server.send_command("cluster/server/modifyTransportConfig?port=1&idleSeconds=600");
     assert_eq!(moved.unwrap().0, 400);
 
@@ -460,6 +501,11 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
         let response = server.send_command(&format!("cluster/server/{command}"));
         assert_eq!(response.unwrap().0, status, "{command}");
     }
+}
+
+/// Checks that the application obeys the cluster rule of [`check_cluster_server_commands`].
+fn check_cluster_limit(server: &TokenServer, guard: &Guard, rules: &str) {
+    let cli = |arguments: &[&str]| server.cli(arguments);
 
     // The application's local share of the limit is zero, so every call that passes has a token.
     let shared = r#"{"flow": [{"resource": "r", "count": 0, "clusterMode": true, "clusterConfig": {"flowId": 7}}]}"#;
@@ -493,6 +539,7 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
     // The limit allows five calls in any 850 ms, and a token is valid for 20 ms.
     assert!(started.elapsed() >= Duration::from_millis(800));
 
+    // The status shows the resource, the flow ID and the limit.
     let (_, status, _) = cli(&["quota", "status"]);
     let row = status.lines().find(|row| row.starts_with("shop"));
     let row: Vec<&str> = row.unwrap_or_default().split_whitespace().collect();

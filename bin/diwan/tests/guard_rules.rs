@@ -198,6 +198,7 @@ fn the_token_server_follows_the_configuration_store() {
         });
     };
 
+    // Only the group `SENTINEL_GROUP` supplies rules, so flow 2 stays unknown.
     let publish = "config put SENTINEL_GROUP/shop-flow-rules";
     node.run_with_file_ok(
         "config put OTHER/shop-flow-rules",
@@ -218,6 +219,7 @@ fn the_token_server_follows_the_configuration_store() {
         .send_command("cluster/server/flowRules?namespace=shop");
     assert_eq!(listed, Some((200, json!([cluster_rule(1, 0)]).to_string())));
 
+    // A rule that is set directly overrides the stored one with the same flow ID.
     let (code, _, warning) =
         node.run_with_file("quota put --namespace shop", json!([cluster_rule(1, 9)]));
     assert!(code == 0 && warning.contains("overrides"), "{warning}");
@@ -225,6 +227,7 @@ fn the_token_server_follows_the_configuration_store() {
     let status = node.server.cli(&["quota", "status"]).1;
     assert!(status.contains("duplicate flow flowId 1"), "{status}");
 
+    // Removing the override restores the stored rule, and deleting that leaves no limit.
     node.run_with_file_ok("quota put --namespace shop", "[]");
     wait_for_limit(json!(0.0), json!("shop-flow-rules"));
     let delete = ["config", "delete", "SENTINEL_GROUP/shop-flow-rules"];
@@ -350,31 +353,38 @@ fn an_import_changes_nothing_unless_all_sources_agree() {
         let command = format!("guard rules import shop{options}");
         node.server.cli(&Vec::from_iter(command.split(' ')))
     };
-    let from = format!(" --from {}", first.address);
-    let closed = free_address();
+    let from_first = format!(" --from {}", first.address);
+    let closed_address = free_address();
 
+    // None of these imports may change the stored rules: no source, an unreachable source, sources
+    // that disagree, a missing `--overwrite`, and a dry run.
     for (options, code, expected) in [
         (String::new(), 1, "no instance"),
-        (format!("{from} --overwrite --from {closed}"), 1, &*closed),
         (
-            format!("{from} --overwrite --from {}", second.address),
+            format!("{from_first} --overwrite --from {closed_address}"),
+            1,
+            &*closed_address,
+        ),
+        (
+            format!("{from_first} --overwrite --from {}", second.address),
             1,
             "have different flow rules",
         ),
-        (from.clone(), 1, "--overwrite"),
+        (from_first.clone(), 1, "--overwrite"),
         (
-            format!("{from} --overwrite --dry-run"),
+            format!("{from_first} --overwrite --dry-run"),
             0,
             "flow rules: 1, different",
         ),
     ] {
-        let (actual, out, error) = import(&options);
-        let is_right = actual == code && format!("{out}{error}").contains(expected);
-        assert!(is_right, "{options}: {actual} {out} {error}");
+        let (actual_code, out, error) = import(&options);
+        let is_right = actual_code == code && format!("{out}{error}").contains(expected);
+        assert!(is_right, "{options}: {actual_code} {out} {error}");
         assert_eq!(node.run_json("guard rules get shop"), stored);
     }
 
-    assert_eq!(import(&format!("{from} --overwrite")).0, 0);
+    // An import replaces the flow rules, but keeps the shadow rule and the other kinds.
+    assert_eq!(import(&format!("{from_first} --overwrite")).0, 0);
     let expected = json!({"flow": [flow_rules(5)[0], shadow], "degrade": degrade_rules(1)});
     assert_eq!(node.run_json("guard rules get shop"), expected);
 }

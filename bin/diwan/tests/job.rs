@@ -161,46 +161,23 @@ impl Executor {
         executor
     }
 
+    /// Responds to one request of the scheduler. After accepting a run, it reports the result to
+    /// the first of `admins` that accepts it.
     fn handle_request(&self, mut stream: TcpStream, admins: &[String]) -> Option<()> {
         let (head, body) = read_request(&stream)?;
         assert!(head.contains(TOKEN), "{head}");
         let is_run = head.starts_with("POST /run ");
         let run = body["logId"].as_u64();
-        let mut is_rejected = false;
-
-        if let (true, Some(run)) = (is_run, run) {
-            let due = body["logDateTime"].as_u64().unwrap();
-            let params = body["executorParams"].as_str().unwrap().to_owned();
-            // Delay the runs by different times, so that concurrent runs are recorded out of order.
-            std::thread::sleep(Duration::from_millis(run % 4 * 2));
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-            assert!(now.as_millis() >= u128::from(due), "it is early");
-
-            let mut runs = self.runs.lock();
-            let parent = head
-                .lines()
-                .find_map(|line| line.strip_prefix("traceparent: "));
-            let parent = parent.unwrap_or_default().trim().to_owned();
-            // The node also sends B3 headers, for executors that support only Zipkin.
-            let mut ids = parent.split('-').skip(1);
-            for name in ["x-b3-traceid", "x-b3-spanid"] {
-                let header = format!("{name}: {}", ids.next().unwrap());
-                assert!(head.lines().any(|line| line == header), "{head}");
+        let is_rejected = match run {
+            Some(run) if is_run => {
+                let deliveries = self.record_run(run, &head, &body);
+                (body["executorHandler"] == "busy" && deliveries == 1)
+                    || body["executorParams"] == "refuse"
             }
+            _ => false,
+        };
 
-            self.parents.lock().push(parent);
-            let strategy = body["executorBlockStrategy"].clone();
-            self.strategies.lock().push(strategy);
-
-            let deliveries = &mut runs.entry(run).or_insert((due, params, 0)).2;
-            *deliveries += 1;
-            if *deliveries == 1 {
-                self.order.lock().push(due);
-            }
-            is_rejected = (body["executorHandler"] == "busy" && *deliveries == 1)
-                || body["executorParams"] == "refuse";
-        }
-
+        // The content responds to a request for the run's log.
         let has_started = run.is_some_and(|run| self.runs.lock().contains_key(&run));
         let text = if has_started { "begun" } else { "" };
         let content =
@@ -236,6 +213,39 @@ impl Executor {
         }
         Some(())
     }
+
+    /// Checks and records a delivery of `run`. Returns how many times the run has been delivered.
+    fn record_run(&self, run: u64, head: &str, body: &Value) -> u32 {
+        let due = body["logDateTime"].as_u64().unwrap();
+        let params = body["executorParams"].as_str().unwrap().to_owned();
+        // Delay the runs by different times, so that concurrent runs are recorded out of order.
+        std::thread::sleep(Duration::from_millis(run % 4 * 2));
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+        assert!(now.as_millis() >= u128::from(due), "it is early");
+
+        let mut runs = self.runs.lock();
+        let parent = head
+            .lines()
+            .find_map(|line| line.strip_prefix("traceparent: "));
+        let parent = parent.unwrap_or_default().trim().to_owned();
+        // The node also sends B3 headers, for executors that support only Zipkin.
+        let mut ids = parent.split('-').skip(1);
+        for name in ["x-b3-traceid", "x-b3-spanid"] {
+            let header = format!("{name}: {}", ids.next().unwrap());
+            assert!(head.lines().any(|line| line == header), "{head}");
+        }
+
+        self.parents.lock().push(parent);
+        let strategy = body["executorBlockStrategy"].clone();
+        self.strategies.lock().push(strategy);
+
+        let deliveries = &mut runs.entry(run).or_insert((due, params, 0)).2;
+        *deliveries += 1;
+        if *deliveries == 1 {
+            self.order.lock().push(due);
+        }
+        *deliveries
+    }
 }
 
 fn is_finished(run: &Value) -> bool {
@@ -250,13 +260,51 @@ fn job_runs_on_schedule_and_on_manual_trigger() {
     server.wait_for_api();
     let executor = Executor::start(&[&server]);
 
+    check_registration_needs_the_token(&server);
+
+    let first_due = check_cron_runs(&server, &executor);
+    check_manual_run_of_a_paused_job(&server, &executor);
+    check_retries(&server, &executor);
+    check_invalid_jobs_are_rejected(&server);
+
+    // `why` explains what happened at a given time.
+    let reason = server.job_cli_ok(&["why", "interest", &first_due]);
+    assert!(reason.starts_with("RAN: succeeded at http://"), "{reason}");
+    let long_ago = server.job_cli_ok(&["why", "interest", "2020-01-01T00:00:00Z"]);
+    assert!(long_ago.starts_with("TOO_EARLY: "), "{long_ago}");
+
+    check_script_history(&server, root.path());
+    check_export_and_executor_port(&server, root.path());
+
+    let run = server.job_cli_ok(&["trigger", "interest", "--wait", "20000"]);
+    assert!(run.contains("SUCCEEDED"), "{run}");
+
+    server.job_cli_ok(&["delete", "interest"]);
+    let (code, _, err) = server.job_cli(&["run", "interest"]);
+    assert!(
+        code == 1 && err.contains("job \"interest\" does not exist"),
+        "{err}"
+    );
+
+    // The three failures are the attempts of the job `fails`.
+    let metrics = server.node.http("GET /metrics", "").1;
+    assert!(
+        metrics.contains("diwan_scheduler_runs_failed_total 3\n"),
+        "{metrics}"
+    );
+}
+
+fn check_registration_needs_the_token(server: &SchedulerNode) {
     let registration = json!({ "registryGroup": "EXECUTOR", "registryKey": "x", "registryValue": "http://127.0.0.1:1" });
     assert_eq!(
         call_executor_api(&server.admin, "registry", "wrong", &registration),
         Some(500)
     );
     assert!(!server.job_cli_ok(&["executors"]).contains("127.0.0.1:1\n"));
+}
 
+/// Adds the job `interest`, which runs every second. Returns the due time of its first run.
+fn check_cron_runs(server: &SchedulerNode, executor: &Executor) -> String {
     let add = ["add", "interest", "--app", "bank", "--handler", "interest"];
     server.job_cli_ok(&[&add[..], &["--params", "x", "--cron", "* * * * * ?"]].concat());
     let runs = server.wait_for_runs("interest", |runs| {
@@ -274,9 +322,12 @@ fn job_runs_on_schedule_and_on_manual_trigger() {
     let first = runs[0]["id"].as_u64().unwrap();
     let expected = (runs[0]["due"].as_u64().unwrap(), "x".to_owned(), 1);
     assert_eq!(executor.runs.lock()[&first], expected);
+    first_due
+}
 
-    // Repeating a request ID does not start a second run. A manual run can override the job's
-    // parameters.
+/// Repeating a request ID does not start a second run. A manual run can override the job's
+/// parameters.
+fn check_manual_run_of_a_paused_job(server: &SchedulerNode, executor: &Executor) {
     server.job_cli_ok(&["pause", "interest"]);
     let request = ["run", "interest", "--params", "y", "--request-id", "r-1"];
     let run = server.job_cli_ok(&request);
@@ -285,13 +336,18 @@ fn job_runs_on_schedule_and_on_manual_trigger() {
     let runs = server.wait_for_runs("interest", |runs| runs.iter().all(is_finished));
     assert_eq!(runs.last().unwrap()["id"], run);
     assert_eq!(executor.runs.lock()[&run].1, "y");
+
+    // No scheduled run starts, although more than one interval passes.
     std::thread::sleep(Duration::from_millis(1_300));
     assert_eq!(
         server.fetch_runs("interest").len(),
         runs.len(),
         "it is paused"
     );
+}
 
+fn check_retries(server: &SchedulerNode, executor: &Executor) {
+    // A failing run gets two more attempts, all with the same due time.
     let add = [
         "add",
         "fails",
@@ -324,7 +380,9 @@ fn job_runs_on_schedule_and_on_manual_trigger() {
     let runs = server.wait_for_runs("busy", |runs| runs.iter().all(is_finished));
     assert_eq!((runs.len(), &runs[0]["state"]), (1, &json!("SUCCEEDED")));
     assert_eq!(executor.runs.lock()[&runs[0]["id"].as_u64().unwrap()].2, 2);
+}
 
+fn check_invalid_jobs_are_rejected(server: &SchedulerNode) {
     let add = ["add", "x", "--app", "bank", "--handler", "x"];
     for (arguments, reason) in [
         (&["--cron", "0 0 0 30 2 ?"][..], "no due time in the future"),
@@ -339,13 +397,11 @@ fn job_runs_on_schedule_and_on_manual_trigger() {
         let (code, _, err) = server.job_cli(&[&add[..], arguments].concat());
         assert!(code == 1 && err.contains(reason), "{arguments:?}: {err}");
     }
+}
 
-    let reason = server.job_cli_ok(&["why", "interest", &first_due]);
-    assert!(reason.starts_with("RAN: succeeded at http://"), "{reason}");
-    let long_ago = server.job_cli_ok(&["why", "interest", "2020-01-01T00:00:00Z"]);
-    assert!(long_ago.starts_with("TOO_EARLY: "), "{long_ago}");
-
-    let script = root.path().join("report.sh");
+/// Stores two versions of a script, which must be listed newest first.
+fn check_script_history(server: &SchedulerNode, root: &Path) {
+    let script = root.join("report.sh");
     for text in ["echo 1", "echo 2"] {
         fs::write(&script, text).unwrap();
         let arguments = ["--script-type", "GLUE_SHELL", "--script"];
@@ -355,10 +411,12 @@ fn job_runs_on_schedule_and_on_manual_trigger() {
     let scripts = server.job_cli_ok(&["show", "report", "--scripts"]);
     let sources = scripts.lines().filter(|line| !line.starts_with('#'));
     assert_eq!(sources.collect::<Vec<_>>(), ["echo 2", "echo 1"]);
+}
 
-    // The JSON output can be imported again. The executors' port serves the same routes to callers
-    // that have the token.
-    let file = root.path().join("jobs.json");
+/// The JSON output can be imported again. The executors' port serves the same routes to callers
+/// that have the token.
+fn check_export_and_executor_port(server: &SchedulerNode, root: &Path) {
+    let file = root.join("jobs.json");
     fs::write(&file, server.job_cli_ok(&["list", "--json"])).unwrap();
     server.job_cli_ok(&["put", &file.to_string_lossy()]);
     let request = |token: &str| {
@@ -372,22 +430,6 @@ fn job_runs_on_schedule_and_on_manual_trigger() {
     assert_eq!(request("wrong").0, 401);
     let (status, job) = request(TOKEN);
     assert!(status == 200 && job.contains("\"version\":1"), "{job}");
-
-    let run = server.job_cli_ok(&["trigger", "interest", "--wait", "20000"]);
-    assert!(run.contains("SUCCEEDED"), "{run}");
-
-    server.job_cli_ok(&["delete", "interest"]);
-    let (code, _, err) = server.job_cli(&["run", "interest"]);
-    assert!(
-        code == 1 && err.contains("job \"interest\" does not exist"),
-        "{err}"
-    );
-
-    let metrics = server.node.http("GET /metrics", "").1;
-    assert!(
-        metrics.contains("diwan_scheduler_runs_failed_total 3\n"),
-        "{metrics}"
-    );
 }
 
 #[test]
@@ -410,17 +452,19 @@ fn no_due_time_is_lost_or_doubled_when_the_leader_dies() {
     servers[0].job_cli_ok(&[&add[..], &["--every", "200", "--misfire", "FIRE_ALL"]].concat());
     servers[1].wait_for_runs("poll", |runs| runs.len() > 5);
 
+    // Stop the leader, let the job run for a while under the new one, and pause it.
     let leader_index = servers.iter().position(|server| {
         let group = server.node.http("GET /raft/job", "").1;
         group.contains("\"role\":\"leader\"")
     });
     servers.remove(leader_index.unwrap());
 
-    let before = servers[0].fetch_runs("poll").len();
-    servers[0].wait_for_runs("poll", |runs| runs.len() > before + 15);
+    let run_count = servers[0].fetch_runs("poll").len();
+    servers[0].wait_for_runs("poll", |runs| runs.len() > run_count + 15);
     servers[1].job_cli_ok(&["pause", "poll"]);
     let runs = servers[0].wait_for_runs("poll", |runs| runs.iter().all(is_finished));
 
+    // The due times must be exactly one series with steps of 200 ms.
     let dues = runs.iter().map(|run| run["due"].as_u64().unwrap());
     let dues: BTreeSet<u64> = dues.collect();
     assert_eq!(dues.len(), runs.len(), "a due time was decided twice");
@@ -428,9 +472,10 @@ fn no_due_time_is_lost_or_doubled_when_the_leader_dies() {
     let last = dues.last().unwrap();
     assert_eq!(dues.len() as u64, (last - first) / 200 + 1, "one was lost");
 
-    let seen = executor.runs.lock();
+    // A run that was in flight when the leader died may have been delivered twice.
+    let received_runs = executor.runs.lock();
     for run in &runs {
-        let (due, _, deliveries) = &seen[&run["id"].as_u64().unwrap()];
+        let (due, _, deliveries) = &received_runs[&run["id"].as_u64().unwrap()];
         assert_eq!(run["due"], *due);
         assert!((1..=2).contains(deliveries), "{run}");
     }
@@ -462,22 +507,23 @@ fn failed_run_is_traced_and_the_executor_gets_the_traceparent() {
     server.job_cli_ok(&add);
     server.job_cli_ok(&["run", "night (1)"]);
 
-    let found = server
+    // The failed run is a trace with one span. Its IDs are those that the executor received.
+    let traces = server
         .node
         .wait_for_text("GET /observe/v1/traces?error", "night (1)");
-    let found: Value = serde_json::from_str(&found).unwrap();
-    let trace = found[0]["trace"].as_str().unwrap();
+    let traces: Value = serde_json::from_str(&traces).unwrap();
+    let trace = traces[0]["trace"].as_str().unwrap();
     assert_eq!(
-        (&found[0]["service"], &found[0]["spans"]),
+        (&traces[0]["service"], &traces[0]["spans"]),
         (&json!("diwan"), &json!(1))
     );
 
-    let shown = server
+    let details = server
         .node
         .http(&format!("GET /observe/v1/traces/{trace}"), "");
-    let shown: Value = serde_json::from_str(&shown.1).unwrap();
-    let span = &shown["spans"][0];
-    assert_eq!(span["message"], "as told", "{shown}");
+    let details: Value = serde_json::from_str(&details.1).unwrap();
+    let span = &details["spans"][0];
+    assert_eq!(span["message"], "as told", "{details}");
     let parent = format!("00-{trace}-{}-01", span["span"].as_str().unwrap());
     assert_eq!(*executor.parents.lock(), [parent]);
 }
@@ -552,6 +598,7 @@ fn a_copy_of_a_job_from_xxl_job_is_retried_after_a_kill() {
     server.node.wait_for_upgrade();
     Executor::start(&[&server]);
 
+    // Create a job through the routes of XXL-JOB's console, and copy it through the CLI.
     let post_form = |route: &str, form: &str| {
         let headers = format!("Host: localhost\r\nXXL-JOB-ACCESS-TOKEN: {TOKEN}\r\n");
         let (_, body) =
@@ -571,10 +618,12 @@ fn a_copy_of_a_job_from_xxl_job_is_retried_after_a_kill() {
     fs::write(&file, copy.to_string()).unwrap();
     server.job_cli_ok(&["put", &file.to_string_lossy()]);
 
+    // The copy needs XXL-JOB's rules: without them, its fields are invalid.
     copy["xxl_rules"] = json!(false);
     let (status, _) = server.node.http("PUT /job/v1/jobs/copy", &copy.to_string());
     assert_eq!(status, 400);
 
+    // Under those rules, a killed run is retried.
     server.job_cli_ok(&["run", "copy"]);
     let runs = server.wait_for_runs("copy", |runs| {
         runs.iter().any(|run| run["state"] == "RUNNING")
@@ -674,6 +723,7 @@ fn start_alarm_server() -> (String, String, mpsc::Receiver<Value>) {
                     continue;
                 };
                 let mut request = Vec::new();
+                // The request is complete when its body is valid JSON.
                 while stream.read_buf(&mut request).await.unwrap() > 0 {
                     let request = String::from_utf8_lossy(&request);
                     let body = request.split_once("\r\n\r\n").map_or("", |(_, body)| body);
@@ -759,6 +809,7 @@ fn invalid_executor_responses_do_not_affect_other_jobs() {
         let length = body.len();
         format!("HTTP/1.1 {status}\r\nContent-Length: {length}\r\n\r\n{body}").into_bytes()
     };
+    // Three executors respond with an HTML page, an oversized body and nothing at all.
     for (app, response) in [
         (
             "html",
@@ -778,6 +829,7 @@ fn invalid_executor_responses_do_not_affect_other_jobs() {
         assert!(run.contains("SUCCEEDED"), "{run}");
     }
 
+    // The HTML page fails its run. The other two runs stay open, because they may have started.
     let runs = server.wait_for_runs("html", |runs| is_finished(&runs[0]));
     let message = runs[0]["message"].as_str().unwrap();
     assert!(message.contains("HTTP 404 Not Found with a body that is not an executor response"));

@@ -95,13 +95,14 @@ fn write_registers(admins: &[String], stop: &AtomicBool) -> Vec<usize> {
 /// Kills and pauses nodes and the external store while registers are being written.
 fn check_no_acknowledged_write_is_lost(
     url: &str,
-    mut kill_store: impl FnMut(),
-    mut start_store: impl FnMut(),
+    kill_store: impl FnMut(),
+    start_store: impl FnMut(),
 ) {
     let root = tempfile::tempdir().unwrap();
     let mut nodes = start_three_nodes(root.path(), url);
     nodes.iter().for_each(Node::wait_for_ready);
 
+    // With an external store, there is neither a quorum nor a membership to change.
     assert!(
         nodes[0]
             .http("GET /cluster", "")
@@ -119,35 +120,7 @@ fn check_no_acknowledged_write_is_lost(
         let writing = scope.spawn(|| write_registers(&admins, &stop));
         std::thread::sleep(Duration::from_secs(1));
 
-        let first = wait_for_owner(&nodes, None);
-        nodes[first].kill();
-        let started = Instant::now();
-        let second = wait_for_owner(&nodes, Some(first));
-        println!(
-            "another node leads {:?} after the owner was killed",
-            started.elapsed()
-        );
-        nodes[first].restart();
-
-        // Pause the owner beyond its lease and resume it after a takeover, so that two nodes
-        // believe they are the leader.
-        nodes[second].signal(Signal::STOP);
-        let started = Instant::now();
-        let third = wait_for_owner(&nodes, Some(second));
-        println!(
-            "another node leads {:?} after the owner stood still",
-            started.elapsed()
-        );
-        std::thread::sleep(Duration::from_millis(500));
-        nodes[second].signal(Signal::CONT);
-        std::thread::sleep(Duration::from_millis(500));
-
-        kill_store();
-        std::thread::sleep(Duration::from_secs(2));
-        start_store();
-        let again = wait_for_owner(&nodes, None);
-        println!("node {third} led, node {again} leads after the engine came back");
-        std::thread::sleep(Duration::from_secs(2));
+        inject_faults(&mut nodes, kill_store, start_store);
         stop.store(true, Relaxed);
         writing.join().unwrap()
     });
@@ -185,7 +158,45 @@ fn check_no_acknowledged_write_is_lost(
         started.elapsed()
     );
 
-    // A new node without data restores the snapshot.
+    check_new_node_restores_the_snapshot(root.path(), url, &nodes, acknowledged[0]);
+}
+
+/// Kills the log's owner, pauses the next one, and restarts the store. Some node must take over
+/// after each fault.
+fn inject_faults(nodes: &mut [Node], mut kill_store: impl FnMut(), mut start_store: impl FnMut()) {
+    let first = wait_for_owner(nodes, None);
+    nodes[first].kill();
+    let started = Instant::now();
+    let second = wait_for_owner(nodes, Some(first));
+    println!(
+        "another node leads {:?} after the owner was killed",
+        started.elapsed()
+    );
+    nodes[first].restart();
+
+    // Pause the owner beyond its lease and resume it after a takeover, so that two nodes
+    // believe they are the leader.
+    nodes[second].signal(Signal::STOP);
+    let started = Instant::now();
+    let third = wait_for_owner(nodes, Some(second));
+    println!(
+        "another node leads {:?} after the owner stood still",
+        started.elapsed()
+    );
+    std::thread::sleep(Duration::from_millis(500));
+    nodes[second].signal(Signal::CONT);
+    std::thread::sleep(Duration::from_millis(500));
+
+    kill_store();
+    std::thread::sleep(Duration::from_secs(2));
+    start_store();
+    let again = wait_for_owner(nodes, None);
+    println!("node {third} led, node {again} leads after the engine came back");
+    std::thread::sleep(Duration::from_secs(2));
+}
+
+/// Starts a node without data next to `nodes`, and reads the register `first` from it.
+fn check_new_node_restores_the_snapshot(root: &Path, url: &str, nodes: &[Node], first: usize) {
     let ids = nodes.iter().map(|node| node.id.clone()).collect::<Vec<_>>();
     let id = free_address();
     let peers = [ids, vec![id.clone()]].concat().join(",");
@@ -201,9 +212,8 @@ fn check_no_acknowledged_write_is_lost(
         "--no-job",
         "--no-quota",
     ];
-    let new = start_node(root.path(), &id, &arguments);
+    let new = start_node(root, &id, &arguments);
     new.wait_for_ready();
-    let first = acknowledged[0];
     assert_eq!(
         new.http(&format!("GET /meta/key-{first}"), ""),
         (200, format!("value {first}"))
@@ -332,10 +342,12 @@ fn check_log_round_trip(urls: [&str; 2]) {
         }
         assert_eq!(node.http("PUT /meta/seat", "3").0, 200);
 
+        // The data directory of a running node cannot be copied.
         let (code, _, err) = run_log_copy(&[&data_directory, url, "system"]);
         assert!(code == 1 && err.contains("another process"), "{err}");
         assert_eq!(node.stop_with(Signal::TERM).0, Some(0));
 
+        // Copy to the store. A missing log is skipped, and an existing one is not overwritten.
         let (code, out, err) = run_log_copy(&[&data_directory, url, "system", "tx"]);
         assert!(code == 0 && out.contains("digest"), "{out}{err}");
         assert!(out.contains("tx: the source has no such log"), "{out}");
@@ -364,6 +376,7 @@ fn check_log_round_trip(urls: [&str; 2]) {
         }
         assert_eq!(node.stop_with(Signal::TERM).0, Some(0));
 
+        // Copy back. The target must be a new directory.
         let (code, _, err) = run_log_copy(&[url, &data_directory, "system", "--as", &id]);
         assert!(code == 1 && err.contains("has logs already"), "{err}");
 
@@ -372,6 +385,7 @@ fn check_log_round_trip(urls: [&str; 2]) {
         let (code, out, err) = run_log_copy(&[url, &back, "system", "--as", &new]);
         assert!(code == 0 && out.contains("digest"), "{out}{err}");
         let mut node = start_node(root.path(), &new, &DISABLED_ROLES);
+        // The second round checks that the copied log also survives a crash.
         for _ in 0..2 {
             node.wait_for_ready();
             assert_eq!(node.http("GET /meta/owner", ""), (200, "Bob".into()));
@@ -397,12 +411,13 @@ fn check_cluster_log_copy(url: &str) {
         .collect();
     nodes.iter().for_each(Node::wait_for_ready);
 
-    let written = |node: &Node| node.http("PUT /meta/owner", "Ann").0 == 200;
-    eventually("a leader", || nodes.iter().any(written));
+    let accepts_write = |node: &Node| node.http("PUT /meta/owner", "Ann").0 == 200;
+    eventually("a leader", || nodes.iter().any(accepts_write));
     for node in nodes {
         assert_eq!(node.stop_with(Signal::TERM).0, Some(0));
     }
 
+    // One of three directories is not enough, but two are.
     let path = |id: &String| root.path().join(id).to_string_lossy().into_owned();
     let (code, _, err) = run_log_copy(&[&path(&ids[0]), url, "system"]);
     assert!(
@@ -410,10 +425,11 @@ fn check_cluster_log_copy(url: &str) {
         "{err}"
     );
 
-    let two = format!("{},{}", path(&ids[0]), path(&ids[2]));
-    let (code, out, err) = run_log_copy(&[&two, url]);
+    let two_directories = format!("{},{}", path(&ids[0]), path(&ids[2]));
+    let (code, out, err) = run_log_copy(&[&two_directories, url]);
     assert!(code == 0 && out.lines().count() == 1, "{out}{err}");
 
+    // Copying back fails for an unknown log, and works when no log is named.
     let (code, out, err) = run_log_copy(&[
         url,
         &path(&"127.0.0.1:1".into()),
@@ -474,6 +490,7 @@ fn full_etcd_rejects_writes_and_loses_no_data() {
         nodes[owner_index].http(&request, &value(number))
     };
 
+    // Write until etcd's quota is exhausted.
     let mut stored = 0;
     let mut redirected = 0;
     let (owner_index, rejection) = loop {
@@ -520,6 +537,7 @@ fn full_etcd_rejects_writes_and_loses_no_data() {
         *code == 0 && stdout.contains("system: the log store is full")
     });
 
+    // Writes resume after the operator has raised the quota and cleared etcd's alarm.
     etcd.kill();
     etcd.arguments = vec!["--quota-backend-bytes".into(), "60000000".into()];
     etcd.launch();
@@ -572,7 +590,7 @@ fn logs_are_spread_over_nodes() {
         nodes[nodes.len() - 1].wait_for_ready();
     }
 
-    let owned = |nodes: &[Node]| -> Vec<usize> {
+    let owned_counts = |nodes: &[Node]| -> Vec<usize> {
         let owned_count = |node: &Node| {
             node.http("GET /log", "")
                 .1
@@ -581,26 +599,30 @@ fn logs_are_spread_over_nodes() {
         };
         nodes.iter().map(owned_count).collect()
     };
+    // There are 12 saga logs and the system log.
     let wait_for_owners = |nodes: &[Node], is_expected: &dyn Fn(&[usize]) -> bool| {
         eventually_value(
-            || owned(nodes),
+            || owned_counts(nodes),
             |counts| counts.iter().sum::<usize>() == 13 && is_expected(counts),
         )
     };
 
-    println!("of 13 logs nodes own {:?}", owned(&nodes));
+    println!("of 13 logs nodes own {:?}", owned_counts(&nodes));
     // The preferred owner depends on the log's name and the nodes' addresses, so one of the three
     // nodes may own no log.
-    let spread = wait_for_owners(&nodes, &|owned| owned[1] + owned[2] > 0);
+    let spread = wait_for_owners(&nodes, &|owned_counts| {
+        owned_counts[1] + owned_counts[2] > 0
+    });
     println!("then {spread:?}");
 
+    // A node that was down for longer than the lease gets logs back after its restart.
     let other = if spread[1] > 0 { 1 } else { 2 };
     nodes[other].kill();
     std::thread::sleep(Duration::from_secs(3));
     nodes[other].restart();
     println!(
         "and at last {:?}",
-        wait_for_owners(&nodes, &|owned| owned[other] > 0)
+        wait_for_owners(&nodes, &|owned_counts| owned_counts[other] > 0)
     );
 }
 
@@ -611,10 +633,11 @@ fn logs_are_spread_over_nodes() {
 fn edited_or_deleted_block_makes_the_node_exit() {
     let etcd = Etcd::start(&[]);
     let postgres = Postgres::start("");
-    let sql = |what: &str| {
-        postgres.run_sql(&what.replace("THERE", "WHERE log = 'system' AND number = 3"))
+    let sql = |statement: &str| {
+        postgres.run_sql(&statement.replace("THERE", "WHERE log = 'system' AND number = 3"))
     };
 
+    // Each case has a store, a way to damage block 3 in it, and the expected error.
     type Damage<'a> = Box<dyn Fn() + 'a>;
     let damages: [(String, Damage<'_>, &str); 3] = [
         (
@@ -669,10 +692,10 @@ fn edited_or_deleted_block_makes_the_node_exit() {
         assert!(code != 0 && err.contains(expected), "{url}: {code} {err}");
 
         // A copy also reports the block, and a node rejects the incomplete copy.
-        let half = format!("{}-copy-{}", etcd.url(), index);
-        let (code, _, err) = run_log_copy(&[&url, &half, "system"]);
+        let incomplete_copy = format!("{}-copy-{}", etcd.url(), index);
+        let (code, _, err) = run_log_copy(&[&url, &incomplete_copy, "system"]);
         assert!(code == 1 && err.contains("block 3"), "{err}");
-        let (code, err) = run_until_exit(&["--log", &half]);
+        let (code, err) = run_until_exit(&["--log", &incomplete_copy]);
         assert!(code != 0 && err.contains("incomplete copy"), "{code} {err}");
     }
 }

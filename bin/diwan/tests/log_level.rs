@@ -16,9 +16,11 @@ fn a_raised_level_logs_the_id_of_a_change_but_not_its_content() {
         let node = start_on_host_with(program, &root.path().join("data"), &free_host(), &[]);
         node.wait_for_roles();
 
+        // At the level `info`, a change is not logged.
         let body = format!(r#"{{"content": "{CONTENT}"}}"#);
         node.wait_for_ok("PUT /config/v1/items/public/g/before", &body);
 
+        // An invalid filter is rejected and leaves the level unchanged.
         for (query, cause) in [
             ("filter=a%3Dloud", "invalid log filter"),
             ("filter=", "empty"),
@@ -29,6 +31,7 @@ fn a_raised_level_logs_the_id_of_a_change_but_not_its_content() {
         }
         assert_eq!(node.cli_ok(&["log", "level"]).trim(), "info");
 
+        // The new level is audited, and applies to the next change.
         let filter = "info,diwan_service_config=debug,diwan_node=debug";
         node.cli_ok(&["log", "level", filter]);
         assert_eq!(node.get("/log-level")["filter"], filter);

@@ -164,7 +164,8 @@ fn a_proxy_keeps_its_last_good_file_and_hosts_while_the_node_is_down() {
         "one"
     );
 
-    let shown = node.cli_ok(&["mesh", "proxies", "a"]);
+    // The CLI shows the accepted release, the rejected one, the healthy hosts and the routes.
+    let proxy_details = node.cli_ok(&["mesh", "proxies", "a"]);
     for expected in [
         "#1",
         "#2",
@@ -172,7 +173,10 @@ fn a_proxy_keeps_its_last_good_file_and_hosts_while_the_node_is_down() {
         "/orders*",
         &first.0.local_addr().to_string(),
     ] {
-        assert!(shown.contains(expected), "{expected}: {shown}");
+        assert!(
+            proxy_details.contains(expected),
+            "{expected}: {proxy_details}"
+        );
     }
 
     eventually("the file and both lists to be saved", || {
@@ -183,6 +187,7 @@ fn a_proxy_keeps_its_last_good_file_and_hosts_while_the_node_is_down() {
             == 3
     });
 
+    // A proxy that restarts while the node is down serves from its saved state.
     node.kill();
     proxy.kill();
     let _proxy = start_proxy(&node, root, "a", &[]);
@@ -196,6 +201,7 @@ fn a_proxy_keeps_its_last_good_file_and_hosts_while_the_node_is_down() {
         );
     }
 
+    // Once the node is back, the proxy follows the changes of both the file and the instances.
     drop(first);
     let _second = start_instance(&production, Key::new("SHOP", "orders"), "second");
     node.restart();
@@ -214,6 +220,7 @@ fn a_proxy_needs_its_grants_and_follows_a_gray_release() {
         .start_on_host(&root.join("node"), &free_host());
     node.wait_for_roles();
 
+    // The password file has a byte order mark and a Windows line ending, which are ignored.
     let password = root.join("password");
     std::fs::write(&password, "\u{feff}long enough\r\n").unwrap();
     node.wait_for_ok(
@@ -254,6 +261,7 @@ fn a_proxy_needs_its_grants_and_follows_a_gray_release() {
         ];
         start_proxy(&node, root, zone, &options)
     });
+    // The user may report the status, but not yet read the file, so the proxies serve nothing.
     node.wait_for_text("GET /registry/v1/proxies", "permissions");
     assert_eq!(raw_http_request(&base, "GET /", "", ""), None);
 
@@ -262,6 +270,8 @@ fn a_proxy_needs_its_grants_and_follows_a_gray_release() {
     wait_for_body(&gray, "GET /", "gray");
     node.wait_for_text("GET /registry/v1/proxies?name=east", &gray);
 
+    // After a password change, the proxies log in again. The promoted file then makes the second
+    // proxy ask for the port that the first one holds.
     std::fs::write(&password, "the next password").unwrap();
     node.wait_for_ok(
         "PUT /config/v1/users/proxy",
@@ -344,6 +354,7 @@ fn dubbo_providers_are_found_at_both_levels_and_tagged_ones_are_left_out() {
     );
     let _proxy = start_proxy(&node, root, "a", &[]);
 
+    // Requests reach the providers of both registration levels, but never the tagged one.
     wait_for_body(&address, "GET /shop?n=1", r#""old[1]""#);
     wait_for_body(&address, "GET /shop?n=1", r#""new[1]""#);
     for _ in 0..6 {

@@ -52,6 +52,9 @@ struct MockNacos {
 }
 
 impl MockNacos {
+    /// Returns Nacos's response to the request for `target`, or `None` if that request must fail.
+    /// The mock has one configuration and one service with one instance.
+    ///
     /// Source: the controllers and models in alibaba/nacos:{config,console,naming}.
     fn respond(&self, target: &str) -> Option<Value> {
         let has = |part: &str| target.contains(part);
@@ -59,7 +62,7 @@ impl MockNacos {
             "id": "7", "dataId": "limits.yaml", "group": "PAY", "content": self.content, "md5": null,
             "encryptedDataKey": null, "tenant": "prod", "appName": "shop", "type": null,
         });
-        let listed = |has_entry: bool, entry: Value| Vec::from_iter(has_entry.then_some(entry));
+        let list_if = |has_entry: bool, entry: Value| Vec::from_iter(has_entry.then_some(entry));
 
         Some(if has(self.failing) {
             return None;
@@ -77,7 +80,7 @@ impl MockNacos {
                 (config["tenant"], config["content"]) =
                     (json!(tenant), json!(format!("a: {tenant}")));
             }
-            let items = listed(!is_public || self.has_both_publics, config);
+            let items = list_if(!is_public || self.has_both_publics, config);
             json!({ "totalCount": items.len(), "pageNumber": 1, "pagesAvailable": items.len(), "pageItems": items })
         } else if has("show=all") {
             (config["type"], config["desc"], config["configTags"]) =
@@ -89,14 +92,14 @@ impl MockNacos {
             json!({ "code": 200, "message": "query beta ok", "data": config })
         } else if has("/catalog/services") {
             let service = json!({ "name": "db", "groupName": "DEFAULT_GROUP", "clusterCount": 1, "ipCount": 1, "healthyInstanceCount": 1, "triggerFlag": "false" });
-            let services = listed(has("namespaceId=public"), service);
+            let services = list_if(has("namespaceId=public"), service);
             json!({ "count": services.len(), "serviceList": services })
         } else if has("/catalog/service") {
             let cluster = json!({
                 "serviceName": "DEFAULT_GROUP@@db", "name": "DEFAULT", "healthChecker": { "type": "NONE" },
                 "defaultPort": 80, "defaultCheckPort": 80, "useIPPort4Check": true, "metadata": {},
             });
-            json!({ "service": { "name": "db" }, "clusters": listed(has("%40db"), cluster) })
+            json!({ "service": { "name": "db" }, "clusters": list_if(has("%40db"), cluster) })
         } else {
             let instance = json!({
                 "instanceId": "127.0.0.5#3306#DEFAULT#DEFAULT_GROUP@@db", "ip": "127.0.0.5", "port": 3306,
@@ -178,6 +181,7 @@ fn nacos_copy_is_complete_repeatable_and_keeps_target_changes() {
     assert_migration(&["--dry-run"], 0, "would make 4 changes");
     assert_eq!(node.get("/config/v1/items")["items"], json!([]));
 
+    // A real run copies every field, and a second run changes nothing.
     assert_migration(&[], 0, "Made 4 changes");
     assert!(nacos_request(&node, "GET console/namespaces").contains("生产"));
     let details: Value = serde_json::from_str(&read("&show=all")).unwrap();
@@ -191,6 +195,7 @@ fn nacos_copy_is_complete_repeatable_and_keeps_target_changes() {
     assert!(nacos_request(&node, "GET ns/catalog/service?serviceName=db").contains("NONE"));
     assert_migration(&[], 0, "Made 0 changes");
 
+    // Changes at the source are copied.
     *source.lock() = MockNacos {
         content: "a: 2",
         weight: 3.0,
@@ -199,6 +204,7 @@ fn nacos_copy_is_complete_repeatable_and_keeps_target_changes() {
     };
     assert_migration(&[], 0, "Made 2 changes");
 
+    // Changes at the target are reported and kept, unless `--overwrite` is given.
     for (edit, finding) in [
         (
             format!("POST {key}&content=mine"),
@@ -222,6 +228,7 @@ fn nacos_copy_is_complete_repeatable_and_keeps_target_changes() {
     assert_migration(&["--overwrite"], 0, "Made 1 change");
     assert_eq!(list_instances(&node, "db")[0]["weight"], 3.0);
 
+    // Invalid content, and a conflict between the namespaces "" and "public", cannot be copied.
     source.lock().content = "a: [";
     assert_migration(&[], 1, "config.validate_format");
     source.lock().has_both_publics = true;
@@ -278,6 +285,7 @@ fn following_copies_changes_mirrors_instances_and_survives_an_outage() {
         ports
     };
 
+    // Each side mirrors the other's instance. Seata's coordinator is not mirrored.
     eventually("both mirrors", || {
         ports(&source) == [-2, 1] && ports(&target) == [-1, 2]
     });
@@ -289,6 +297,7 @@ fn following_copies_changes_mirrors_instances_and_survives_an_outage() {
 
     let read = |id: &str| nacos_request(&target, &format!("GET {}", config(id)));
 
+    // Changes and deletions are followed, but a value that was edited on the target is kept.
     nacos_request(&target, &format!("POST {}&content=mine", config("edited")));
     nacos_request(&source, &format!("DELETE {}", config("edited")));
     nacos_request(&source, &format!("DELETE {}", config("deleted")));
@@ -301,6 +310,7 @@ fn following_copies_changes_mirrors_instances_and_survives_an_outage() {
     nacos_request(&target, &format!("DELETE {}", instance("orders", 2)));
     eventually("the removal of a mirror", || ports(&source) == [1]);
 
+    // While the source is down, the follower warns and removes nothing.
     source.kill();
     eventually("both warnings", || {
         let text = fs::read_to_string(&warnings).unwrap();
@@ -321,6 +331,7 @@ fn an_apollo_export_is_served_with_the_existing_key_behind_a_login() {
         fs::write(root.path().join(name), content).unwrap();
         root.path().join(name).to_str().unwrap().to_owned()
     };
+    // The application `shop` overrides one key of the public namespace `db` of `base`.
     let entries = [
         (
             "base+db.appnamespace.metadata",
@@ -340,6 +351,7 @@ fn an_apollo_export_is_served_with_the_existing_key_behind_a_login() {
     let export = write("export.zip", &diwan_wire_zip::write(&entries).unwrap());
     let keys = write("keys", b"AppId\tSecret\nshop\texisting\n");
 
+    // The import needs a valid login, and is idempotent.
     for (password, code, text) in [
         ("wrong", 1, "status 403"),
         (PASSWORD, 0, "Made 3 changes"),
@@ -363,6 +375,7 @@ fn an_apollo_export_is_served_with_the_existing_key_behind_a_login() {
         );
     }
 
+    // A client that signs with its existing key gets the merged namespace.
     let path = "/configfiles/json/shop/default/db";
     let signature = apollo_signature("shop", "existing", path, 0).into_iter();
     let headers: String = signature

@@ -139,11 +139,11 @@ fn sent_messages_are_visible_in_the_cli_and_survive_a_restart() {
         (response::SUCCESS, Some("1"))
     );
 
-    let all = queue.mq_cli(&["tail", "orders", "--once", "--from", "2020-01-01T00:00:00Z"]);
-    let lines: Vec<&str> = all.lines().collect();
+    let tail_output = queue.mq_cli(&["tail", "orders", "--once", "--from", "2020-01-01T00:00:00Z"]);
+    let lines: Vec<&str> = tail_output.lines().collect();
     assert!(
         lines.len() == 2 && lines[0].ends_with("tag paid keys k17: order 17"),
-        "{all}"
+        "{tail_output}"
     );
 
     let by_tag = [
@@ -157,9 +157,10 @@ fn sent_messages_are_visible_in_the_cli_and_survive_a_restart() {
     ];
     assert_eq!(queue.mq_cli(&by_tag), "");
 
-    let (found, body) = client.call(code::PULL_MESSAGE, &pull_fields("0", "0"), b"");
+    // Pull both messages, and commit only the first.
+    let (pulled, body) = client.call(code::PULL_MESSAGE, &pull_fields("0", "0"), b"");
     assert_eq!(
-        (found.code, found.fields.get("nextBeginOffset")),
+        (pulled.code, pulled.fields.get("nextBeginOffset")),
         (0, Some("2"))
     );
     let (first, bytes) = Message::read(&body).unwrap();
@@ -183,6 +184,8 @@ fn sent_messages_are_visible_in_the_cli_and_survive_a_restart() {
         0
     );
 
+    // After a crash, one message is consumed and one is waiting. `u` is the second one's unique
+    // key.
     queue.node.kill();
     queue.node.restart();
     queue.node.wait_for_ok("GET /mq/v1/topics", "");
@@ -239,6 +242,48 @@ fn invalid_requests_get_rocketmq_error_codes() {
     queue.mq_cli(&["topic", "create", "orders", "--queues", "1"]);
     let mut client = queue.connect();
 
+    check_invalid_sends(&mut client);
+    check_other_invalid_requests(&mut client);
+    check_malformed_frames(&queue);
+
+    // The first connection still works.
+    assert_eq!(
+        client
+            .call(code::SEND_MESSAGE_V2, &SEND_FIELDS, b"x")
+            .0
+            .code,
+        0
+    );
+
+    let (_, metrics) = queue.node.http("GET /metrics", "");
+    let rejected = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix("diwan_mq_requests_refused_total "));
+    assert!(
+        rejected.unwrap().parse::<u32>().unwrap() >= 18,
+        "{rejected:?}"
+    );
+}
+
+/// Sends a request, and checks that it fails with the code `expected` and an explanation.
+fn assert_rejected(
+    client: &mut Client,
+    request: i32,
+    fields: &[(&'static str, &str)],
+    body: &[u8],
+    expected: i32,
+) {
+    let (reply, _) = client.call(request, fields, body);
+    assert_eq!(
+        reply.code, expected,
+        "{request} {fields:?}: {:?}",
+        reply.remark
+    );
+    assert!(reply.remark.is_some(), "{request} {fields:?}");
+}
+
+/// In the compact send header, `b` is the topic and `e` is the queue.
+fn check_invalid_sends(client: &mut Client) {
     let without = |name: &str| -> Vec<(&'static str, &str)> {
         SEND_FIELDS
             .into_iter()
@@ -253,20 +298,6 @@ fn invalid_requests_get_rocketmq_error_codes() {
     };
 
     let large = vec![b'x'; (4 << 20) + 1];
-    let end = |offset, decision| {
-        vec![
-            ("producerGroup", "p"),
-            ("commitLogOffset", offset),
-            ("commitOrRollback", decision),
-        ]
-    };
-    let back = |offset| {
-        vec![
-            ("group", "billing"),
-            ("offset", offset),
-            ("delayLevel", "0"),
-        ]
-    };
     let send = code::SEND_MESSAGE_V2;
 
     for (request, fields, body, expected) in [
@@ -293,10 +324,33 @@ fn invalid_requests_get_rocketmq_error_codes() {
             b"\0\0\0\x7f",
             response::INVALID_PARAMETER,
         ),
+    ] {
+        assert_rejected(client, request, &fields, body, expected);
+    }
+}
+
+fn check_other_invalid_requests(client: &mut Client) {
+    // Decision 8 is a commit, and 7 does not exist.
+    let end = |offset, decision| {
+        vec![
+            ("producerGroup", "p"),
+            ("commitLogOffset", offset),
+            ("commitOrRollback", decision),
+        ]
+    };
+    let back = |offset| {
+        vec![
+            ("group", "billing"),
+            ("offset", offset),
+            ("delayLevel", "0"),
+        ]
+    };
+
+    for (request, fields, body, expected) in [
         (
             code::PULL_MESSAGE,
             pull_fields("7", "0").to_vec(),
-            b"",
+            &b""[..],
             response::PULL_OFFSET_MOVED,
         ),
         (
@@ -360,15 +414,11 @@ fn invalid_requests_get_rocketmq_error_codes() {
             response::ILLEGAL_OPERATION,
         ),
     ] {
-        let (reply, _) = client.call(request, &fields, body);
-        assert_eq!(
-            reply.code, expected,
-            "{request} {fields:?}: {:?}",
-            reply.remark
-        );
-        assert!(reply.remark.is_some(), "{request} {fields:?}");
+        assert_rejected(client, request, &fields, body, expected);
     }
+}
 
+fn check_malformed_frames(queue: &QueueNode) {
     // After these frames the start of the next command is unknown, so the node closes the
     // connection.
     for frame in [
@@ -387,16 +437,6 @@ fn invalid_requests_get_rocketmq_error_codes() {
         .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\nnot a frame of HTTP/2")
         .unwrap();
     connection.read_to_end(&mut Vec::new()).unwrap();
-    assert_eq!(client.call(send, &SEND_FIELDS, b"x").0.code, 0);
-
-    let (_, metrics) = queue.node.http("GET /metrics", "");
-    let rejected = metrics
-        .lines()
-        .find_map(|line| line.strip_prefix("diwan_mq_requests_refused_total "));
-    assert!(
-        rejected.unwrap().parse::<u32>().unwrap() >= 18,
-        "{rejected:?}"
-    );
 }
 
 #[test]
@@ -427,8 +467,9 @@ fn full_disk_rejects_sends_while_consumers_continue() {
     assert_eq!(rejected.code, response::SERVICE_NOT_AVAILABLE);
     assert!(rejected.remark.unwrap().contains("disk is full"));
 
-    let (found, body) = client.call(code::PULL_MESSAGE, &pull_fields("0", "0"), b"");
-    assert_eq!(found.code, 0);
+    // Pulling, popping and acknowledging still work.
+    let (pulled, body) = client.call(code::PULL_MESSAGE, &pull_fields("0", "0"), b"");
+    assert_eq!(pulled.code, 0);
     assert_eq!(Message::read(&body).unwrap().0.body, b"before");
 
     let (popped, body) = client.call(code::POP_MESSAGE, &pop_fields("1000"), b"");
@@ -506,42 +547,49 @@ fn popped_messages_are_redelivered_until_acknowledged() {
         0
     );
 
+    // The first pop hides the message for only 100 ms.
     let (first, body) = client.call(code::POP_MESSAGE, &pop_fields("100"), b"");
     let message = Message::read(&body).unwrap().0;
-    let late = extra_info(&first, &message);
+    let expired_receipt = extra_info(&first, &message);
     assert_eq!((message.body, message.reconsume_times), (&b"m"[..], 0));
 
-    let (again, body) = client.call(code::POP_MESSAGE, &pop_fields("60000"), b"");
+    // The second pop gets it again, which invalidates the first receipt.
+    let (redelivery, body) = client.call(code::POP_MESSAGE, &pop_fields("60000"), b"");
     let message = Message::read(&body).unwrap().0;
     assert_eq!((message.body, message.reconsume_times), (&b"m"[..], 1));
-    let rejected = client.call(code::ACK_MESSAGE, &ack_fields(&late), b"").0;
+    let rejected = client
+        .call(code::ACK_MESSAGE, &ack_fields(&expired_receipt), b"")
+        .0;
     assert_eq!(rejected.code, response::NO_MESSAGE);
 
-    let extra = extra_info(&again, &message);
-    let hide = [&ack_fields(&extra)[..], &[("invisibleTime", "30000")]].concat();
+    // Changing the invisible time also replaces the receipt.
+    let receipt = extra_info(&redelivery, &message);
+    let hide = [&ack_fields(&receipt)[..], &[("invisibleTime", "30000")]].concat();
     let (hidden, _) = client.call(code::CHANGE_MESSAGE_INVISIBLETIME, &hide, b"");
     assert_eq!(hidden.code, 0);
     assert_ne!(
         client
-            .call(code::ACK_MESSAGE, &ack_fields(&extra), b"")
+            .call(code::ACK_MESSAGE, &ack_fields(&receipt), b"")
             .0
             .code,
         0
     );
-    let newer = extra_info(&hidden, &message);
+    let extended_receipt = extra_info(&hidden, &message);
     assert_eq!(
         client
-            .call(code::ACK_MESSAGE, &ack_fields(&newer), b"")
+            .call(code::ACK_MESSAGE, &ack_fields(&extended_receipt), b"")
             .0
             .code,
         0
     );
 
+    // The queue is empty now. Field 5 is `pollTime`.
     let mut no_wait = pop_fields("1000");
     no_wait[5].1 = "0";
     let (empty, _) = client.call(code::POP_MESSAGE, &no_wait, b"");
     assert_eq!(empty.code, response::POLLING_TIMEOUT);
 
+    // Invalid pops and malformed receipts are rejected.
     for (name, wrong) in [
         ("invisibleTime", "0"),
         ("invisibleTime", "x"),
@@ -553,10 +601,10 @@ fn popped_messages_are_redelivered_until_acknowledged() {
         assert_ne!(reply.code, 0, "{name} {wrong}");
     }
 
-    for extra in ["", "x", "0 1 2", "0 18446744073709551615 9 0 0 diwan 0 0"] {
+    for receipt in ["", "x", "0 1 2", "0 18446744073709551615 9 0 0 diwan 0 0"] {
         assert_ne!(
             client
-                .call(code::ACK_MESSAGE, &ack_fields(extra), b"")
+                .call(code::ACK_MESSAGE, &ack_fields(receipt), b"")
                 .0
                 .code,
             0
@@ -598,14 +646,15 @@ fn rust_client_sends_commits_transactions_and_consumes() {
         let sent = producer.send(message("sent").tag("a")).await.unwrap();
         assert!(sent.is_durable && sent.id.len() == 32);
 
-        let seen: Arc<Mutex<Vec<String>>> = Arc::default();
-        let consumed = seen.clone();
+        // The consumer rejects the first delivery of the message `sent`.
+        let received_texts: Arc<Mutex<Vec<String>>> = Arc::default();
+        let handler_texts = received_texts.clone();
         let consumer = Consumer::start("billing", options, [("orders", "*")], move |message| {
-            let consumed = consumed.clone();
+            let handler_texts = handler_texts.clone();
             async move {
                 let text = String::from_utf8(message.body.to_vec())?;
                 assert_eq!(message.keys().next(), Some(&*text));
-                consumed.lock().push(text.clone());
+                handler_texts.lock().push(text.clone());
                 match (&*text, message.times) {
                     ("sent", 0) => Err(Refused("not now".to_owned())),
                     _ => Ok(()),
@@ -613,25 +662,29 @@ fn rust_client_sends_commits_transactions_and_consumes() {
             }
         });
         let consumer = consumer.await.unwrap();
-        assert_eq!(wait_for_messages(&seen, 1).await, ["sent"]);
+        assert_eq!(wait_for_messages(&received_texts, 1).await, ["sent"]);
 
+        // Only a committed transaction becomes visible.
         let committed = producer.begin(message("committed")).await.unwrap();
         let rolled_back = producer.begin(message("rolled back")).await.unwrap();
         committed.commit().await.unwrap();
         rolled_back.rollback().await.unwrap();
-        assert_eq!(wait_for_messages(&seen, 2).await, ["sent", "committed"]);
+        assert_eq!(
+            wait_for_messages(&received_texts, 2).await,
+            ["sent", "committed"]
+        );
 
         // These two transactions are never finished, so the node checks their status with the
         // producer.
         drop(producer.begin(message("forgotten")).await.unwrap());
         drop(producer.begin(message("never")).await.unwrap());
-        assert_eq!(wait_for_messages(&seen, 3).await[2], "forgotten");
+        assert_eq!(wait_for_messages(&received_texts, 3).await[2], "forgotten");
 
         queue.node.kill();
         queue.node.restart();
         producer.send(message("after")).await.unwrap();
         // A message that the consumer rejected is redelivered after ten seconds.
-        let mut all = wait_for_messages(&seen, 5).await;
+        let mut all = wait_for_messages(&received_texts, 5).await;
         all.sort();
         assert_eq!(all, ["after", "committed", "forgotten", "sent", "sent"]);
         consumer.stop().await;
@@ -664,24 +717,25 @@ fn a_topic_has_queues_in_each_log() {
             producer.send(message).await.unwrap();
         }
 
-        let seen: Arc<Mutex<Vec<String>>> = Arc::default();
-        let consumed = seen.clone();
+        let received_texts: Arc<Mutex<Vec<String>>> = Arc::default();
+        let handler_texts = received_texts.clone();
         let consumer = Consumer::start("billing", options, [("orders", "*")], move |message| {
-            let consumed = consumed.clone();
+            let handler_texts = handler_texts.clone();
             async move {
                 let text = String::from_utf8(message.body.to_vec())?;
-                consumed.lock().push(text);
+                handler_texts.lock().push(text);
                 Ok(())
             }
         });
         let consumer = consumer.await.unwrap();
 
-        let mut all = wait_for_messages(&seen, 10).await;
+        let mut all = wait_for_messages(&received_texts, 10).await;
         all.sort();
         assert_eq!(all, expected);
         consumer.stop().await;
     });
 
+    // Each log appears as a broker. Its queue 0 has five messages, all consumed.
     let lag = queue.mq_cli(&["lag", "billing"]);
     for broker in ["diwan ", "diwan_1 "] {
         let row = lag
@@ -706,6 +760,7 @@ fn access_keys_can_be_created_and_deleted_at_runtime() {
     let queue = start_queue_with(root.path(), &settings);
     queue.node.wait_for_ok("GET /config/v1/users", "");
 
+    // Saves the key `shop` and returns its secret. Without permissions, it deletes the key.
     let key = |permissions: &[&str]| {
         let admin_arguments = ["user", "--admin", &queue.node.admin, "key", "shop"];
         let (code, out, err) = decode_output(

@@ -211,8 +211,10 @@ fn consumers_get_the_queues_of_all_groups_behind_a_shared_name_server() {
     for group in [&a, &b] {
         group.admin_request("PUT /mq/v1/topics/orders", r#"{"queues":1}"#);
     }
+    // A route is `NAME:QUEUES:PERM`. The draining group is read-only (4) instead of writable (6).
     names.wait_for_route("orders", "a:1:6 b:1:4");
 
+    // Whichever group a client asks, it gets the queues of both.
     for group in [&names, &a, &b] {
         let mut client = group.connect();
         join_billing(&mut client, "first");
@@ -268,6 +270,7 @@ fn a_group_is_read_only_when_it_joins_but_not_when_it_restarts() {
         )
     };
 
+    // In a route, permission 4 is read-only and 6 is read-write.
     assert_eq!(restart(&mut new, LONG_JOIN), "new:2:4 old:2:6");
     assert_eq!(
         old.describe_route("invoices"),
@@ -280,6 +283,7 @@ fn a_group_is_read_only_when_it_joins_but_not_when_it_restarts() {
         "the period was interrupted"
     );
 
+    // Once the read-only period has run out, a restart does not start another.
     restart(&mut new, "join_read_only_ms = 500");
     old.wait_for_route("orders", "new:2:6 old:2:6");
     assert_eq!(restart(&mut new, LONG_JOIN), "new:2:6 old:2:6");

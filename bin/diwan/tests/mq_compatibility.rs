@@ -115,6 +115,8 @@ fn sql92_filters_select_the_same_messages_on_every_consume_path() {
     queue.wait_for_current_version();
     let values = (0..70).map(|n| n.to_string()).chain(["text".to_owned()]);
 
+    // Send 71 messages with the property `n`. The last value is not a number, so it causes one
+    // filter error.
     let offsets: Vec<String> = values
         .map(|n| {
             send_message(
@@ -126,19 +128,27 @@ fn sql92_filters_select_the_same_messages_on_every_consume_path() {
         .collect();
     let expected = ["2", "3", "60"];
 
+    // A pull needs the filter either in the request or from an earlier heartbeat.
     let sql = override_fields(&pull_fields("0", "0"), &[("expressionType", "SQL92")]);
     let (unknown, _) = client.call(code::PULL_MESSAGE, &sql, b"");
     assert_eq!(unknown.code, response::SUBSCRIPTION_NOT_EXIST);
-    let enclosed = override_fields(&sql, &[("subscription", FILTER)]);
+    let with_filter = override_fields(&sql, &[("subscription", FILTER)]);
     assert_eq!(
-        pull_until(&mut client, code::LITE_PULL_MESSAGE, &enclosed, "0", "71"),
+        pull_until(
+            &mut client,
+            code::LITE_PULL_MESSAGE,
+            &with_filter,
+            "0",
+            "71"
+        ),
         expected
     );
 
     let (_, metrics) = queue.node.http("GET /metrics", "");
     assert!(metrics.contains("diwan_mq_filter_errors_total 1\n"));
-    assert!(pull_until(&mut client, code::PULL_MESSAGE, &enclosed, "61", "71").is_empty());
+    assert!(pull_until(&mut client, code::PULL_MESSAGE, &with_filter, "61", "71").is_empty());
 
+    // A filter from a heartbeat applies only if its version is at least that of the pull.
     subscribe_with_filter(&mut client, "FALSE", 1);
     let newer = override_fields(&sql, &[("subVersion", "2")]);
     let (outdated, _) = client.call(code::PULL_MESSAGE, &newer, b"");
@@ -149,6 +159,7 @@ fn sql92_filters_select_the_same_messages_on_every_consume_path() {
         expected
     );
 
+    // Send message 3 back, so that it appears in the retry topic.
     let back = [
         ("group", "billing"),
         ("offset", &offsets[3]),
@@ -172,6 +183,7 @@ fn sql92_filters_select_the_same_messages_on_every_consume_path() {
         ["3"]
     );
 
+    // Receive over gRPC.
     let request = grpc::receive_request_body("receiving", "orders", 30_000);
     let mut request = ReceiveMessageRequest::decode(&*request).unwrap();
     request.long_polling_timeout = Some(proto::Duration::from_ms(15_000));
@@ -196,6 +208,7 @@ fn system_topics_follow_the_configured_names_and_are_listed_once_they_are_used()
     let mut client = queue.connect();
     let system = request_json(&mut client, code::GET_SYSTEM_TOPIC_LIST_FROM_BROKER, &[]);
 
+    // System topics have routes from the start, but the admin API does not list them yet.
     for topic in ["east", "east-a", "east_REPLY_TOPIC", "RMQ_SYS_TRACE_TOPIC"] {
         let route = request_json(
             &mut client,
@@ -212,14 +225,14 @@ fn system_topics_follow_the_configured_names_and_are_listed_once_they_are_used()
         );
     }
 
-    let listed = |query: &str| {
+    let topic_count = |query: &str| {
         let (_, list) = queue.node.http(&format!("GET /mq/v1/topics?{query}"), "");
         serde_json::from_str::<Value>(&list).unwrap()["topics"]
             .as_array()
             .unwrap()
             .len()
     };
-    assert_eq!(listed(""), 0);
+    assert_eq!(topic_count(""), 0);
 
     // A trace message has the IDs of all messages that it describes as its keys.
     let ids: Vec<String> = (0..500).map(|number| format!("id{number}")).collect();
@@ -229,10 +242,13 @@ fn system_topics_follow_the_configured_names_and_are_listed_once_they_are_used()
     assert_eq!(sent.fields.get("TRACE_ON"), Some("true"));
 
     let by_key = [("topic", "RMQ_SYS_TRACE_TOPIC"), ("key", "id499")];
-    let found = request_ok(&mut client, code::QUERY_MESSAGE, &by_key, "");
-    let region = Properties::find(decode_messages(&found)[0].properties, "MSG_REGION");
+    let body = request_ok(&mut client, code::QUERY_MESSAGE, &by_key, "");
+    let region = Properties::find(decode_messages(&body)[0].properties, "MSG_REGION");
     assert_eq!(region, Some("DefaultRegion"));
-    assert_eq!(["", "system=true", "system=false"].map(listed), [1, 1, 0]);
+    assert_eq!(
+        ["", "system=true", "system=false"].map(topic_count),
+        [1, 1, 0]
+    );
 }
 
 #[test]
@@ -303,6 +319,7 @@ fn a_grpc_namespace_selects_the_prefixed_topic_only_if_it_exists() {
     let (_root, queue, mut remoting) = start_with_orders_topic();
     queue.mq_cli(&["topic", "create", "dev%orders", "--queues", "1"]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
+    // `dev%orders` exists, but `test%orders` does not, so the second round uses the plain names.
     for (namespace, topic, group) in [
         ("dev", "dev%orders", "dev%billing"),
         ("test", "orders", "billing"),
@@ -328,6 +345,7 @@ fn a_grpc_namespace_selects_the_prefixed_topic_only_if_it_exists() {
         request.group = resource("billing");
         request.message_queue.as_mut().unwrap().topic = resource("orders");
 
+        // Send, receive and acknowledge. The client sees its own namespace in both cases.
         runtime.block_on(async {
             let mut client = grpc::connect_grpc(&queue.grpc).await;
             let ok = (0, Code::Ok.into());
@@ -357,6 +375,7 @@ fn a_grpc_namespace_selects_the_prefixed_topic_only_if_it_exists() {
             );
         });
 
+        // The remoting protocol shows which topic and group were really used.
         let groups = request_json(
             &mut remoting,
             code::QUERY_TOPIC_CONSUME_BY_WHO,
@@ -370,6 +389,38 @@ fn a_grpc_namespace_selects_the_prefixed_topic_only_if_it_exists() {
 fn admin_requests_report_real_figures_and_changes_are_audited() {
     let (_root, queue, mut client) = start_with_orders_topic();
     let client = &mut client;
+    check_topic_list_is_created_atomically(client);
+
+    // Send three messages of five bytes, of which the filter selects two. Then commit offset 1 and
+    // copy it to a second group.
+    subscribe_with_filter(client, "n > 0", 1);
+    for n in ["0", "1", "2"] {
+        send_message(client, &[("i", &format!("n\u{1}{n}\u{2}"))], b"12345");
+    }
+    assert_eq!(
+        consume_bodies(client, code::PULL_MESSAGE, &pull_fields("0", "0")).len(),
+        2
+    );
+
+    let commit = override_fields(&pull_fields("0", "0"), &[("commitOffset", "1")]);
+    request_ok(client, code::UPDATE_CONSUMER_OFFSET, &commit, "");
+    let clone = [("srcGroup", "billing"), ("destGroup", "copy")];
+    request_ok(client, code::CLONE_GROUP_OFFSET, &clone, "");
+
+    check_reported_figures(client);
+
+    let settings = String::from_utf8(request_ok(client, code::GET_BROKER_CONFIG, &[], "")).unwrap();
+    assert!(settings.contains("\nmessageDelayLevel=1s 5s 10s 30s 1m "));
+    queue
+        .node
+        .wait_for_response("GET /audit?contains=RocketMQ", "", |_, log| {
+            log.contains("set topics a, b")
+                && log.contains("copy offsets of group billing to group copy")
+        });
+}
+
+/// Creates the topics `a` and `b`. A list with an invalid name creates none of its topics.
+fn check_topic_list_is_created_atomically(client: &mut Client) {
     let topics = |names: [&str; 2]| {
         let topic = |name| json!({"topicName": name, "readQueueNums": 1, "writeQueueNums": 1});
         json!({"topicConfigList": names.map(topic)}).to_string()
@@ -392,21 +443,10 @@ fn admin_requests_report_real_figures_and_changes_are_audited() {
         .cloned()
         .collect();
     assert!(names.contains("b") && !names.contains("c"));
+}
 
-    subscribe_with_filter(client, "n > 0", 1);
-    for n in ["0", "1", "2"] {
-        send_message(client, &[("i", &format!("n\u{1}{n}\u{2}"))], b"12345");
-    }
-    assert_eq!(
-        consume_bodies(client, code::PULL_MESSAGE, &pull_fields("0", "0")).len(),
-        2
-    );
-
-    let commit = override_fields(&pull_fields("0", "0"), &[("commitOffset", "1")]);
-    request_ok(client, code::UPDATE_CONSUMER_OFFSET, &commit, "");
-    let clone = [("srcGroup", "billing"), ("destGroup", "copy")];
-    request_ok(client, code::CLONE_GROUP_OFFSET, &clone, "");
-
+/// Checks one field of each admin response against the messages and offsets of the calling test.
+fn check_reported_figures(client: &mut Client) {
     let subscription = [("group", "billing"), ("topic", "orders")];
     let records = override_fields(&pull_fields("0", "0"), &[("index", "0"), ("count", "3")]);
     let counter = |name, key| vec![("statsName", name), ("statsKey", key)];
@@ -485,13 +525,4 @@ fn admin_requests_report_real_figures_and_changes_are_audited() {
             "{code}: {response}"
         );
     }
-
-    let settings = String::from_utf8(request_ok(client, code::GET_BROKER_CONFIG, &[], "")).unwrap();
-    assert!(settings.contains("\nmessageDelayLevel=1s 5s 10s 30s 1m "));
-    queue
-        .node
-        .wait_for_response("GET /audit?contains=RocketMQ", "", |_, log| {
-            log.contains("set topics a, b")
-                && log.contains("copy offsets of group billing to group copy")
-        });
 }

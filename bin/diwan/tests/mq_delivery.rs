@@ -52,6 +52,7 @@ fn an_invalid_filter_is_rejected_and_counted_and_leaves_the_offset_unchanged() {
     let (_root, queue, mut client) = start_with_orders_topic();
     send_message(&mut client, &[], b"order");
 
+    // Three kinds of invalid filter: nesting that is too deep, `LIKE`, and the type `CLASS`.
     let deep = "(".repeat(20_000);
     let too_deep = [("expressionType", "SQL92"), ("subscription", &deep)];
     let subscription =
@@ -59,6 +60,7 @@ fn an_invalid_filter_is_rejected_and_counted_and_leaves_the_offset_unchanged() {
     let group = json!({"groupName": "billing", "subscriptionDataSet": [subscription]});
     let heartbeat = json!({"clientID": "c", "consumerDataSet": [group]}).to_string();
     let check = json!({ "subscriptionData": subscription }).to_string();
+    // Flag 1 makes a pull also commit an offset, which must not happen if it is rejected.
     let commits = override_fields(
         &pull_fields("0", "0"),
         &[("sysFlag", "1"), ("commitOffset", "1")],
@@ -114,6 +116,7 @@ fn consumer_is_reset_to_its_committed_offset_after_a_restore() {
     send_message(&mut client, &[("i", "")], b"before the backup");
     commit_offset(&mut client, "1");
 
+    // Back up with the committed offset 1, and restore into an empty data directory.
     let backup = root.path().join("backup.diwan");
     let run = |command: &mut std::process::Command| {
         let (code, _, error) = decode_output(command.output().unwrap());
@@ -136,6 +139,7 @@ fn consumer_is_reset_to_its_committed_offset_after_a_restore() {
     queue.node.restart();
     queue.node.wait_for_ready();
 
+    // The consumer still remembers offsets from after the backup.
     let mut client = queue.connect();
     for _ in 0..3 {
         send_message(&mut client, &[("i", "")], b"after the restore");

@@ -158,6 +158,7 @@ async fn two_clusters_share_the_queues_of_a_topic() {
     }
     a.wait_for_audit_entry(&format!("register broker b {} as ID 0", b.broker));
 
+    // A producer that knows only `a` spreads its messages over both clusters.
     let producer = Producer::start("shop", MqOptions::new([&a.names]))
         .await
         .unwrap();
@@ -171,6 +172,7 @@ async fn two_clusters_share_the_queues_of_a_topic() {
             .wait_for_text("GET /mq/v1/topics", r#""messages":4"#);
     }
 
+    // A consumer that knows only `b` receives all of them.
     let (sender, mut bodies) = mpsc::unbounded_channel();
     let handler = move |message: diwan::mq::ReceivedMessage| {
         sender.send(message.body[0]).unwrap();
@@ -195,6 +197,7 @@ async fn two_clusters_share_the_queues_of_a_topic() {
     );
     duplicate.wait_for_counter("diwan_mq_registration_failures_total", "name_conflict");
 
+    // Routes follow the deletion and creation of topics, and a graceful shutdown.
     b.admin_request("DELETE /mq/v1/topics/orders", "");
     a.wait_for_route("orders", "a:2:6");
     b.admin_request("PUT /mq/v1/topics/bills", r#"{"queues":1}"#);
@@ -216,6 +219,7 @@ fn a_registration_cannot_take_another_brokers_name_or_delete_its_topic() {
         response::SUCCESS
     );
 
+    // Names and addresses that are in use or malformed cannot be registered.
     for (name, address, expected) in [
         ("old", "127.0.0.1:2", response::NO_PERMISSION),
         ("own", "127.0.0.1:2", response::NO_PERMISSION),
@@ -237,6 +241,7 @@ fn a_registration_cannot_take_another_brokers_name_or_delete_its_topic() {
         b"{",
     );
     assert_eq!(reply.code, response::INVALID_PARAMETER);
+    // Only the connection that registered a broker can unregister it.
     let (reply, _) = other.call(
         code::UNREGISTER_BROKER,
         &registration_fields("old", "127.0.0.1:1"),
@@ -247,6 +252,8 @@ fn a_registration_cannot_take_another_brokers_name_or_delete_its_topic() {
         group.wait_for_counter("diwan_mq_registrations_rejected_total", reason);
     }
 
+    // The registration is intact. A route is `NAME:QUEUES:PERM`, where 6 is read-write and 4 is
+    // read-only.
     assert_eq!(group.describe_route("orders"), "old:4:6 own:1:6");
     let brokers =
         read_brokers(&group.send_request(request::GET_BROKER_CLUSTER_INFO, &[]).1).unwrap();
@@ -271,6 +278,7 @@ fn a_registration_cannot_take_another_brokers_name_or_delete_its_topic() {
     assert_eq!(group.describe_route("orders"), "own:1:6");
     register_broker(&mut old, "old", "127.0.0.1:1");
     assert_eq!(group.describe_route("orders"), "old:4:6 own:1:6");
+    // Closing the connection removes the broker.
     drop(old);
     group.wait_for_route("orders", "own:1:6");
     group.wait_for_audit_entry("expire broker old 127.0.0.1:1");
@@ -354,6 +362,7 @@ fn migration_copies_metadata_once_and_reports_the_backlog() {
     );
     old.wait_for_route("orders", "old:1:4");
 
+    // The source has three messages, of which the group has consumed one.
     for body in [b"1", b"2", b"3"] {
         let fields = [("b", "orders"), ("e", "0")];
         let (reply, _) = old.connect().call(request::SEND_MESSAGE_V2, &fields, body);
@@ -385,10 +394,13 @@ fn migration_copies_metadata_once_and_reports_the_backlog() {
     let users = root.path().join("users");
     let keys = ["--acl-file", &acl, "--users-file", users.to_str().unwrap()];
 
+    // A dry run changes nothing.
     let (_, out) = migrate(&[&keys[..], &["--dry-run"]].concat());
     assert!(out.ends_with("would make 4 changes.\n"), "{out}");
     assert!(new.describe_route("orders").is_empty() && !users.exists());
 
+    // A real run copies the topic, the key and the group, which starts at offset 0 of the new
+    // queue.
     let (code, out) = migrate(&keys);
     assert!(code == 0 && out.contains("Made 4 changes"), "{out}");
     assert!(out.contains("left out: the attribute durability"), "{out}");
@@ -399,11 +411,13 @@ fn migration_copies_metadata_once_and_reports_the_backlog() {
     assert!(String::from_utf8_lossy(&progress).contains(r#""consumerOffset":0"#));
     assert!(migrate(&keys).1.contains("Made 0 changes"));
 
+    // A change on the target is kept, unless `--overwrite` is given.
     new.admin_request("PUT /mq/v1/topics/orders", r#"{"perm":4}"#);
     let (code, out) = migrate(&[]);
     assert!(code == 1 && out.contains("changed on the target"), "{out}");
     assert_eq!(migrate(&["--overwrite"]).0, 0);
 
+    // The status fails until the source's backlog has been consumed.
     let (code, out) = migrate(&["--status", "--json"]);
     let status: Value = serde_json::from_str(&out).unwrap();
     assert_eq!((code, &status["backlog"]), (1, &2.into()), "{out}");
@@ -443,6 +457,7 @@ fn a_migration_keeps_the_retention_time_and_omits_abandoned_groups() {
     };
     let read_target = |code| String::from_utf8(new.send_request(code, &[]).1).unwrap();
 
+    // The abandoned group is not copied. Settings that differ are suggested.
     let (code, output, error) = migrate_without("retired");
     assert_eq!(code, 0, "{output}{error}");
     for expected in [
@@ -457,6 +472,7 @@ fn a_migration_keeps_the_retention_time_and_omits_abandoned_groups() {
     let offsets = read_target(request::GET_ALL_CONSUMER_OFFSET);
     assert!(offsets.contains("nightly") && !offsets.contains("retired"));
 
+    // A group that has already been copied must be deleted by the operator.
     let (code, output, _) = migrate_without("nightly/orders");
     assert_eq!(code, 1);
     assert!(output.contains("diwan mq group delete nightly"), "{output}");

@@ -10,6 +10,17 @@ use crate::support::remoting::Client;
 
 type Fields<'a> = [(&'static str, &'a str)];
 
+// Fields of RocketMQ's compact send header.
+const TOPIC: &str = "b";
+const QUEUE_ID: &str = "e";
+/// Each property is a name, the byte 1, a value and the byte 2.
+const PROPERTIES: &str = "i";
+const RECONSUME_TIMES: &str = "j";
+const MAX_RECONSUME_TIMES: &str = "l";
+
+/// The value of `commitOrRollback` that commits a transaction.
+const COMMIT: &str = "8";
+
 pub fn start_with_orders_topic() -> (TempDir, QueueNode, Client) {
     let root = tempfile::tempdir().unwrap();
     let checks = "transaction_check_after_ms = 100\ntransaction_check_every_ms = 1000\n";
@@ -41,6 +52,7 @@ pub fn send_message(client: &mut Client, fields: &Fields<'_>, body: &[u8]) -> St
     id.offset.to_string()
 }
 
+/// Returns the offsets of the group `popping` in the queues of `orders`.
 fn committed_offsets(queue: &QueueNode) -> Vec<Value> {
     let lag: Value = serde_json::from_str(&queue.mq_cli(&["lag", "popping", "--json"])).unwrap();
     let queues = lag["queues"].as_array().unwrap().iter();
@@ -53,14 +65,16 @@ fn committed_offsets(queue: &QueueNode) -> Vec<Value> {
 #[test]
 fn exhausted_retries_become_dead_letters_to_resend_or_drop() {
     let (_root, queue, mut client) = start_with_orders_topic();
+
+    // A retry of a message from `orders` that has been consumed more often than it may be.
     let exhausted = [
-        ("b", "%RETRY%billing"),
-        ("i", "RETRY_TOPIC\u{1}orders\u{2}DELAY\u{1}18\u{2}"),
-        ("j", "3"),
-        ("l", "2"),
+        (TOPIC, "%RETRY%billing"),
+        (PROPERTIES, "RETRY_TOPIC\u{1}orders\u{2}DELAY\u{1}18\u{2}"),
+        (RECONSUME_TIMES, "3"),
+        (MAX_RECONSUME_TIMES, "2"),
     ];
 
-    // Create more dead letters than fit on one page.
+    // Create 1,100 dead letters, in pipelined batches. A page holds 1,000.
     for _ in 0..11 {
         (0..100).for_each(|_| {
             client.send(
@@ -69,7 +83,7 @@ fn exhausted_retries_become_dead_letters_to_resend_or_drop() {
                 b"poison",
             )
         });
-        (0..100).for_each(|_| assert_eq!(client.read_command().unwrap().0.code, 0));
+        (0..100).for_each(|_| assert_eq!(client.read_command().unwrap().0.code, response::SUCCESS));
     }
 
     assert!(
@@ -97,6 +111,8 @@ fn exhausted_retries_become_dead_letters_to_resend_or_drop() {
         );
     }
 
+    // Resending moves all pages to the retry topic. The last message still names its original
+    // topic.
     assert_eq!(
         queue.mq_cli(&["dlq", "resend", "billing"]),
         "Resent 1100 dead letters of group billing.\n"
@@ -111,6 +127,7 @@ fn exhausted_retries_become_dead_letters_to_resend_or_drop() {
             .contains("RETRY_TOPIC\u{1}orders")
     );
 
+    // A dropped dead letter is gone.
     send_message(&mut client, &exhausted, b"poison");
     assert_eq!(
         queue.mq_cli(&["dlq", "drop", "billing"]),
@@ -122,19 +139,23 @@ fn exhausted_retries_become_dead_letters_to_resend_or_drop() {
 #[test]
 fn half_message_is_committed_by_its_group_and_dated_at_commit() {
     let (_root, queue, mut client) = start_with_orders_topic();
+
+    // Create the group `popping` with a pop that returns immediately.
     client.call(
         code::POP_MESSAGE,
         &override_fields(&pop_fields("1000"), &[("pollTime", "0")]),
         b"",
     );
 
+    // Send a half message, a message that is delayed until the year 9999, and one whose delivery
+    // time has passed. Only the last one enters the queue, at offset 0.
     let half = "UNIQ_KEY\u{1}half\u{2}TRAN_MSG\u{1}true\u{2}PGROUP\u{1}shop\u{2}";
-    let log_offset = send_message(&mut client, &[("i", half)], b"half");
+    let log_offset = send_message(&mut client, &[(PROPERTIES, half)], b"half");
     let never = "UNIQ_KEY\u{1}never\u{2}TIMER_DELIVER_MS\u{1}253402300799000\u{2}";
-    send_message(&mut client, &[("i", never)], b"in the year 9999");
+    send_message(&mut client, &[(PROPERTIES, never)], b"in the year 9999");
     send_message(
         &mut client,
-        &[("i", "TIMER_DELIVER_MS\u{1}1\u{2}")],
+        &[(PROPERTIES, "TIMER_DELIVER_MS\u{1}1\u{2}")],
         b"in 1970",
     );
 
@@ -149,12 +170,14 @@ fn half_message_is_committed_by_its_group_and_dated_at_commit() {
             .ends_with("is waiting for its time.\n")
     );
 
-    let between = jiff::Timestamp::now() + std::time::Duration::from_millis(400);
+    // Choose a time that is clearly after the sends and before the commit. Meanwhile the
+    // unfinished transaction is reported as stuck.
+    let margin = std::time::Duration::from_millis(400);
+    let before_commit = jiff::Timestamp::now() + margin;
     queue
         .node
         .wait_for_response("GET /mq/v1/transactions?stuck=true", "", |_, text| {
-            text.contains("orders")
-                && between < jiff::Timestamp::now() - std::time::Duration::from_millis(400)
+            text.contains("orders") && before_commit < jiff::Timestamp::now() - margin
         });
     assert!(
         queue
@@ -162,15 +185,16 @@ fn half_message_is_committed_by_its_group_and_dated_at_commit() {
             .contains("orders")
     );
 
+    // Only the producer's own group can commit, and only once.
     for (group, expected) in [
         ("stranger", response::SYSTEM_ERROR),
-        ("shop", 0),
+        ("shop", response::SUCCESS),
         ("shop", response::SYSTEM_ERROR),
     ] {
         let end = [
             ("producerGroup", group),
             ("commitLogOffset", &log_offset),
-            ("commitOrRollback", "8"),
+            ("commitOrRollback", COMMIT),
         ];
         assert_eq!(
             client.call(code::END_TRANSACTION, &end, b"").0.code,
@@ -178,7 +202,15 @@ fn half_message_is_committed_by_its_group_and_dated_at_commit() {
         );
     }
 
-    queue.mq_cli(&["reset", "popping", "orders", "--from", &between.to_string()]);
+    // The half message is dated at its commit, so it is the first message after that time: offset 1
+    // of queue 0. Queue 1 is empty.
+    queue.mq_cli(&[
+        "reset",
+        "popping",
+        "orders",
+        "--from",
+        &before_commit.to_string(),
+    ]);
     assert_eq!(committed_offsets(&queue), [1, 0]);
 }
 
@@ -197,16 +229,19 @@ fn group_has_offsets_in_empty_queues_and_reads_read_only_queues() {
     let no_wait = override_fields(&pop_fields("60000"), &[("pollTime", "0")]);
     let popped = |client: &mut Client| client.call(code::POP_MESSAGE, &no_wait, b"").0.code;
 
+    // A disabled group cannot pop. An enabled one gets offsets even though the queues are empty.
     set_group(&mut client, false);
     assert_eq!(popped(&mut client), response::NO_PERMISSION);
     set_group(&mut client, true);
     assert_eq!(popped(&mut client), response::POLLING_TIMEOUT);
     assert_eq!(committed_offsets(&queue), [0, 0]);
 
-    send_message(&mut client, &[("e", "1")], b"in the second queue");
+    // A queue stays readable after the topic has been reduced to fewer queues.
+    send_message(&mut client, &[(QUEUE_ID, "1")], b"in the second queue");
     queue.mq_cli(&["topic", "set", "orders", "--queues", "1"]);
     assert_eq!(popped(&mut client), response::SUCCESS);
 
+    // Permission 2 is write-only.
     queue.mq_cli(&["topic", "set", "orders", "--perm", "2"]);
     assert_eq!(popped(&mut client), response::NO_PERMISSION);
     queue.mq_cli(&["topic", "delete", "orders"]);
@@ -216,10 +251,13 @@ fn group_has_offsets_in_empty_queues_and_reads_read_only_queues() {
 #[test]
 fn ten_thousand_long_polls_complete_despite_a_stalled_consumer() {
     let (_root, queue, mut client) = start_with_orders_topic();
-    send_message(&mut client, &[("e", "1")], &[b'x'; 200_000]);
+
+    // One consumer requests a large message many times, and never reads the responses.
+    send_message(&mut client, &[(QUEUE_ID, "1")], &[b'x'; 200_000]);
     let mut stalled_consumer = queue.connect();
     (0..200).for_each(|_| stalled_consumer.send(code::PULL_MESSAGE, &pull_fields("0", "1"), b""));
 
+    // 50 consumers each send 200 pulls for the empty queue 0. Flag 2 lets the node hold them.
     let long_poll = override_fields(
         &pull_fields("0", "0"),
         &[("sysFlag", "2"), ("suspendTimeoutMillis", "30000")],
@@ -248,6 +286,7 @@ fn a_topic_has_its_own_retention_time_until_it_is_removed() {
     queue.mq_cli(&["topic", "put", "orders", "--queues", "3"]);
     assert_eq!(keep_hours(), 720);
 
+    // RocketMQ's tools set the retention in hours through an attribute, where -1 removes it.
     for (attributes, expected_code, expected_hours) in [
         ("+reserve.time=24", response::SUCCESS, json!(24)),
         ("+reserve.time=3d", response::INVALID_PARAMETER, json!(24)),

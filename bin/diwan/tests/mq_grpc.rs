@@ -145,130 +145,150 @@ fn invalid_calls_get_grpc_or_rocketmq_status_codes() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let mut client = connect_grpc(&queue.grpc).await;
-        // Unknown methods and malformed frames.
-        for (method, body, status) in [
-            ("/other.Service/Do", grpc_frame(b""), 12),
-            ("NoSuchMethod", grpc_frame(b""), 12),
-            ("SendMessage", Vec::new(), 3),
-            ("SendMessage", vec![0, 0, 0], 3),
-            ("SendMessage", vec![0, 0, 0, 0, 9, 1], 3),
-            ("SendMessage", vec![0, 255, 255, 255, 255, 1], 8),
-            ("SendMessage", vec![1, 0, 0, 0, 1, 0], 12),
-            ("SendMessage", grpc_frame(&[0xff; 40]), 3),
-            ("ReceiveMessage", grpc_frame(&[0x0a, 0x7f]), 3),
-            ("Telemetry", grpc_frame(&[0x0a, 0x7f]), 3),
-        ] {
-            let outcome = call_for_status(&mut client, method, body.clone()).await;
-            assert_eq!(outcome, (status, 0), "{method} {body:?}");
-        }
+        check_malformed_calls(&mut client).await;
 
+        // A valid send, which creates the topic.
         let good = send_request_body("orders", "id", b"order 17".to_vec());
         assert_eq!(
             call_for_status(&mut client, "SendMessage", grpc_frame(&good)).await,
             (0, 20_000)
         );
 
-        let forged = AckMessageRequest {
-            group: resource("billing"),
-            topic: resource("orders"),
-            entries: vec![AckMessageEntry {
-                message_id: "id".into(),
-                receipt_handle: "forged".into(),
-            }],
-        };
-        let hide = ChangeInvisibleDurationRequest {
-            group: resource("billing"),
-            topic: resource("orders"),
-            receipt_handle: "forged".into(),
-            ..ChangeInvisibleDurationRequest::default()
-        };
-        let end = |id: &str| EndTransactionRequest {
-            topic: resource("orders"),
-            transaction_id: id.into(),
-            resolution: 1,
-            ..EndTransactionRequest::default()
-        };
-        let recall = RecallMessageRequest {
-            topic: resource("orders"),
-            recall_handle: "forged".into(),
-        };
-        let empty_batch = SendMessageRequest::default().encode_to_vec();
+        check_invalid_sends_and_receives(&mut client).await;
+        check_invalid_handles(&mut client).await;
 
-        for (method, request, code) in [
-            ("SendMessage", empty_batch, Code::BadRequest),
-            (
-                "SendMessage",
-                send_request_body("", "id", Vec::new()),
-                Code::IllegalTopic,
-            ),
-            (
-                "SendMessage",
-                send_request_body("a b", "id", Vec::new()),
-                Code::IllegalTopic,
-            ),
-            (
-                "SendMessage",
-                send_request_body("orders", "", Vec::new()),
-                Code::IllegalMessageId,
-            ),
-            (
-                "SendMessage",
-                send_request_body("orders", "large", vec![0; 5 << 20]),
-                Code::MessageBodyTooLarge,
-            ),
-            (
-                "ReceiveMessage",
-                receive_request_body("a b", "orders", 30_000),
-                Code::IllegalConsumerGroup,
-            ),
-            (
-                "ReceiveMessage",
-                receive_request_body("billing", "orders", 1),
-                Code::IllegalInvisibleTime,
-            ),
-            (
-                "ReceiveMessage",
-                receive_request_body("billing", "unheard-of", 30_000),
-                Code::TopicNotFound,
-            ),
-            (
-                "AckMessage",
-                forged.encode_to_vec(),
-                Code::InvalidReceiptHandle,
-            ),
-            (
-                "ChangeInvisibleDuration",
-                hide.encode_to_vec(),
-                Code::InvalidReceiptHandle,
-            ),
-            (
-                "EndTransaction",
-                end("").encode_to_vec(),
-                Code::InvalidTransactionId,
-            ),
-            (
-                "EndTransaction",
-                end("123456").encode_to_vec(),
-                Code::InvalidTransactionId,
-            ),
-            ("RecallMessage", recall.encode_to_vec(), Code::NotFound),
-            ("SyncLiteSubscription", Vec::new(), Code::Unsupported),
-            // The queue contains only the message that was sent earlier.
-            (
-                "ReceiveMessage",
-                receive_request_body("billing", "orders", 30_000),
-                Code::Ok,
-            ),
-            (
-                "ReceiveMessage",
-                receive_request_body("billing", "orders", 30_000),
-                Code::MessageNotFound,
-            ),
-        ] {
-            let outcome = call_for_status(&mut client, method, grpc_frame(&request)).await;
-            assert_eq!(outcome, (0, code.into()), "{method}, wanted {code:?}");
+        // The queue contains only the message that was sent earlier.
+        for code in [Code::Ok, Code::MessageNotFound] {
+            let request = receive_request_body("billing", "orders", 30_000);
+            assert_rocketmq_status(&mut client, "ReceiveMessage", &request, code).await;
         }
     });
+}
+
+/// Checks that a call succeeds at the gRPC level, and has the RocketMQ status `code`.
+async fn assert_rocketmq_status(client: &mut Client, method: &str, request: &[u8], code: Code) {
+    let outcome = call_for_status(client, method, grpc_frame(request)).await;
+    assert_eq!(outcome, (0, code.into()), "{method}, wanted {code:?}");
+}
+
+/// Unknown methods and malformed frames get a gRPC status: 3 (invalid argument), 8 (resource
+/// exhausted) or 12 (unimplemented).
+async fn check_malformed_calls(client: &mut Client) {
+    for (method, body, status) in [
+        ("/other.Service/Do", grpc_frame(b""), 12),
+        ("NoSuchMethod", grpc_frame(b""), 12),
+        ("SendMessage", Vec::new(), 3),
+        ("SendMessage", vec![0, 0, 0], 3),
+        ("SendMessage", vec![0, 0, 0, 0, 9, 1], 3),
+        ("SendMessage", vec![0, 255, 255, 255, 255, 1], 8),
+        ("SendMessage", vec![1, 0, 0, 0, 1, 0], 12),
+        ("SendMessage", grpc_frame(&[0xff; 40]), 3),
+        ("ReceiveMessage", grpc_frame(&[0x0a, 0x7f]), 3),
+        ("Telemetry", grpc_frame(&[0x0a, 0x7f]), 3),
+    ] {
+        let outcome = call_for_status(client, method, body.clone()).await;
+        assert_eq!(outcome, (status, 0), "{method} {body:?}");
+    }
+}
+
+async fn check_invalid_sends_and_receives(client: &mut Client) {
+    let empty_batch = SendMessageRequest::default().encode_to_vec();
+
+    for (method, request, code) in [
+        ("SendMessage", empty_batch, Code::BadRequest),
+        (
+            "SendMessage",
+            send_request_body("", "id", Vec::new()),
+            Code::IllegalTopic,
+        ),
+        (
+            "SendMessage",
+            send_request_body("a b", "id", Vec::new()),
+            Code::IllegalTopic,
+        ),
+        (
+            "SendMessage",
+            send_request_body("orders", "", Vec::new()),
+            Code::IllegalMessageId,
+        ),
+        (
+            "SendMessage",
+            send_request_body("orders", "large", vec![0; 5 << 20]),
+            Code::MessageBodyTooLarge,
+        ),
+        (
+            "ReceiveMessage",
+            receive_request_body("a b", "orders", 30_000),
+            Code::IllegalConsumerGroup,
+        ),
+        (
+            "ReceiveMessage",
+            receive_request_body("billing", "orders", 1),
+            Code::IllegalInvisibleTime,
+        ),
+        (
+            "ReceiveMessage",
+            receive_request_body("billing", "unheard-of", 30_000),
+            Code::TopicNotFound,
+        ),
+    ] {
+        assert_rocketmq_status(client, method, &request, code).await;
+    }
+}
+
+/// Sends forged receipt handles and transaction IDs, and calls an unsupported method.
+async fn check_invalid_handles(client: &mut Client) {
+    let forged = AckMessageRequest {
+        group: resource("billing"),
+        topic: resource("orders"),
+        entries: vec![AckMessageEntry {
+            message_id: "id".into(),
+            receipt_handle: "forged".into(),
+        }],
+    };
+    let hide = ChangeInvisibleDurationRequest {
+        group: resource("billing"),
+        topic: resource("orders"),
+        receipt_handle: "forged".into(),
+        ..ChangeInvisibleDurationRequest::default()
+    };
+    let end = |id: &str| EndTransactionRequest {
+        topic: resource("orders"),
+        transaction_id: id.into(),
+        resolution: 1,
+        ..EndTransactionRequest::default()
+    };
+    let recall = RecallMessageRequest {
+        topic: resource("orders"),
+        recall_handle: "forged".into(),
+    };
+
+    for (method, request, code) in [
+        (
+            "AckMessage",
+            forged.encode_to_vec(),
+            Code::InvalidReceiptHandle,
+        ),
+        (
+            "ChangeInvisibleDuration",
+            hide.encode_to_vec(),
+            Code::InvalidReceiptHandle,
+        ),
+        (
+            "EndTransaction",
+            end("").encode_to_vec(),
+            Code::InvalidTransactionId,
+        ),
+        (
+            "EndTransaction",
+            end("123456").encode_to_vec(),
+            Code::InvalidTransactionId,
+        ),
+        ("RecallMessage", recall.encode_to_vec(), Code::NotFound),
+        ("SyncLiteSubscription", Vec::new(), Code::Unsupported),
+    ] {
+        assert_rocketmq_status(client, method, &request, code).await;
+    }
 }
 
 #[test]
@@ -282,6 +302,8 @@ fn invalid_filters_are_rejected() {
         let rejected = i32::from(Code::IllegalFilterExpression);
         let plain = receive_request_body("billing", "orders", 10_000);
 
+        // Try an incomplete SQL expression and an unknown filter type, both in a receive request
+        // and in the client's settings.
         for kind in [FilterType::Sql.into(), 99] {
             let filter = Some(FilterExpression {
                 r#type: kind,
@@ -384,6 +406,8 @@ fn a_signature_with_an_old_date_is_rejected_and_counted() {
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, b"secret");
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let mut client = connect_grpc(&queue.grpc).await;
+        // A client in `client_time_zone` may send its local time, which is 8 hours ahead. A date
+        // that is an hour old has expired.
         for (hours, code) in [(0, Code::Ok), (8, Code::Ok), (-1, Code::Unauthorized)] {
             let date = jiff::Timestamp::now() + jiff::SignedDuration::from_hours(hours);
             let date = date.strftime("%Y%m%dT%H%M%SZ").to_string();
@@ -406,6 +430,7 @@ fn a_signature_with_an_old_date_is_rejected_and_counted() {
 
             let response = client.send_request(request.unwrap()).await.unwrap();
             let body = response.into_body().collect().await.unwrap().to_bytes();
+            // Skip the five bytes of the gRPC frame header.
             let status = StatusResponse::decode(&body[5..]).unwrap().status.unwrap();
             assert_eq!(status.code, code as i32, "{date}: {status:?}");
         }

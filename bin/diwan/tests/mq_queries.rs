@@ -79,6 +79,7 @@ fn a_key_query_reads_only_the_segments_that_it_needs_and_reports_a_missing_one()
     let mut queue = start_queue_with(root.path(), "[wal]\nsegment_bytes = 16777216\n");
     queue.wait_for_current_version();
     let mut client = queue.connect();
+    // The first segment gets a message and an uncommitted half message with the same key.
     send_message(&mut client, &[KEYED], b"old");
     let half = ("i", "KEYS\u{1}order\u{2}TRAN_MSG\u{1}true\u{2}");
     let position = send_message(&mut client, &[("b", "payments"), half], b"payment");
@@ -108,6 +109,7 @@ fn a_key_query_reads_only_the_segments_that_it_needs_and_reports_a_missing_one()
         "payment"
     );
 
+    // Without the first segment's file, only a query that needs the old message fails.
     queue.node.kill();
     fs::remove_file(&segment_files(&queue.node)[0]).unwrap();
     queue.restart();

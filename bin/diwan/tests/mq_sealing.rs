@@ -44,6 +44,8 @@ fn disk_space_is_freed_even_while_sends_are_rejected() {
     queue.wait_for_current_version();
     let mut client = queue.connect();
 
+    // The first segment gets one message of each kind that must outlive it: an unconsumed one, two
+    // half messages, a delayed one and a dead letter.
     let quiet = send_message(
         &mut client,
         &[("i", "UNIQ_KEY\u{1}quiet\u{2}KEYS\u{1}k\u{2}")],
@@ -65,16 +67,72 @@ fn disk_space_is_freed_even_while_sends_are_rejected() {
     client.call(code::UPDATE_CONSUMER_OFFSET, &offset, b"");
     send_back(&mut client, &poison);
 
+    // Fill more than one segment with messages of the topic `busy`.
     for _ in 0..20 {
         send_message(&mut client, &[("b", "busy"), ("i", "")], &vec![7; 1 << 20]);
     }
-    let before = pull_orders(&mut client);
-    let last = log_status(&queue, "last");
+    let original_messages = pull_orders(&mut client);
+    let last_index = log_status(&queue, "last");
 
-    let config = root.path().join("mq.toml");
-    let text = fs::read_to_string(&config).unwrap();
+    restart_with_full_disk(&mut queue, &root.path().join("mq.toml"));
+
+    // Deleting `busy` must compact the log, and leave only the few bytes of the other messages.
+    assert_eq!(queue.node.http("DELETE /mq/v1/topics/busy", "").0, 200);
+    queue
+        .node
+        .wait_for_response("GET /raft/mq", "", |_, status| {
+            serde_json::from_str::<Value>(status).unwrap()["compacted"].as_u64() >= Some(last_index)
+        });
+    queue
+        .node
+        .wait_for_response("GET /metrics", "", |_, metrics| {
+            let mut lines = metrics.lines();
+            let bytes = lines.find_map(|line| line.strip_prefix("diwan_mq_segment_bytes "));
+            bytes.is_some_and(|bytes| (1..5_000).contains(&bytes.parse::<u64>().unwrap()))
+        });
+
+    // A restart empties the caches.
+    queue.restart();
+    let mut client = queue.connect();
+    assert_eq!(pull_orders(&mut client), original_messages);
+
+    let by_offset = client.call(code::VIEW_MESSAGE_BY_ID, &[("offset", &quiet)], b"");
+    assert_eq!(by_offset.1, original_messages);
+    let by_key = client.call(
+        code::QUERY_MESSAGE,
+        &[("topic", "orders"), ("key", "k")],
+        b"",
+    );
+    assert_eq!(by_key.1, original_messages);
+    assert!(queue.mq_cli(&["show", "timer"]).contains("in 30 days"));
+
+    // The half messages can still be rolled back (12) and committed (8).
+    for (offset, decision) in [(&rolled_back, "12"), (&committed, "8")] {
+        let end = [
+            ("producerGroup", "p"),
+            ("commitLogOffset", offset),
+            ("commitOrRollback", decision),
+        ];
+        assert_eq!(client.call(code::END_TRANSACTION, &end, b"").0.code, 0);
+    }
+
+    let (pulled, body) = client.call(code::PULL_MESSAGE, &pull_fields("1", "0"), b"");
+    assert_eq!(pulled.fields.get("maxOffset"), Some("2"));
+    let (message, _) = Message::read(&body).unwrap();
+    assert_eq!(message.body, b"committed");
+    assert_eq!(message.physical_offset.to_string(), committed);
+
+    // The old dead letter is kept, and an old message can become a new one.
+    send_back(&mut client, &quiet);
+    let (_, letters) = queue.node.http("GET /mq/v1/groups/billing/dead", "");
+    assert!(letters.contains(r#""body":"poison""#) && letters.contains(r#""body":"quiet""#));
+}
+
+/// Restarts the node with a reserve that no disk can meet, and checks that it rejects sends.
+fn restart_with_full_disk(queue: &mut QueueNode, config: &std::path::Path) {
+    let text = fs::read_to_string(config).unwrap();
     fs::write(
-        &config,
+        config,
         text.replace("reserve_mb = 1\n", "reserve_mb = 999999999\n"),
     )
     .unwrap();
@@ -89,52 +147,4 @@ fn disk_space_is_freed_even_while_sends_are_rejected() {
         b"x",
     );
     assert_eq!(rejected.0.code, response::SERVICE_NOT_AVAILABLE);
-
-    assert_eq!(queue.node.http("DELETE /mq/v1/topics/busy", "").0, 200);
-    queue
-        .node
-        .wait_for_response("GET /raft/mq", "", |_, status| {
-            serde_json::from_str::<Value>(status).unwrap()["compacted"].as_u64() >= Some(last)
-        });
-    queue
-        .node
-        .wait_for_response("GET /metrics", "", |_, metrics| {
-            let mut lines = metrics.lines();
-            let bytes = lines.find_map(|line| line.strip_prefix("diwan_mq_segment_bytes "));
-            bytes.is_some_and(|bytes| (1..5_000).contains(&bytes.parse::<u64>().unwrap()))
-        });
-
-    // A restart empties the caches.
-    queue.restart();
-    let mut client = queue.connect();
-    assert_eq!(pull_orders(&mut client), before);
-
-    let by_offset = client.call(code::VIEW_MESSAGE_BY_ID, &[("offset", &quiet)], b"");
-    assert_eq!(by_offset.1, before);
-    let by_key = client.call(
-        code::QUERY_MESSAGE,
-        &[("topic", "orders"), ("key", "k")],
-        b"",
-    );
-    assert_eq!(by_key.1, before);
-    assert!(queue.mq_cli(&["show", "timer"]).contains("in 30 days"));
-
-    for (offset, decision) in [(&rolled_back, "12"), (&committed, "8")] {
-        let end = [
-            ("producerGroup", "p"),
-            ("commitLogOffset", offset),
-            ("commitOrRollback", decision),
-        ];
-        assert_eq!(client.call(code::END_TRANSACTION, &end, b"").0.code, 0);
-    }
-
-    let (found, body) = client.call(code::PULL_MESSAGE, &pull_fields("1", "0"), b"");
-    assert_eq!(found.fields.get("maxOffset"), Some("2"));
-    let (message, _) = Message::read(&body).unwrap();
-    assert_eq!(message.body, b"committed");
-    assert_eq!(message.physical_offset.to_string(), committed);
-
-    send_back(&mut client, &quiet);
-    let (_, letters) = queue.node.http("GET /mq/v1/groups/billing/dead", "");
-    assert!(letters.contains(r#""body":"poison""#) && letters.contains(r#""body":"quiet""#));
 }

@@ -263,7 +263,7 @@ fn segments_move_to_the_tier_and_sends_continue_while_it_is_down() {
     let root = tempfile::tempdir().unwrap();
     let variable = |name| std::env::var(name).unwrap();
     let bucket = variable("S3_BUCKET");
-    let store = variable("S3_PID").parse().unwrap();
+    let store_pid = variable("S3_PID").parse().unwrap();
     let tier = format!("s3://{bucket}/queue");
     let settings = [
         ("DIWAN__MQ__TIER", &*tier),
@@ -271,6 +271,7 @@ fn segments_move_to_the_tier_and_sends_continue_while_it_is_down() {
         ("DIWAN__MQ__TIER_GRACE_HOURS", "0"),
     ];
 
+    // Sealed segments move to the object store, and leave the local disks.
     let (nodes, start_third) = cluster_with_segments(root.path(), &settings);
     for node in &nodes {
         wait_for_metric(node, "diwan_mq_tiered_bytes", |bytes| {
@@ -288,7 +289,8 @@ fn segments_move_to_the_tier_and_sends_continue_while_it_is_down() {
         "a new member does not copy tiered segments"
     );
 
-    send_signal(store, Signal::STOP);
+    // While the object store is paused, new segments stay on the disks.
+    send_signal(store_pid, Signal::STOP);
     send_numbered_messages(&third, 80..150);
     let leader = third.get("/raft/mq")["leader"].as_str().unwrap().to_owned();
     let all = [&nodes[0], &nodes[1], &third];
@@ -296,19 +298,21 @@ fn segments_move_to_the_tier_and_sends_continue_while_it_is_down() {
     wait_for_metric(leader, "diwan_mq_tier_failing", |value| value == 1.0);
     assert!(all.iter().all(|node| segment_files(node).len() >= 2));
 
-    send_signal(store, Signal::CONT);
+    send_signal(store_pid, Signal::CONT);
     for node in all {
         wait_for_metric(node, "diwan_mq_segment_bytes", |bytes| bytes == 0.0);
         wait_for_metric(node, "diwan_mq_tier_failing", |value| value == 0.0);
     }
     assert_has_messages(leader, 150);
 
+    // A cluster that is restored from a backup reads the same objects.
     let backup = format!("s3://{bucket}/backups/monday");
     third.cli_ok(&["backup", &backup]);
     drop((nodes, third));
     let restored = restore_and_start(root.path(), &backup, &settings);
     assert_has_messages(&restored, 150);
 
+    // Once it has adopted the objects, deleting the topic also deletes them.
     let objects = Bucket::open(tier.parse().unwrap()).unwrap();
     let count_objects = || objects.list("mq").map(Result::unwrap).count();
     assert!(count_objects() >= 4);

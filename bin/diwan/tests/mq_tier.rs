@@ -321,6 +321,7 @@ fn reads_from_a_hung_store_fail_and_do_not_block_local_reads() {
     wait_for_metric(&node, "diwan_mq_segment_bytes", |bytes| bytes == 0.0);
     fixture.store.state().health = S3Health::Hung;
 
+    // Many consumers ask for the oldest message, which is only in the hung store.
     let consumers = (0..CONSUMERS).map(|_| {
         let mut client = connect_to_broker(&node);
         thread::spawn(move || {
@@ -336,6 +337,7 @@ fn reads_from_a_hung_store_fail_and_do_not_block_local_reads() {
         |count| *count >= CONCURRENT_READS_MAX,
     );
 
+    // While they wait, the newest message is still served from the local log.
     let newest = (MESSAGES - 1).to_string();
     let (local, _) =
         connect_to_broker(&node).call(request::PULL_MESSAGE, &pull_fields(&newest, "0"), b"");

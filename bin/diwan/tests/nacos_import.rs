@@ -66,6 +66,7 @@ fn an_import_takes_its_namespace_and_policy_from_the_form() {
         login["accessToken"].as_str().unwrap()
     );
 
+    // Export the namespace and then change the value, so that an import conflicts with it.
     let (_, file) = nacos_request(
         &server,
         &format!("GET {route}&exportV2=true&tenant=team"),
@@ -73,6 +74,7 @@ fn an_import_takes_its_namespace_and_policy_from_the_form() {
     );
     put("changed");
 
+    // Returns the HTTP status of the import, the code in its body, and the value afterwards.
     let import = |query: &str, fields: &[(&str, &str)]| {
         let (status, body) = nacos_request(
             &server,

@@ -134,12 +134,14 @@ fn only_members_and_listed_addresses_use_the_port() {
     node.wait_for_log("cluster.token_file", 1);
     first.put_config(root.path(), "secret");
 
+    // A node that an operator adds can replicate and forward writes.
     let _joined = second.start_node(root.path(), 2, LOGIN, "--join");
     first.wait_for_output("cluster add 10.77.0.2:8701", "");
     second.put_config(root.path(), "forwarded");
     first.wait_for_output("config get db.txt", "forwarded");
     assert_eq!(first.rejected_count(), 0, "{}", node.log());
 
+    // Neither a stranger nor a member can change the membership through the node port.
     let target = "--peers 10.77.0.1:8701 --group config";
     let add = format!("raft learners add 10.77.0.8:8701 {target}");
     let peers = format!("raft peers {target}");
@@ -156,6 +158,7 @@ fn only_members_and_listed_addresses_use_the_port() {
             text,
         );
     }
+    // An address that is listed in `raft.jraft` can send commands.
     listed.wait_for_output(&format!("raft snapshot {target}"), "");
 
     // A node that lists the members as its peers can neither replicate nor forward requests.

@@ -24,6 +24,7 @@ fn node_on_a_loopback_host_opens_all_ports_and_can_be_renamed() {
         0o700
     );
 
+    // These are the default client ports of the roles.
     for port in [
         8091, 7091, 8792, 9600, 9603, 8848, 9848, 8080, 9876, 10911, 4317, 16686, 18730,
     ] {
@@ -58,6 +59,7 @@ fn node_on_a_loopback_host_opens_all_ports_and_can_be_renamed() {
     assert!(renamed.cli_ok(&["cluster", "status"]).contains(&renamed.id));
     assert_eq!(renamed.stop(), Some(0));
 
+    // `--rename` is harmless when the name has not changed.
     let again = start_on_host_at(&data, &host, &["--rename"]);
     again.wait_for_roles();
     assert_eq!(again.wait_for_ok("GET /meta/owner", ""), "Ann");
@@ -88,6 +90,7 @@ fn probe_port_serves_only_health_and_metrics() {
         let headers = format!("Host: diwan.example\r\n{extra}");
         raw_http_request(&probes, request, &headers, "").unwrap()
     };
+    // Health checks need no token, but metrics do.
     for path in ["livez", "readyz", "startupz"] {
         assert_eq!(probe(&format!("GET /{path}"), "").0, 200, "{path}");
     }
@@ -100,6 +103,7 @@ fn probe_port_serves_only_health_and_metrics() {
     let (code, metrics) = probe("GET /metrics", "Authorization: Bearer 0123456789abcdef\r\n");
     assert!(code == 200 && metrics.contains("diwan_raft_leading{group=\"tx\"} 1"));
 
+    // The routes of the admin API do not exist on this port.
     for request in [
         "GET /",
         "GET /raft",
@@ -111,8 +115,9 @@ fn probe_port_serves_only_health_and_metrics() {
     }
     assert_eq!(probe("POST /livez", "").0, 405);
 
-    let shown = node.cli_ok(&["audit"]);
-    assert!(!shown.contains("/meta/x"), "{shown}");
+    // Only requests to the admin port are audited.
+    let audit_log = node.cli_ok(&["audit"]);
+    assert!(!audit_log.contains("/meta/x"), "{audit_log}");
     node.wait_for_ok("PUT /meta/owner", "Ann");
     assert!(node.cli_ok(&["audit", "/meta"]).contains("200"));
 }
@@ -130,6 +135,7 @@ fn certificates_are_read_again_when_their_files_change() {
         tables
     };
 
+    // `cert dev` prints a `[tls]` table for each host. The second node waits to be added.
     let tables = generate_certificates();
     let tables = tables.split("[tls]").skip(1);
     let nodes: Vec<Node> = hosts
@@ -239,12 +245,14 @@ fn node_with_an_expired_or_wrong_certificate_joins_only_after_renewal() {
     };
     assert_add_fails("certificate expired");
 
-    let renew = |files: &dyn Fn()| {
+    // Replaces the second node's files, and waits until it has loaded them.
+    let renew = |replace_files: &dyn Fn()| {
         let message = "reloaded the certificate";
-        let before = second.log().matches(message).count();
-        files();
-        second.wait_for_log(message, before + 1);
+        let reload_count = second.log().matches(message).count();
+        replace_files();
+        second.wait_for_log(message, reload_count + 1);
     };
+    // A valid certificate for another host does not help.
     renew(&|| {
         for extension in ["key", "pem"] {
             let file = |host: &str| certificates.join(format!("{host}.{extension}"));

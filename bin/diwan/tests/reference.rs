@@ -59,6 +59,8 @@ fn describe_command(command: &Value, path: &str, inherited: &[Value], page: &mut
     .unwrap();
 
     let arguments = as_list(&command["arguments"]);
+    // The table's heading is written with its first row, so a command without arguments has no
+    // table.
     let mut heading = "\n| Argument | Default | Description |\n|---|---|---|\n";
     for argument in arguments.iter().filter(|item| item["hidden"] == false) {
         if inherited
@@ -168,6 +170,7 @@ fn the_settings_reference_is_current() {
 fn the_route_reference_is_current() {
     let document = fs::read_to_string(repository_root().join("docs/openapi.json")).unwrap();
     let document: Value = serde_json::from_str(&document).unwrap();
+    // The key sorts the node's own routes before those of the roles.
     let mut areas = BTreeMap::<(bool, &str), String>::new();
 
     for (route, methods) in document["paths"].as_object().unwrap() {
@@ -176,6 +179,7 @@ fn the_route_reference_is_current() {
             .entry((role.is_some(), role.unwrap_or("node")))
             .or_default();
         for (method, operation) in methods.as_object().unwrap() {
+            // List the query parameters, and any parameter that has a fixed set of values.
             let parameters = as_list(&operation["parameters"])
                 .iter()
                 .filter_map(|parameter| {

@@ -127,6 +127,8 @@ impl RegistryNode {
             frame.extend(content);
             stream.write_all(&frame).unwrap();
 
+            // The response header has the status at offset 10, followed by the lengths of the class
+            // name, the headers and the content. Only the low half of the last one is read.
             let mut header = [0; 20];
             stream.read_exact(&mut header).unwrap();
             assert_eq!(header[10..12], [0, 0], "{header:?}");
@@ -204,6 +206,7 @@ fn single_registry_node_serves_queries_and_operator_commands() {
     );
     assert_eq!(registry.cli_ok(&["services"]), "no services\n");
 
+    // Publish and subscribe through the MOSN-compatible API.
     let application = send_request(
         &registry.mosn,
         "POST /configs/application",
@@ -216,7 +219,55 @@ fn single_registry_node_serves_queries_and_operator_commands() {
     let url = "127.0.0.1:12200?p=1&v=4.0&_SERIALIZETYPE=protobuf&app_name=app";
     assert_eq!(subscribed["datas"], json!([url]), "{subscribed}");
 
-    // List services, instances and subscribers.
+    check_cli_queries(&registry, url);
+    check_http_queries(&registry);
+    check_push_switch(&registry);
+    check_offline_clients(&registry);
+    check_service_blacklist(&registry);
+
+    assert_eq!(
+        registry.cli_ok(&["guard", "list"]),
+        "no service is under shrink protection\n"
+    );
+    let (_, metrics) = registry.node.http("GET /metrics", "");
+    for line in [
+        "diwan_registry_publishers 1",
+        "diwan_registry_pushes_stopped 0",
+    ] {
+        assert!(metrics.contains(line), "{line}: {metrics}");
+    }
+
+    // Unpublish and unsubscribe.
+    let service_body = r#"{"serviceName":"com.x.Hello:1.0"}"#;
+    assert_eq!(
+        send_request(
+            &registry.mosn,
+            "POST /services/unpublish",
+            JSON,
+            service_body
+        )
+        .0,
+        200
+    );
+    assert_eq!(registry.subscribe()["datas"], json!([]));
+    assert_eq!(
+        send_request(
+            &registry.mosn,
+            "POST /services/unsubscribe",
+            JSON,
+            service_body
+        )
+        .0,
+        200
+    );
+    eventually_value(
+        || registry.cli_ok(&["services"]),
+        |response| response == "no services\n",
+    );
+}
+
+/// Lists services, instances and subscribers. `url` is the only instance.
+fn check_cli_queries(registry: &RegistryNode, url: &str) {
     let services = registry.cli_ok(&["services", "--contains", "Hello"]);
     assert!(
         services.contains("com.x.Hello:1.0@DEFAULT SOFA"),
@@ -241,8 +292,10 @@ fn single_registry_node_serves_queries_and_operator_commands() {
         code == 1 && err.contains("service com.x.Nobody does not exist"),
         "{err}"
     );
+}
 
-    // Query SOFARegistry's HTTP routes.
+/// Queries SOFARegistry's HTTP routes, which must show one publisher and one subscriber.
+fn check_http_queries(registry: &RegistryNode) {
     let session = &registry.session;
     let meta = &registry.meta;
     let publishers = get_json(
@@ -295,8 +348,14 @@ fn single_registry_node_serves_queries_and_operator_commands() {
         &json!({ "dataInfoId": SERVICE_NAME }).to_string(),
     );
     assert!(datum.1.contains("12200"), "{datum:?}");
+}
 
-    // Pushes can be stopped and resumed, but not by a request from a browser.
+/// Pushes can be stopped and resumed, but not by a request from a browser.
+fn check_push_switch(registry: &RegistryNode) {
+    let session = &registry.session;
+    let meta = &registry.meta;
+
+    // SOFARegistry's switch is a stop switch, so opening it closes the pushes.
     assert_eq!(get_json(meta, "/stopPushDataSwitch/open")["success"], true);
     eventually_value(
         || get_json(session, "/digest/pushSwitch"),
@@ -327,8 +386,13 @@ fn single_registry_node_serves_queries_and_operator_commands() {
         || registry.cli_ok(&["switch", "status"]),
         |response| response == "open: pushes are enabled\n",
     );
+}
 
-    // Update the address blacklist and take clients offline.
+/// Updates the address blacklist and takes clients offline.
+fn check_offline_clients(registry: &RegistryNode) {
+    let session = &registry.session;
+    let meta = &registry.meta;
+
     let bad = send_request(
         meta,
         "POST /blacklist/update",
@@ -356,6 +420,7 @@ fn single_registry_node_serves_queries_and_operator_commands() {
         assert_eq!(send_request(session, &path, FORM, "ips=x").0, 400);
     }
 
+    // The CLI and SOFARegistry's routes share one list.
     assert_eq!(
         registry.cli_ok(&["offline", "10.0.0.7"]),
         "offline: 10.0.0.7\n"
@@ -371,6 +436,7 @@ fn single_registry_node_serves_queries_and_operator_commands() {
         |response| response == "no clients are offline\n",
     );
 
+    // Each persistent change returns a version, which the node reports as applied later.
     for path in ["clientOff", "clientOpen", "reduce"] {
         let path = format!("POST /api/clientManager/persistence/{path}");
         let response = send_request(session, &path, FORM, "ips=10.0.0.9");
@@ -385,7 +451,10 @@ fn single_registry_node_serves_queries_and_operator_commands() {
             |response| response["success"] == true,
         );
     }
+}
 
+fn check_service_blacklist(registry: &RegistryNode) {
+    let meta = &registry.meta;
     let service = "dataId=com.x.Other&group=SOFA&instanceId=";
     for (path, listed) in [
         ("add", json!(["com.x.Other#@#DEFAULT_INSTANCE_ID#@#SOFA"])),
@@ -398,46 +467,6 @@ fn single_registry_node_serves_queries_and_operator_commands() {
             |response| response["data"] == listed,
         );
     }
-
-    assert_eq!(
-        registry.cli_ok(&["guard", "list"]),
-        "no service is under shrink protection\n"
-    );
-    let (_, metrics) = registry.node.http("GET /metrics", "");
-    for line in [
-        "diwan_registry_publishers 1",
-        "diwan_registry_pushes_stopped 0",
-    ] {
-        assert!(metrics.contains(line), "{line}: {metrics}");
-    }
-
-    // Unpublish and unsubscribe.
-    let service_body = r#"{"serviceName":"com.x.Hello:1.0"}"#;
-    assert_eq!(
-        send_request(
-            &registry.mosn,
-            "POST /services/unpublish",
-            JSON,
-            service_body
-        )
-        .0,
-        200
-    );
-    assert_eq!(registry.subscribe()["datas"], json!([]));
-    assert_eq!(
-        send_request(
-            &registry.mosn,
-            "POST /services/unsubscribe",
-            JSON,
-            service_body
-        )
-        .0,
-        200
-    );
-    eventually_value(
-        || registry.cli_ok(&["services"]),
-        |response| response == "no services\n",
-    );
 }
 
 #[test]
@@ -467,6 +496,7 @@ fn queries_and_commands_cover_all_three_nodes() {
         },
     );
 
+    // Publishers and a subscriber on different nodes are all visible from the first.
     nodes[0].publish(1);
     nodes[1].publish(2);
     nodes[2].subscribe();
@@ -490,30 +520,7 @@ fn queries_and_commands_cover_all_three_nodes() {
         "{err}"
     );
 
-    // Many instances disconnect from the second node. That node holds back their removal until a
-    // release command is sent to the first node.
-    drop(nodes[1].register_instances(12));
-    let held = eventually_value(
-        || first.cli_ok(&["guard", "list"]),
-        |response| response != "no service is under shrink protection\n",
-    );
-    assert!(held.contains(&ids[1]) && !held.contains(&ids[2]), "{held}");
-    assert!(held.contains("many DEFAULT_GROUP         12"), "{held}");
-
-    let released = first.cli_ok(&["guard", "release", "many"]);
-    assert!(
-        released.contains(&format!("{}: released", ids[1])),
-        "{released}"
-    );
-    assert_eq!(
-        released.matches("was not protected").count(),
-        2,
-        "{released}"
-    );
-    eventually_value(
-        || nodes[2].cli_ok(&["instances", "many"]),
-        |response| response == "many DEFAULT_GROUP has no instances\n",
-    );
+    check_shrink_protection(&nodes, &ids);
 
     let table = first.cli_ok(&["nodes"]);
     assert_eq!(table.matches(&ids[2]).count(), 5, "{table}");
@@ -551,6 +558,40 @@ fn queries_and_commands_cover_all_three_nodes() {
     );
 }
 
+/// Disconnects many instances from the second node. That node holds back their removal until a
+/// release command is sent to the first node.
+fn check_shrink_protection(nodes: &[RegistryNode], ids: &[String]) {
+    let first = &nodes[0];
+    drop(nodes[1].register_instances(12));
+    let protected = eventually_value(
+        || first.cli_ok(&["guard", "list"]),
+        |response| response != "no service is under shrink protection\n",
+    );
+    assert!(
+        protected.contains(&ids[1]) && !protected.contains(&ids[2]),
+        "{protected}"
+    );
+    assert!(
+        protected.contains("many DEFAULT_GROUP         12"),
+        "{protected}"
+    );
+
+    let released = first.cli_ok(&["guard", "release", "many"]);
+    assert!(
+        released.contains(&format!("{}: released", ids[1])),
+        "{released}"
+    );
+    assert_eq!(
+        released.matches("was not protected").count(),
+        2,
+        "{released}"
+    );
+    eventually_value(
+        || nodes[2].cli_ok(&["instances", "many"]),
+        |response| response == "many DEFAULT_GROUP has no instances\n",
+    );
+}
+
 /// An access key added through one node applies on all nodes, including to existing registrations.
 /// The secret is never sent to clients.
 #[test]
@@ -565,6 +606,7 @@ fn access_keys_are_replicated_and_enforced_on_all_nodes() {
     let mut other = nodes.remove(2);
     let first = &nodes[0];
 
+    // The keys cannot be changed through SOFARegistry's generic data routes.
     let put =
         r#"{"dataId":"registry.access.keys","instanceId":"9600","group":"CONFIG","data":"{}"}"#;
     assert_eq!(
@@ -576,10 +618,11 @@ fn access_keys_are_replicated_and_enforced_on_all_nodes() {
         403
     );
 
+    // While there is no key, registrations need no signature.
     eventually_value(|| other.cli(&["nodes"]).0, |code| *code == 0);
     let count =
         || other.cli_json(&["services", "--contains", "many"])["services"][0]["instances"].as_u64();
-    let before = other.register_instances(2);
+    let unsigned_client = other.register_instances(2);
     eventually_value(count, |instances| *instances == Some(2));
 
     let (code, _, err) = first.cli_with_input(&["keys", "add", "shop"], "too short");
@@ -602,7 +645,7 @@ fn access_keys_are_replicated_and_enforced_on_all_nodes() {
     eventually_value(count, |instances| {
         *instances == Some(0) || instances.is_none()
     });
-    drop(before);
+    drop(unsigned_client);
 
     let rejected = other.register_instances(1);
     assert_eq!(count().unwrap_or(0), 0);
@@ -613,6 +656,7 @@ fn access_keys_are_replicated_and_enforced_on_all_nodes() {
     );
     drop(rejected);
 
+    // Now the HTTP routes also need a signature.
     assert_eq!(
         send_request(&first.meta, "POST /persistentData/put", JSON, put).0,
         401
@@ -623,6 +667,7 @@ fn access_keys_are_replicated_and_enforced_on_all_nodes() {
         "{err}"
     );
 
+    // The key survives a restart. Removing it admits unsigned clients again.
     other.node.kill();
     other.node.restart();
     eventually_value(
@@ -635,12 +680,12 @@ fn access_keys_are_replicated_and_enforced_on_all_nodes() {
         || other.cli_ok(&["keys", "list"]),
         |response| response == "no access keys are stored\n",
     );
-    let after = other.register_instances(3);
+    let new_client = other.register_instances(3);
     eventually_value(
         || first.cli_json(&["services", "--contains", "many"])["services"][0]["instances"].as_u64(),
         |instances| *instances == Some(3),
     );
-    drop(after);
+    drop(new_client);
 }
 
 #[test]

@@ -214,6 +214,7 @@ fn saga_calls_its_participants_and_compensates_on_failure() {
     let server = start_participant(&recorder);
     saga_node.define_saga("order", &server.local_addr().to_string());
 
+    // A definition that refers to a missing state is rejected.
     let bad = saga_definition("bad", "x").replace("\"Next\":\"B\"", "\"Next\":\"Nowhere\"");
     let (code, response) = saga_node
         .send_request("POST /saga/v1/machines", &bad)
@@ -224,6 +225,7 @@ fn saga_calls_its_participants_and_compensates_on_failure() {
         "{response}"
     );
 
+    // `SU` is Seata's status for success.
     let done = saga_node.start_saga("S1", "order", 10_000);
     assert_eq!(
         (&done["status"], &done["variables"]["a"]),
@@ -239,6 +241,7 @@ fn saga_calls_its_participants_and_compensates_on_failure() {
         (&json!("SU"), 2)
     );
 
+    // If step B fails, both steps are compensated in reverse order.
     recorder.0.lock().failures.insert("B".into(), 1);
     let undone = saga_node.start_saga("S2", "order", 10_000);
     assert_eq!(undone["compensation_status"], "SU", "{undone}");
@@ -253,6 +256,7 @@ fn saga_calls_its_participants_and_compensates_on_failure() {
         "{undone}"
     );
 
+    // An unknown saga, an unknown definition and malformed JSON are errors.
     let (code, _) = saga_node.send_request("GET /saga/v1/sagas/S9", "").unwrap();
     assert_eq!(code, 404);
     let start = json!({ "id": "S3", "machine": "nothing" }).to_string();
@@ -283,6 +287,7 @@ fn stuck_saga_is_listed_and_resolved_by_an_operator() {
     let response = saga_node.start_saga("S1", "order", 10_000);
     assert_eq!(response["is_running"], false, "{response}");
 
+    // Step B fails and so does its compensation, which leaves the status unknown (`UN`).
     recorder.0.lock().failures.insert("undo B".into(), 1_000);
     recorder.0.lock().failures.insert("B".into(), 1);
     let server = start_participant(&recorder);
@@ -344,6 +349,7 @@ fn finished_saga_is_archived_and_can_be_reloaded() {
     let live_count = |saga_node: &SagaNode| {
         saga_node.send_request("GET /saga/v1/sagas", "").unwrap().1["living"].clone()
     };
+    // The saga moves to the archive. The second round checks the same after a restart.
     for _ in 0..2 {
         saga_node.wait_for_response("GET /saga/v1/sagas", "", |_, response| {
             response["living"] == 0
@@ -383,6 +389,7 @@ fn finished_saga_is_archived_and_can_be_reloaded() {
             .contains("archive")
     );
 
+    // Only an archived saga can be reloaded, and then it can be compensated.
     assert_eq!(decide("S1/reload")["id"], "S1");
     assert_eq!(live_count(&saga_node), 1);
     assert!(decide("S1/reload")["error"].is_string(), "it lives");
@@ -436,12 +443,13 @@ fn sagas_are_spread_over_logs() {
         assert_eq!(done["status"], "SU", "{done}");
     }
 
+    // While a slow saga holds a business key, no other saga can use that key.
     recorder
         .0
         .lock()
         .slow
         .insert("A".into(), Duration::from_millis(700));
-    let keyed = |id: &str| {
+    let start_with_key = |id: &str| {
         let start =
             json!({ "id": id, "machine": "order", "business_key": "K", "params": { "id": id } });
         saga_node
@@ -449,15 +457,16 @@ fn sagas_are_spread_over_logs() {
             .unwrap()
     };
 
-    assert_eq!(keyed("K1").0, 200);
-    let (code, response) = keyed("K2");
+    assert_eq!(start_with_key("K1").0, 200);
+    let (code, response) = start_with_key("K2");
     assert!(
         code == 409 && response.to_string().contains("is in use"),
         "{response}"
     );
-    let (code, response) = keyed("S7");
+    let (code, response) = start_with_key("S7");
     assert_eq!(code, 409, "{response}");
 
+    // Crash while sagas are running. All 37 must succeed: 36 numbered ones and `K1`.
     for number in 24..36 {
         saga_node.start_saga(&format!("S{number}"), "order", 0);
     }
@@ -481,6 +490,7 @@ fn sagas_are_spread_over_logs() {
         response["compensation_status"] == "SU"
     });
 
+    // Each log has received a share of the sagas.
     let metrics = saga_node.node.wait_for_ok("GET /metrics", "");
     for group in ["saga", "saga-1", "saga-2"] {
         let named = format!("=\"{group}\"");
@@ -618,8 +628,9 @@ fn sagas_continue_after_two_nodes_were_paused_together() {
         assert_eq!(code, 200, "{response}");
     }
 
-    for frozen in &saga_nodes[..2] {
-        frozen.node.signal(Signal::STOP);
+    // Pause two nodes for two seconds.
+    for paused_node in &saga_nodes[..2] {
+        paused_node.node.signal(Signal::STOP);
     }
     std::thread::spawn({
         let ids: Vec<u32> = saga_nodes[..2]
@@ -644,6 +655,7 @@ fn sagas_continue_after_two_nodes_were_paused_together() {
         started.elapsed()
     );
 
+    // Repeating the start is safe, whatever happened to the first attempt.
     start(&saga_nodes[2], "late");
     for id in (0..10)
         .map(|number| format!("S{number}"))
@@ -680,6 +692,7 @@ fn bean_names_resolve_to_services() {
     };
     saga_node.node.wait_for_ready();
 
+    // Stores a definition that calls the bean instead of a URL.
     let define = |name: &str, bean: &str, extensions: Value| {
         let url = "bolt://x/com.x.Steps:1.0";
         let mut machine: Value =
@@ -690,6 +703,7 @@ fn bean_names_resolve_to_services() {
         });
     };
 
+    // A bean is resolved from the node's settings, or from the definition's extensions.
     define("configured", "configured", Value::Null);
     define(
         "said",
@@ -703,6 +717,7 @@ fn bean_names_resolve_to_services() {
         assert_eq!(done["status"], "SU", "{done}");
     }
 
+    // Otherwise it is matched with the services in the registry.
     let options = RegistryOptions::new(Servers::Ask(vec![session]));
     let registry = RegistryClient::start(options).unwrap();
     let _published = Server::builder("127.0.0.1:0")
@@ -716,6 +731,7 @@ fn bean_names_resolve_to_services() {
     let done = saga_node.start_saga("found", "found", 10_000);
     assert_eq!(done["status"], "SU", "{done}");
 
+    // If nothing matches, the error names the bean, the available services and the setting.
     let response = saga_node.start_saga("nobody", "nobody", 10_000);
     let error = response["trouble"].as_str().unwrap();
     assert!(
@@ -817,6 +833,8 @@ fn types_are_extracted_from_an_application_jar() {
     assert_eq!(types(&[broken]).0, 2);
     let mut rejected = 0;
 
+    // Corrupt and truncate the jar at about 40 positions. The command may succeed or name the file,
+    // but must not crash.
     for offset in (0..intact.len()).step_by(intact.len() / 40) {
         let mut bytes = intact.clone();
         bytes[offset] ^= 0xff;

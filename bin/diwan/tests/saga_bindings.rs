@@ -67,45 +67,7 @@ fn order_definition() -> Value {
 #[tokio::test]
 async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_login() {
     let root = tempfile::tempdir().unwrap();
-    let login = root.path().join("login");
-    let settings = root.path().join("node.toml");
-    fs::write(&login, "saga a-long-password").unwrap();
-    fs::set_permissions(&login, fs::Permissions::from_mode(0o600)).unwrap();
-    fs::write(
-        &settings,
-        format!("[config]\nlogin = true\n[saga]\ndiscovery_login_file = {login:?}\n"),
-    )
-    .unwrap();
-
-    let node = start_on_host(
-        root.path(),
-        &free_host(),
-        &["--config", settings.to_str().unwrap()],
-    );
-    node.wait_for_roles();
-
-    let arguments = [
-        "config",
-        "users",
-        "add",
-        "saga",
-        "--superuser",
-        "--admin",
-        &node.admin,
-    ];
-    let mut adding = diwan()
-        .args(arguments)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .spawn()
-        .unwrap();
-    adding
-        .stdin
-        .take()
-        .unwrap()
-        .write_all(b"a-long-password\n")
-        .unwrap();
-    assert!(adding.wait().unwrap().success());
+    let node = start_node_with_discovery_login(root.path());
 
     let mut options: NacosOptions = format!("nacos://{}", node.host).parse().unwrap();
     options.login = Some(("saga".into(), "a-long-password".into()));
@@ -119,6 +81,7 @@ async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_lo
             .publish(service.unique_id(group))
     };
 
+    // Register one participant for each of Dubbo, Triple and HTTP.
     let mut servers = Vec::new();
     for (name, binding) in [("dubbo", Binding::Dubbo), ("tri", Binding::Triple)] {
         let registry = DubboRegistry::nacos(
@@ -170,6 +133,7 @@ async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_lo
         serde_json::from_str(&body).unwrap()
     };
 
+    // Runs a saga, and returns it with the calls that it made.
     let run = |item: &str| {
         let saga = post(
             "sagas",
@@ -187,6 +151,7 @@ async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_lo
         "{saga}"
     );
 
+    // If the last step fails, the first one is compensated.
     let (saga, calls) = run("sold out");
     assert_eq!(
         calls[2..],
@@ -194,4 +159,50 @@ async fn a_saga_finds_dubbo_triple_and_http_participants_in_a_registry_with_a_lo
         "{saga}"
     );
     assert_eq!(saga["compensation_status"], "SU", "{saga}");
+}
+
+/// Starts a node whose registry needs a login, and creates the user `saga` that its sagas log in
+/// as.
+fn start_node_with_discovery_login(root: &std::path::Path) -> diwan_testkit::Node {
+    let login = root.join("login");
+    let settings = root.join("node.toml");
+    fs::write(&login, "saga a-long-password").unwrap();
+    fs::set_permissions(&login, fs::Permissions::from_mode(0o600)).unwrap();
+    fs::write(
+        &settings,
+        format!("[config]\nlogin = true\n[saga]\ndiscovery_login_file = {login:?}\n"),
+    )
+    .unwrap();
+
+    let node = start_on_host(
+        root,
+        &free_host(),
+        &["--config", settings.to_str().unwrap()],
+    );
+    node.wait_for_roles();
+
+    let arguments = [
+        "config",
+        "users",
+        "add",
+        "saga",
+        "--superuser",
+        "--admin",
+        &node.admin,
+    ];
+    let mut adding = diwan()
+        .args(arguments)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap();
+    adding
+        .stdin
+        .take()
+        .unwrap()
+        .write_all(b"a-long-password\n")
+        .unwrap();
+    assert!(adding.wait().unwrap().success());
+
+    node
 }

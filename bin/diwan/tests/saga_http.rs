@@ -63,6 +63,8 @@ fn values_and_headers_arrive_unchanged_over_mutual_tls() {
     );
     let saga_node = start_saga_node_with(root.path(), &settings);
 
+    // The first task builds its URL, body and headers from the parameters. The second one sends the
+    // first one's response back, which shows whether it was preserved.
     let input = json!(["$.[account]", "$.[items]", {"amount": "$.[amount]"}]);
     let mut first = service_task("shop", "PUT /acct-{0}?item={1}", input);
     first["Extensions"] = json!({"headers": {"X-Tenant": "$.[tenant]", "X-Absent": "$.[absent]"}});
@@ -89,6 +91,7 @@ fn values_and_headers_arrive_unchanged_over_mutual_tls() {
     assert_eq!(headers["diwan-saga-id"], "%C3%A4%201");
     assert!(!headers.contains_key("x-absent") && !headers.contains_key("x-other"));
 
+    // A parameter cannot inject a header: the saga fails before any request is sent.
     let injected = run_saga(
         &saga_node,
         "2",
@@ -144,6 +147,7 @@ fn only_a_clear_response_decides_the_status_of_an_update() {
     let root = tempfile::tempdir().unwrap();
     let saga_node = start_saga_node_with(root.path(), "");
     let runtime = tokio::runtime::Runtime::new().unwrap();
+    // The participant responds with the status and body that the request contains.
     let address = runtime.block_on(web::start_server(None, |request| async move {
         serde_json::from_str::<(u16, String)>(request.body()).ok()
     }));
@@ -163,6 +167,7 @@ fn only_a_clear_response_decides_the_status_of_an_update() {
     };
     store(&pay);
 
+    // The statuses are Seata's: succeeded (`SU`), failed (`FA`) and unknown (`UN`).
     for (name, response, status) in [
         ("text", json!([200, "ok"]), "SU"),
         ("bom", json!([200, "\u{feff}{}"]), "SU"),
@@ -177,6 +182,7 @@ fn only_a_clear_response_decides_the_status_of_an_update() {
         assert_eq!(saga["status"], status, "{saga}");
     }
 
+    // A definition cannot set these headers.
     for (header, value) in [("idempotency-key", "1"), ("X-Key", "$Sequence.A|B")] {
         pay["Extensions"] = json!({"headers": {header: value}});
         store(&pay);

@@ -342,6 +342,8 @@ fn unbalanced_cases(saga_node: &SagaNode, ledger: &Ledger, definitions: &[Value]
     started.iter().map(describe).collect()
 }
 
+/// Runs transfers over the binding `scheme`, and checks that they stay balanced with the
+/// definitions that the node accepts, but not with one that it rejects.
 fn check_money_is_conserved(scheme: &str) {
     let root = tempfile::tempdir().unwrap();
     let types = root.path().join("types.json");

@@ -51,10 +51,32 @@ fn raft_commands_operate_a_three_node_cluster() {
         .collect();
     nodes.iter().for_each(Node::wait_for_groups);
 
+    check_reads_status_and_leadership(&nodes);
+
+    // Add two nodes. They join only the system group, so they would not become ready with other
+    // roles.
+    for id in &ids[3..] {
+        nodes.push(start_core_node(
+            root.path(),
+            id,
+            &["--join", "--no-config", "--no-job", "--no-metrics"],
+        ));
+    }
+    check_adding_members(&nodes, &ids);
+
+    check_direct_membership_changes(&nodes, &ids, &peers);
+    nodes.truncate(3);
+    nodes.iter().for_each(Node::wait_for_ready);
+
+    check_http_routes_and_metrics(&nodes);
+    check_shutdown_and_loss_of_majority(root.path(), nodes, &peers);
+}
+
+fn check_reads_status_and_leadership(nodes: &[Node]) {
     // Only the leader accepts writes. Every node serves reads.
-    let first = find_leader(&nodes).id.clone();
+    let first = find_leader(nodes).id.clone();
     let follower = nodes.iter().find(|node| node.id != first).unwrap();
-    put_register(find_leader(&nodes), "owner", "Ann");
+    put_register(find_leader(nodes), "owner", "Ann");
     assert_eq!(follower.http("GET /meta/owner", ""), (200, "Ann".into()));
     assert_eq!(follower.http("GET /meta/nobody", "").0, 404);
 
@@ -90,18 +112,12 @@ fn raft_commands_operate_a_three_node_cluster() {
             .cli_ok(&["raft", "snapshot"])
             .contains("took a snapshot of group system")
     );
-    let (_, body) = find_leader(&nodes).http("GET /raft/system", "");
+    let (_, body) = find_leader(nodes).http("GET /raft/system", "");
     assert!(body.contains("\"taken\":1"), "{body}");
+}
 
-    // Add two nodes: one as a voter, and one as a learner that is promoted later. They join only
-    // the system group, so they would not become ready with other roles.
-    for id in &ids[3..] {
-        nodes.push(start_core_node(
-            root.path(),
-            id,
-            &["--join", "--no-config", "--no-job", "--no-metrics"],
-        ));
-    }
+/// Adds the fourth node as a voter, and the fifth as a learner that is promoted later.
+fn check_adding_members(nodes: &[Node], ids: &[String]) {
     let (code, error) = nodes[3].http("GET /readyz", "");
     assert!(
         code == 503 && error.contains("not a member yet"),
@@ -141,10 +157,12 @@ fn raft_commands_operate_a_three_node_cluster() {
             .cli_ok(&["raft", "learners", "list"])
             .contains("no learners")
     );
+}
 
-    // Contact the members directly, as with JRaft. Remove the leader, and then change the remaining
-    // members in one step.
-    let leaving = find_leader(&nodes).id.clone();
+/// Contacts the members directly, as with JRaft. Removes the leader, and then changes the remaining
+/// members to `peers` in one step.
+fn check_direct_membership_changes(nodes: &[Node], ids: &[String], peers: &str) {
+    let leaving = find_leader(nodes).id.clone();
     let members: Vec<&str> = ids
         .iter()
         .map(String::as_str)
@@ -162,19 +180,13 @@ fn raft_commands_operate_a_three_node_cluster() {
         "{removed}"
     );
 
-    let changed = nodes[0].cli_ok(&[
-        "raft",
-        "change-peers",
-        &peers,
-        "--peers",
-        &members.join(","),
-    ]);
+    let changed = nodes[0].cli_ok(&["raft", "change-peers", peers, "--peers", &members.join(",")]);
     assert!(changed.contains("removed"), "{changed}");
-    nodes.truncate(3);
-    nodes.iter().for_each(Node::wait_for_ready);
+}
 
+fn check_http_routes_and_metrics(nodes: &[Node]) {
     // Change the members over HTTP.
-    let leader_node = find_leader(&nodes);
+    let leader_node = find_leader(nodes);
     let other = nodes.iter().find(|node| node.id != leader_node.id).unwrap();
     let (code, body) = leader_node.http(
         &format!("POST /raft/system/remove-peer?peer={}", other.id),
@@ -210,6 +222,7 @@ fn raft_commands_operate_a_three_node_cluster() {
         assert_eq!(leader_node.http(request, "").0, code, "{request}");
     }
 
+    // Requests from a web page are rejected, whether they have a foreign origin or a foreign host.
     let foreign = format!(
         "Host: {}\r\nOrigin: http://example.com\r\n",
         leader_node.admin
@@ -247,7 +260,9 @@ fn raft_commands_operate_a_three_node_cluster() {
     ] {
         assert!(metrics.contains(line), "{line} is missing in\n{metrics}");
     }
+}
 
+fn check_shutdown_and_loss_of_majority(root: &Path, mut nodes: Vec<Node>, peers: &str) {
     // A leader transfers its leadership when it shuts down, and rejoins the same cluster.
     let index = nodes
         .iter()
@@ -264,7 +279,7 @@ fn raft_commands_operate_a_three_node_cluster() {
 
     let successor = find_leader(&nodes);
     assert_eq!(successor.http("PUT /meta/owner", "Cid").0, 200);
-    let rejoined = start_core_node(root.path(), &id, &["--peers", &peers]);
+    let rejoined = start_core_node(root, &id, &["--peers", peers]);
     rejoined.wait_for_ready();
     assert_eq!(rejoined.http("GET /meta/owner", ""), (200, "Cid".into()));
 
@@ -314,6 +329,7 @@ fn nodes_with_a_token_and_tls_reject_unauthenticated_clients() {
         path.display().to_string()
     };
 
+    // Create a certificate authority, and one certificate that all nodes share.
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -329,10 +345,10 @@ fn nodes_with_a_token_and_tls_reject_unauthenticated_clients() {
     let tls = format!("[tls]\ncertificate = {certificate:?}\nkey = {key:?}\nca = {ca:?}\n");
     let token = write("token", "0123456789abcdef0123456789abcdef\n".into());
     let other = write("other", "0123456789abcdef0123456789abcdeX\n".into());
-    let with = |token| format!("{tls}[cluster]\ntoken_file = {token:?}\n");
-    let config = write("diwan.toml", with(token));
-    let wrong = write("wrong.toml", with(other));
-    let without = write("without.toml", tls.clone());
+    let settings_with = |token| format!("{tls}[cluster]\ntoken_file = {token:?}\n");
+    let config = write("diwan.toml", settings_with(token));
+    let wrong_token = write("wrong.toml", settings_with(other));
+    let without_token = write("without.toml", tls.clone());
 
     let ids: Vec<String> = (0..3).map(|_| free_address()).collect();
     let arguments = ["--peers", &ids.join(","), "--config", &config];
@@ -351,20 +367,25 @@ fn nodes_with_a_token_and_tls_reject_unauthenticated_clients() {
     let members: serde_json::Value = serde_json::from_str(&members).unwrap();
     assert_eq!(members["members"][0]["alive"], true, "{members}");
 
-    let untokened = |node: &Node| {
+    // A missing token and a wrong one are rejected and counted.
+    let has_rejected_a_client = |node: &Node| {
         let (_, metrics) = node.http("GET /metrics", "");
         !metrics.contains("diwan_node_untokened_total 0\n")
     };
-    assert!(!nodes.iter().any(untokened));
+    assert!(!nodes.iter().any(has_rejected_a_client));
     for (config, expected) in [
-        (&without, "has not authenticated with the cluster token"),
-        (&wrong, "the cluster tokens differ"),
+        (
+            &without_token,
+            "has not authenticated with the cluster token",
+        ),
+        (&wrong_token, "the cluster tokens differ"),
     ] {
         let (code, _, error) = nodes[0].cli(&["raft", "peers", "--config", config]);
         assert!(code == 1 && error.contains(expected), "{code} {error}");
     }
-    assert!(nodes.iter().all(untokened));
+    assert!(nodes.iter().all(has_rejected_a_client));
 
+    // The command also fails without TLS, and names a settings file that it cannot parse.
     let plain = nodes[0].cli(&["raft", "peers"]);
     assert_eq!(plain.0, 1, "{plain:?}");
     let (code, _, error) = nodes[0].cli(&["raft", "peers", "--config", &key]);
@@ -379,6 +400,7 @@ fn invalid_raft_commands_are_explained() {
     node.wait_for_ready();
 
     let unreachable = free_address();
+    // Exit code 1 is a failed request, and 2 is a usage error.
     for (arguments, code, expected) in [
         (
             &["peers", "--group", "nothing"][..],
@@ -460,6 +482,7 @@ fn locked_or_foreign_data_directory_is_rejected() {
         );
     };
 
+    // Each kind of failure has its own exit code.
     let node = start_core_node(root.path(), &id, &[]);
     node.wait_for_ready();
     assert_start_fails(&id, &data, 3, "is used by another process");
@@ -473,17 +496,20 @@ fn locked_or_foreign_data_directory_is_rejected() {
         &format!("belongs to node {id}, not to {other}"),
     );
 
+    // The directory has the layout of an unknown release.
     let identity = fs::read_to_string(data.join("node")).unwrap();
     fs::write(data.join("node"), "diwan 99\n").unwrap();
     assert_start_fails(&id, &data, 5, "has layout diwan 99");
     fs::write(data.join("node"), &identity).unwrap();
 
+    // A directory with other files is left untouched.
     let foreign = root.path().join("foreign");
     fs::create_dir(&foreign).unwrap();
     fs::write(foreign.join("letter.txt"), "Dear").unwrap();
     assert_start_fails(&id, &foreign, 6, "is not a data directory");
     assert_eq!(fs::read_dir(&foreign).unwrap().count(), 1);
 
+    // A missing log must not be mistaken for a new node.
     let set_aside = root.path().join("set aside");
     fs::rename(data.join("wal"), &set_aside).unwrap();
     assert_start_fails(&id, &data, 6, "its write-ahead log is missing");
@@ -548,6 +574,7 @@ fn corrupt_data_is_rejected_and_the_file_is_named() {
     assert_eq!(node.http("PUT /meta/last", "x").0, 200);
     assert_eq!(node.stop_with(Signal::TERM).0, Some(0));
 
+    // Flipping the same bit again repairs the file.
     let flip = |path: &Path, offset: usize| {
         let mut bytes = fs::read(path).unwrap();
         bytes[offset] ^= 1;
@@ -581,6 +608,7 @@ fn corrupt_data_is_rejected_and_the_file_is_named() {
         entries.next().unwrap().unwrap().path()
     };
 
+    // Corrupt the snapshot.
     let snapshots = data.join("groups/system");
     let snapshot = only_entry(&snapshots).join("data");
     flip(&snapshot, 3);
@@ -593,6 +621,7 @@ fn corrupt_data_is_rejected_and_the_file_is_named() {
     assert_start_fails("group system");
     fs::rename(&set_aside, &snapshots).unwrap();
 
+    // Corrupt the write-ahead log.
     let segment = data.join("wal/00000001.segment");
     flip(&segment, 8200);
     assert_start_fails("00000001.segment");

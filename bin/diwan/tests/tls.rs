@@ -243,20 +243,21 @@ impl TlsNode {
 #[tokio::test]
 async fn tls_and_plaintext_share_each_port_and_the_certificate_is_reloaded() {
     let node = TlsNode::start("[security]\nCERTIFICATE\n[console]\nlisten = 'HOST:8443'");
-    let old = node.client("certs", None);
+    let old_client = node.client("certs", None);
     for port in TLS_PORTS.into_iter().chain(MIXED_PORTS) {
-        assert!(node.serves_tls(&old, port).await, "{port:?}");
+        assert!(node.serves_tls(&old_client, port).await, "{port:?}");
         assert!(node.serves_plaintext(port).await, "{port:?}");
     }
     let console = ("console.listen", 8443, Http);
-    assert!(node.serves_tls(&old, console).await);
+    assert!(node.serves_tls(&old_client, console).await);
 
+    // The connections are counted by transport.
     let accepted = |transport| node.sum_metric(&["diwan_port_connections_total", transport]);
     assert_eq!(accepted("\"tls\""), 19.0);
     // The node's own trace exporter may also have connected by now.
     assert!(accepted("\"plaintext\"") >= 19.0);
 
-    for (tls, scheme) in [(Some(&old), "https"), (None, "http")] {
+    for (tls, scheme) in [(Some(&old_client), "https"), (None, "http")] {
         let services = node.get(tls, 8080, "/services/config").await;
         let url = format!("\"{scheme}://{}:8080/\"", node.server.host);
         assert!(services.contains(&url), "{services}");
@@ -275,17 +276,20 @@ async fn tls_and_plaintext_share_each_port_and_the_certificate_is_reloaded() {
     replace("pem");
     node.server
         .wait_for_log("security.certificate, security.key", 1);
-    assert!(node.serves_tls(&old, TLS_PORTS[0]).await);
+    assert!(node.serves_tls(&old_client, TLS_PORTS[0]).await);
     assert_eq!(expiry(), old_expiry);
 
-    let established = old.connect(node.connect("127.0.0.1", 8848).await).await;
+    // Once the key follows, new connections get the new certificate. Existing ones stay open.
+    let established = old_client
+        .connect(node.connect("127.0.0.1", 8848).await)
+        .await;
     replace("key");
     // The console reloads the same files by itself.
     node.server.wait_for_log("reloaded the certificate", 2);
-    let new = node.client("new", None);
+    let new_client = node.client("new", None);
     for port in TLS_PORTS.into_iter().chain(MIXED_PORTS).chain([console]) {
-        assert!(node.serves_tls(&new, port).await, "{port:?}");
-        assert!(!node.serves_tls(&old, port).await, "{port:?}");
+        assert!(node.serves_tls(&new_client, port).await, "{port:?}");
+        assert!(!node.serves_tls(&old_client, port).await, "{port:?}");
     }
     assert!(expiry() - old_expiry >= 59.0 * 86_400.0);
     assert!(Http.is_served(established.unwrap()).await);
@@ -311,6 +315,7 @@ async fn tls_only_rejects_plaintext_on_every_port_whose_clients_have_tls() {
         assert!(node.serves_plaintext(port).await, "{port:?}");
     }
 
+    // A plaintext HTTP client is told why it is rejected.
     let response = node.get(None, 8848, "/nacos/").await;
     let explanation = "Content-Length: 38\r\nConnection: close\r\n\r\n";
     let (_, body) = response.split_once(explanation).unwrap();
@@ -513,6 +518,7 @@ fn strict_mode_changes_only_the_defaults() {
 }
 
 #[test]
+/// In each text, `CA`, `TOKEN` and `CERTIFICATE` are placeholders that [`check_config`] fills in.
 fn invalid_settings_are_named() {
     for (text, message) in [
         (
@@ -564,6 +570,8 @@ fn the_check_command_reports_the_bound_ports() {
     let saga = anywhere();
     let seata = anywhere();
     let ports = format!("saga.listen = '{saga}'\ntx.listen = '{seata}'\n");
+    // Starts a node, and checks the statuses of the two exposed ports. All other ports must be on
+    // loopback. Returns the exit code and the text output.
     let check = |extra_settings: &str, statuses: [&str; 2]| {
         let node = TlsNode::start(&format!("{ports}{extra_settings}"));
         let (code, json, _) = node.server.cli(&["security", "check", "--json"]);

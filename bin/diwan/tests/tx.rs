@@ -197,6 +197,7 @@ fn operator_can_inspect_and_resolve_an_unfinished_transaction() {
         "no transactions\n"
     );
 
+    // A transaction locks two rows.
     let id = client.begin("transfer");
     client.register_branch(&id, BranchType::At, "jdbc:db", "account:1,2");
     let open = coordinator.cli_ok(&["list"]);
@@ -249,6 +250,7 @@ fn operator_can_inspect_and_resolve_an_unfinished_transaction() {
         "{shown}"
     );
 
+    // Forgetting the stuck transaction releases its locks and archives it.
     assert_eq!(coordinator.status_after(&["forget", &id]), "Finished");
     assert_eq!(coordinator.cli_ok(&["locks"]), "no locks\n");
     let archived = coordinator.cli_ok(&["show", &id]);
@@ -267,6 +269,20 @@ fn operator_can_inspect_and_resolve_an_unfinished_transaction() {
         Message::GlobalStatusResult(Outcome::SUCCESS, GlobalStatus::Finished)
     );
 
+    check_seata_console_routes(&coordinator);
+
+    let (_, metrics) = coordinator.node.http("GET /metrics", "");
+    for line in [
+        "diwan_tx_begun_total 1",
+        "diwan_tx_ended_total{status=\"Finished\"} 1",
+        "diwan_archive_written_total{archive=\"tx\"} 1",
+    ] {
+        assert!(metrics.contains(line), "{metrics}");
+    }
+}
+
+/// Checks that Seata's console lists no open transaction, and shows this node as the leader.
+fn check_seata_console_routes(coordinator: &CoordinatorNode) {
     let console_get = |path: &str| {
         let (code, body) = raw_http_request(&coordinator.console, path, "", "").unwrap();
         (code, serde_json::from_str::<Value>(&body).unwrap())
@@ -286,15 +302,6 @@ fn operator_can_inspect_and_resolve_an_unfinished_transaction() {
         .parse()
         .unwrap();
     assert_eq!(cluster["nodes"][0]["transaction"]["port"], port);
-
-    let (_, metrics) = coordinator.node.http("GET /metrics", "");
-    for line in [
-        "diwan_tx_begun_total 1",
-        "diwan_tx_ended_total{status=\"Finished\"} 1",
-        "diwan_archive_written_total{archive=\"tx\"} 1",
-    ] {
-        assert!(metrics.contains(line), "{metrics}");
-    }
 }
 
 #[test]
@@ -304,9 +311,11 @@ fn console_and_cli_can_stop_resume_and_delete_transactions() {
     coordinator.node.wait_for_ready();
     let mut client = SeataClient::connect(&coordinator.listen);
     client.register_resource_manager("other");
-    let order = |order: &str, query: &str| {
-        let (method, order) = order.split_once(' ').unwrap();
-        let path = format!("{method} /api/v1/console/{order}?{query}");
+
+    // Calls a route of Seata's console, and returns the HTTP status and the `data` field.
+    let console = |request: &str, query: &str| {
+        let (method, route) = request.split_once(' ').unwrap();
+        let path = format!("{method} /api/v1/console/{route}?{query}");
         let (code, body) = raw_http_request(&coordinator.console, &path, "", "").unwrap();
         let output = serde_json::from_str::<Value>(&body).unwrap();
         (code, output["data"].as_str().unwrap_or_default().to_owned())
@@ -314,6 +323,7 @@ fn console_and_cli_can_stop_resume_and_delete_transactions() {
     let stopped = (200, "StopRollbackOrRollbackRetry".to_owned());
     let finished = (200, "Finished".to_owned());
 
+    // An undecided transaction can be neither stopped nor deleted.
     let id = client.begin("transfer");
     let branch = client.register_branch(&id, BranchType::Tcc, "inventory", "");
     let query = format!("xid={id}");
@@ -321,49 +331,56 @@ fn console_and_cli_can_stop_resume_and_delete_transactions() {
         "PUT globalSession/stopGlobalSession",
         "DELETE globalSession/deleteGlobalSession",
     ] {
-        assert!(order(early, &query).0 >= 400, "it is not decided yet");
+        assert!(console(early, &query).0 >= 400, "it is not decided yet");
     }
 
+    // No resource manager serves the branch, so the rollback keeps retrying until it is stopped.
     client.call(&Message::GlobalRollback(xid_request(&id)));
     for wrong in ["changeGlobalStatus", "startGlobalSession"] {
-        assert_eq!(order(&format!("PUT globalSession/{wrong}"), &query).0, 400);
+        assert_eq!(
+            console(&format!("PUT globalSession/{wrong}"), &query).0,
+            400
+        );
     }
     assert_eq!(
-        order("PUT globalSession/stopGlobalSession", &query),
+        console("PUT globalSession/stopGlobalSession", &query),
         stopped
     );
     let stuck = coordinator.cli_ok(&["list", "--stuck"]);
     assert!(stuck.contains(&stopped.1), "{stuck}");
-    let (code, _) = order("PUT globalSession/startGlobalSession", &query);
+    let (code, _) = console("PUT globalSession/startGlobalSession", &query);
     assert_eq!(code, 200);
     assert_eq!(coordinator.status_after(&["stop", &id]), stopped.1);
 
+    // A single branch can be stopped and started, but not twice in a row.
     let branch_query = format!("{query}&branchId={branch}");
-    assert_eq!(order("GET globalLock/check", &branch_query).0, 200);
+    assert_eq!(console("GET globalLock/check", &branch_query).0, 200);
     let stop = "stopBranchSession";
     let start = "startBranchSession";
-    for (what, code) in [(start, 409), (stop, 200), (stop, 409), (start, 200)] {
-        let output = order(&format!("PUT branchSession/{what}"), &branch_query);
-        assert_eq!(output.0, code, "{what}");
+    for (action, code) in [(start, 409), (stop, 200), (stop, 409), (start, 200)] {
+        let output = console(&format!("PUT branchSession/{action}"), &branch_query);
+        assert_eq!(output.0, code, "{action}");
     }
 
+    // Deleting the only branch finishes the transaction.
     let delete = "DELETE branchSession/deleteBranchSession";
-    assert_eq!(order(delete, &format!("{query}&branchId=7")).0, 409);
-    assert_eq!(order(delete, &branch_query), finished);
+    assert_eq!(console(delete, &format!("{query}&branchId=7")).0, 409);
+    assert_eq!(console(delete, &branch_query), finished);
     let ended = coordinator.wait_for_output(&["show", &id], |output| output.contains("duration"));
     assert!(ended.contains("Rollbacked"), "{ended}");
 
+    // In an undecided transaction, a branch cannot be deleted, but single row locks can.
     let id = client.begin("another");
     let undecided = client.register_branch(&id, BranchType::At, "jdbc:db", "account:1,2,3");
     assert_eq!(
-        order(delete, &format!("xid={id}&branchId={undecided}")).0,
+        console(delete, &format!("xid={id}&branchId={undecided}")).0,
         400
     );
 
-    let free = "DELETE globalLock/delete";
+    let delete_lock = "DELETE globalLock/delete";
     let row = |key| format!("xid={id}&resourceId=jdbc:db&tableName=account&pk={key}");
-    assert_eq!(order(free, &row(2)).0, 200);
-    assert_eq!(order(free, &row(2)).0, 409);
+    assert_eq!(console(delete_lock, &row(2)).0, 200);
+    assert_eq!(console(delete_lock, &row(2)).0, 409);
     let unlock = ["unlock", &id, "--resource", "jdbc:db", "--row", "account:3"];
     assert_eq!(coordinator.status_after(&unlock), "Begin");
     let locks = coordinator.cli_ok(&["locks"]);
@@ -371,25 +388,27 @@ fn console_and_cli_can_stop_resume_and_delete_transactions() {
     client.call(&Message::GlobalRollback(xid_request(&id)));
     coordinator.cli_ok(&["forget", &id]);
 
+    // The CLI has the same operations on branches.
     let id = client.begin("a third");
     let branch = client
         .register_branch(&id, BranchType::Tcc, "inventory", "")
         .to_string();
     client.call(&Message::GlobalCommit(xid_request(&id)));
-    let shown = |status: &str| assert!(coordinator.cli_ok(&["show", &id]).contains(status));
+    let assert_shows = |status: &str| assert!(coordinator.cli_ok(&["show", &id]).contains(status));
     coordinator.cli_ok(&["stop", &id, "--branch", &branch]);
-    shown("STOP_RETRY");
+    assert_shows("STOP_RETRY");
     coordinator.cli_ok(&["retry", &id, "--branch", &branch]);
-    shown("Registered");
+    assert_shows("Registered");
     assert_eq!(coordinator.cli(&["forget", &id, "--branch", "0"]).0, 1);
     assert_eq!(
         coordinator.status_after(&["forget", &id, "--branch", &branch]),
         "Finished"
     );
 
+    // A forced deletion works even before the decision.
     let id = client.begin("a fourth");
     let force = "DELETE globalSession/forceDeleteGlobalSession";
-    assert_eq!(order(force, &format!("xid={id}")), finished);
+    assert_eq!(console(force, &format!("xid={id}")), finished);
     assert_eq!(coordinator.cli_ok(&["list"]), "no transactions\n");
 }
 

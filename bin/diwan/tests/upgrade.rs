@@ -155,6 +155,7 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
         wait_for_progress(&acknowledged);
     });
 
+    // Every node has all acknowledged writes, and the periodic job keeps running.
     let acknowledged = acknowledged.into_inner();
     for node in nodes.iter() {
         assert_eq!(
@@ -183,7 +184,7 @@ fn passwords_keys_and_tokens_stay_valid_through_a_rolling_upgrade() {
     );
     let key: Value =
         serde_json::from_str(&nodes[0].wait_for_ok("PUT /config/v1/access-keys/shop", "")).unwrap();
-    let limit = r#"{"password":"open-sesame","role":"viewer","namespaces":["dev"]}"#;
+    let limited_user = r#"{"password":"open-sesame","role":"viewer","namespaces":["dev"]}"#;
 
     // Release 0.1.0 does not support the limit. Later releases do, so a mixed cluster accepts it.
     let released_version = nodes[0].get("/raft/config")["program_version"].as_u64();
@@ -192,6 +193,8 @@ fn passwords_keys_and_tokens_stay_valid_through_a_rolling_upgrade() {
         nodes.iter().for_each(Node::wait_for_upgrade);
     }
 
+    // After each step of the upgrade, log in on every node. All tokens so far must be valid on all
+    // nodes, and so must the access key.
     let mut tokens = Vec::new();
     for upgraded in 0..=nodes.len() {
         if let Some(index) = upgraded.checked_sub(1) {
@@ -202,10 +205,11 @@ fn passwords_keys_and_tokens_stay_valid_through_a_rolling_upgrade() {
 
         if upgraded == 1 && !release_supports_limit {
             // The other nodes would ignore the limit.
-            nodes[0]
-                .wait_for_response("PUT /config/v1/users/bob", limit, |status, _| status == 409);
+            nodes[0].wait_for_response("PUT /config/v1/users/bob", limited_user, |status, _| {
+                status == 409
+            });
         } else if release_supports_limit || upgraded == nodes.len() {
-            nodes[0].wait_for_ok("PUT /config/v1/users/bob", limit);
+            nodes[0].wait_for_ok("PUT /config/v1/users/bob", limited_user);
         }
 
         for node in nodes.iter() {

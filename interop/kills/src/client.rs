@@ -86,6 +86,7 @@ impl Client {
     }
 }
 
+/// Sends one request to the key-value store over Bolt, and returns the content of its response.
 fn exchange_frames(
     stream: &mut TcpStream,
     id: u32,

@@ -132,16 +132,16 @@ fn main() -> ExitCode {
     let faults = group.faults;
     println!("{faults:?}\n{losses:?}\n{history:?}");
 
+    // With an external log store, members write nothing to their own disks.
+    let had_no_disk_fault = arguments.log.is_none()
+        && (losses.sectors_lost == 0 || faults.full_disks > 10 && faults.full_disks_effective == 0);
+    let is_inconclusive = had_no_disk_fault || history.puts == 0 || history.gets == 0;
+
     match outcome {
-        Ok(())
-            // With an external log store, members write nothing to their own disks.
-            if arguments.log.is_none()
-                && (losses.sectors_lost == 0
-                    || faults.full_disks > 10 && faults.full_disks_effective == 0)
-                || history.puts == 0
-                || history.gets == 0 =>
-        {
-            println!("inconclusive: the run had no effective disk fault or no successful operation");
+        Ok(()) if is_inconclusive => {
+            println!(
+                "inconclusive: the run had no effective disk fault or no successful operation"
+            );
             ExitCode::from(2)
         }
         Ok(()) => {
@@ -271,6 +271,7 @@ struct RaftGroup {
 }
 
 impl RaftGroup {
+    /// Sets up the network and starts all members.
     fn start(arguments: &Arguments, seed: u64) -> Result<RaftGroup, String> {
         let absolute = |path: &PathBuf| {
             path.canonicalize()
@@ -330,6 +331,8 @@ impl RaftGroup {
         Ok(group)
     }
 
+    /// Injects random faults until `kills` processes have been killed, and checks after each that
+    /// the group accepts a put again. With `fakes_syncs`, the members' syncs do nothing.
     fn inject_faults(&mut self, kills: u32, fakes_syncs: bool) -> Result<(), String> {
         self.wait_for_put()?;
         if fakes_syncs {

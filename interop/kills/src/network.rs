@@ -45,6 +45,7 @@ impl Network {
 
         for (index, address) in network.addresses.iter_mut().enumerate() {
             address.set_ip(subnet_address(index, 2));
+            // The child holds the namespace open for as long as its standard input is open.
             let mut holder = Command::new("unshare")
                 .args(["--net", "sh", "-c", "echo; exec cat"])
                 .stdin(Stdio::piped())
@@ -62,6 +63,7 @@ impl Network {
                 return Err("unshare could not create a network namespace for a member".to_owned());
             }
 
+            // Connect the namespace to this one, which routes between the members' subnets.
             let router = subnet_address(index, 1);
             let member_ip = subnet_address(index, 2);
             run_ip(&format!(

@@ -133,6 +133,8 @@ pub fn undo_unsynced_changes(
     Ok(losses)
 }
 
+/// Simulates a power failure for one file: its length and each changed sector may revert to an
+/// earlier state. `unsynced` has the file's changes since its last sync, oldest first.
 fn rewind_file(
     path: &Path,
     unsynced: &[&FileChange],
@@ -143,38 +145,7 @@ fn rewind_file(
     let file = File::options().read(true).write(true).open(path)?;
     let current = fs::read(path)?;
 
-    // The states of each sector, newest first.
-    let mut states: BTreeMap<u64, Vec<Vec<u8>>> = BTreeMap::new();
-    for change in unsynced.iter().rev() {
-        let grown_bytes = change.new_length.saturating_sub(change.old_length);
-        let zeros = vec![0; grown_bytes as usize];
-        for (offset, old) in [
-            (change.offset, &change.old),
-            (change.old_length.min(change.new_length), &zeros),
-        ] {
-            let mut consumed = 0;
-            while consumed < old.len() as u64 {
-                let sector = (offset + consumed) / SECTOR_BYTES;
-                let sector_offset = (offset + consumed) % SECTOR_BYTES;
-                let bytes = (SECTOR_BYTES - sector_offset).min(old.len() as u64 - consumed);
-
-                let versions = states.entry(sector).or_insert_with(|| {
-                    let start = current.len().min((sector * SECTOR_BYTES) as usize);
-                    let end = current.len().min(start + SECTOR_BYTES as usize);
-                    let mut state = current[start..end].to_vec();
-                    state.resize(SECTOR_BYTES as usize, 0);
-                    vec![state]
-                });
-                let mut state = versions[versions.len() - 1].clone();
-                state[sector_offset as usize..(sector_offset + bytes) as usize]
-                    .copy_from_slice(&old[consumed as usize..(consumed + bytes) as usize]);
-                if state != versions[versions.len() - 1] {
-                    versions.push(state);
-                }
-                consumed += bytes;
-            }
-        }
-    }
+    let states = sector_states(&current, unsynced);
 
     let durable_length = unsynced[0].old_length;
     let length = match share {
@@ -209,6 +180,45 @@ fn rewind_file(
     Ok(())
 }
 
+/// Returns the states of each changed sector, newest first. They result from undoing the changes
+/// one by one, starting from the file's `current` content.
+fn sector_states(current: &[u8], unsynced: &[&FileChange]) -> BTreeMap<u64, Vec<Vec<u8>>> {
+    let mut states: BTreeMap<u64, Vec<Vec<u8>>> = BTreeMap::new();
+    for change in unsynced.iter().rev() {
+        // Undoing a change restores the overwritten bytes, and zeroes those that it appended.
+        let grown_bytes = change.new_length.saturating_sub(change.old_length);
+        let zeros = vec![0; grown_bytes as usize];
+        for (offset, old) in [
+            (change.offset, &change.old),
+            (change.old_length.min(change.new_length), &zeros),
+        ] {
+            let mut consumed = 0;
+            while consumed < old.len() as u64 {
+                let sector = (offset + consumed) / SECTOR_BYTES;
+                let sector_offset = (offset + consumed) % SECTOR_BYTES;
+                let bytes = (SECTOR_BYTES - sector_offset).min(old.len() as u64 - consumed);
+
+                let versions = states.entry(sector).or_insert_with(|| {
+                    let start = current.len().min((sector * SECTOR_BYTES) as usize);
+                    let end = current.len().min(start + SECTOR_BYTES as usize);
+                    let mut state = current[start..end].to_vec();
+                    state.resize(SECTOR_BYTES as usize, 0);
+                    vec![state]
+                });
+                let mut state = versions[versions.len() - 1].clone();
+                state[sector_offset as usize..(sector_offset + bytes) as usize]
+                    .copy_from_slice(&old[consumed as usize..(consumed + bytes) as usize]);
+                if state != versions[versions.len() - 1] {
+                    versions.push(state);
+                }
+                consumed += bytes;
+            }
+        }
+    }
+    states
+}
+
+/// Undoes a share of the unsynced directory changes. Each directory loses its newest ones.
 fn rewind_names(
     root: &Path,
     journal_directory: &Path,
@@ -217,16 +227,16 @@ fn rewind_names(
     random: &mut Random,
     losses: &mut Losses,
 ) -> io::Result<()> {
-    let mut unsynced: BTreeMap<u64, u64> = BTreeMap::new();
+    let mut unsynced_counts: BTreeMap<u64, u64> = BTreeMap::new();
     for (number, directory, _) in &journal.names {
         if !journal.is_durable(*directory, *number) {
-            *unsynced.entry(*directory).or_default() += 1;
+            *unsynced_counts.entry(*directory).or_default() += 1;
         }
     }
-    losses.names += unsynced.values().sum::<u64>();
+    losses.names += unsynced_counts.values().sum::<u64>();
 
     // Number of changes to undo in each directory, newest first.
-    let mut lost: BTreeMap<u64, u64> = unsynced
+    let mut lost: BTreeMap<u64, u64> = unsynced_counts
         .into_iter()
         .map(|(directory, count)| {
             let lost = match share {
@@ -265,6 +275,7 @@ fn undo_name_change(
     journal_directory: &Path,
     change: &NameChange,
 ) -> io::Result<bool> {
+    // `disk.c` keeps a deleted or overwritten file under a number. 0 means that there is none.
     let kept = |number: &u64| journal_directory.join(number.to_string());
     let restore = |number: &u64, name: &Path| {
         if *number != 0 && kept(number).exists() {
@@ -326,6 +337,8 @@ fn paths_by_inode(roots: &[&Path]) -> io::Result<HashMap<u64, PathBuf>> {
     Ok(paths)
 }
 
+/// Parses the journal that `disk.c` writes. Each record has a length, a kind and an inode. The
+/// kinds are write (`w`), sync (`s`), create (`c`), unlink (`u`) and rename (`r`).
 fn parse_journal(mut bytes: &[u8]) -> io::Result<Journal> {
     let malformed = || io::Error::new(io::ErrorKind::InvalidData, "malformed disk.c journal");
     let mut journal = Journal::default();

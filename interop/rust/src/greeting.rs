@@ -158,6 +158,7 @@ impl Handler for Greeter {
             return send_greeting(&mut responder, &response);
         }
 
+        // On a server, the text selects the behaviour that a case wants to test.
         match text {
             "count" => send_greeting(
                 &mut responder,

@@ -95,6 +95,8 @@ fn upper_case(words: HashSet<Option<String>>) -> HashSet<Option<String>> {
     words.into_iter().map(upper).collect()
 }
 
+/// Changes every field in a predictable way, so that a caller can tell that each one was decoded
+/// and encoded.
 fn transform_all_fields(value: Everything) -> Everything {
     Everything {
         flag: !value.flag,

@@ -8,7 +8,7 @@ use axum::response::{IntoResponse as _, Response};
 use diwan_core_metrics::{Format, Meter};
 use diwan_service_role::Availability;
 use diwan_storage_raft::PeerId;
-use diwan_storage_runtime::GroupMetrics;
+use diwan_storage_runtime::{GroupMetrics, NodeMetrics};
 use diwan_wire_admin::ApiError;
 
 use super::Admin;
@@ -23,6 +23,8 @@ pub(crate) async fn check_liveness(State(admin): State<Admin>) -> Result<&'stati
         .map_or(Ok("live\n"), |reason| Err(ApiError::unavailable(reason)))
 }
 
+/// Succeeds if the node can serve clients. Otherwise the error names the node's own failure, or
+/// everything that it is still waiting for.
 pub(crate) async fn check_readiness(State(admin): State<Admin>) -> Result<&'static str, ApiError> {
     if admin.stopping.load(Relaxed) {
         return Err(ApiError::unavailable("the node is stopping"));
@@ -49,6 +51,34 @@ pub(crate) async fn check_readiness(State(admin): State<Admin>) -> Result<&'stat
         return Err(ApiError::unavailable("the disk does not finish its writes"));
     }
 
+    let mut waiting = unready_groups_and_roles(&admin, &metrics, &health);
+
+    let logs = admin.external_logs().await.unwrap_or_default();
+    let id = metrics.id.to_string();
+    for log in &logs {
+        match &log.status.owner {
+            None => waiting.push(format!("{}: the log has no owner", log.name)),
+            Some(owner) if *owner == id && !log.leading => waiting.push(format!(
+                "{}: the new owner is still replaying the log",
+                log.name
+            )),
+            Some(_) => {}
+        }
+    }
+
+    if waiting.is_empty() {
+        Ok("ready\n")
+    } else {
+        Err(ApiError::unavailable(waiting.join("; ")))
+    }
+}
+
+/// Describes each Raft group in use that is not ready, and each role that should run but does not.
+fn unready_groups_and_roles(
+    admin: &Admin,
+    metrics: &NodeMetrics,
+    health: &HealthReport,
+) -> Vec<String> {
     // Only the leaders' reports show which groups exist without this node.
     let mut leaders = metrics
         .groups
@@ -78,11 +108,12 @@ pub(crate) async fn check_readiness(State(admin): State<Admin>) -> Result<&'stat
         .filter(is_used)
         .filter_map(|group| {
             let reason = unready_reason(&metrics.id, group)
-                .or_else(|| describe_stall(&health, &group.name))?;
+                .or_else(|| describe_stall(health, &group.name))?;
             Some(format!("{}: {reason}", group.name))
         })
         .collect();
 
+    // A role counts only if all of its logs are in use.
     for role in admin
         .roles
         .iter()
@@ -104,24 +135,7 @@ pub(crate) async fn check_readiness(State(admin): State<Admin>) -> Result<&'stat
         }
     }
 
-    let logs = admin.external_logs().await.unwrap_or_default();
-    let id = metrics.id.to_string();
-    for log in &logs {
-        match &log.status.owner {
-            None => waiting.push(format!("{}: the log has no owner", log.name)),
-            Some(owner) if *owner == id && !log.leading => waiting.push(format!(
-                "{}: the new owner is still replaying the log",
-                log.name
-            )),
-            Some(_) => {}
-        }
-    }
-
-    if waiting.is_empty() {
-        Ok("ready\n")
-    } else {
-        Err(ApiError::unavailable(waiting.join("; ")))
-    }
+    waiting
 }
 
 fn describe_stall(health: &HealthReport, group: &str) -> Option<String> {

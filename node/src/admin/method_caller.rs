@@ -49,6 +49,8 @@ fn parse_body(body: &[u8]) -> serde_json::Result<CallMethod> {
     serde_json::from_value(parse_exact_json(body)?)
 }
 
+/// Calls a method of a SOFARPC provider with JSON arguments. An exception that the method throws is
+/// part of the result, not an error.
 async fn call_method(request: MethodRequest) -> Reply<CallResult> {
     let MethodRequest {
         address,
@@ -58,13 +60,17 @@ async fn call_method(request: MethodRequest) -> Reply<CallResult> {
         body,
     } = request;
     let body = parse_body(&body).map_err(ApiError::invalid)?;
-    let (method, declared) =
+    let (method, declared_types) =
         parse_method(&method).map_err(|reason| ApiError::invalid_field("method", reason))?;
-    let count = body.arguments.len();
-    if count > ARGUMENTS_MAX || declared.as_ref().is_some_and(|types| types.len() != count) {
+    let argument_count = body.arguments.len();
+    if argument_count > ARGUMENTS_MAX
+        || declared_types
+            .as_ref()
+            .is_some_and(|types| types.len() != argument_count)
+    {
         return Err(ApiError::invalid_field(
             "arguments",
-            format!("the method cannot have {count} arguments"),
+            format!("the method cannot have {argument_count} arguments"),
         ));
     }
 
@@ -86,13 +92,14 @@ async fn call_method(request: MethodRequest) -> Reply<CallResult> {
         interface: &interface,
         method,
         arguments: &arguments,
-        declared_types: declared.as_deref(),
+        declared_types: declared_types.as_deref(),
         types: &Types::default(),
         allows_arity_mismatch: false,
     };
 
     let consumer = &consumer;
     let options = &CallOptions::default();
+    // Without declared types, the call may be attempted with several signatures.
     let attempt = |signature: Vec<String>, values: Vec<Value<'static>>| async move {
         let signature: Vec<&str> = signature.iter().map(String::as_str).collect();
         consumer.generic(method, &signature, &values, options).await

@@ -145,6 +145,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .into_router()
         .merge(probes);
 
+    // Forward `/ROLE/v1/..` to each role, once this node is current in the role's logs.
     for (index, role) in admin.roles.iter().enumerate() {
         let groups = RouteLogs::new(
             &*admin.cluster,
@@ -163,10 +164,12 @@ pub(crate) fn router(admin: Admin) -> Router {
         Extension(method_caller::METHOD_CALLER),
     ));
     let audit = middleware::from_fn_with_state(admin.audit.clone(), audit_admin_requests);
-    let list = async move |headers: HeaderMap| {
+    let index_page = async move |headers: HeaderMap| {
         console_assets::index_page(&headers).unwrap_or_else(|| help_text().into_response())
     };
 
+    // The aggregating routes and the console's streams call the other routes internally. Each gets
+    // a copy of the router that checks the caller's permissions again.
     let pages = admin.pages.clone();
     let authorized = middleware::from_fn(authorize_request);
     let aggregates = ApiRouter::new((admin, router.clone().layer(authorized.clone())))
@@ -179,7 +182,7 @@ pub(crate) fn router(admin: Admin) -> Router {
         .routes()
         .merge(console_assets::asset_routes())
         .merge(router)
-        .bind_axum(routes::INDEX, list)
+        .bind_axum(routes::INDEX, index_page)
         .fallback(reject_unknown_route)
         // `limits::admin_body_rules` has already applied the limit of the route.
         .layer(DefaultBodyLimit::disable())

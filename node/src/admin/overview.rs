@@ -73,11 +73,14 @@ async fn fetch_totals(reader: &RouteReader) -> OverviewTotals {
     }
 }
 
+/// Collects the console's start page from the routes of all roles, concurrently and with the
+/// caller's permissions. A part that cannot be read is left out.
 pub(super) async fn show_overview(routes: RouteReaderState, call: ApiRequest) -> Reply<Overview> {
     let reader = RouteReader::new(routes, &call)?;
     let cluster = async {
         let cluster = reader.admin.cluster_status().await;
         let names = cluster.nodes.iter().map(|node| node.node.clone()).collect();
+        // A caller that is limited to namespaces gets no details of the nodes.
         if reader.caller.require(Role::Viewer).is_err() {
             return (cluster, None);
         }
@@ -90,12 +93,12 @@ pub(super) async fn show_overview(routes: RouteReaderState, call: ApiRequest) ->
     let (
         (cluster, nodes),
         totals,
-        failing,
-        unserved,
+        failing_jobs,
+        unserved_jobs,
         groups,
         transactions,
-        stuck,
-        retrying,
+        stuck_sagas,
+        retrying_sagas,
         services,
         breakers,
         alerts,
@@ -123,16 +126,16 @@ pub(super) async fn show_overview(routes: RouteReaderState, call: ApiRequest) ->
         nodes,
         totals: OverviewTotals {
             open_transactions: transactions.as_ref().map(|list| list.open),
-            live_sagas: stuck.as_ref().map(|list| list.living),
+            live_sagas: stuck_sagas.as_ref().map(|list| list.living),
             ..totals
         },
-        failing_jobs: failing.map(|list| summarize_affected(list.jobs, list.total)),
-        unserved_jobs: unserved.map(|list| summarize_affected(list.jobs, list.total)),
+        failing_jobs: failing_jobs.map(|list| summarize_affected(list.jobs, list.total)),
+        unserved_jobs: unserved_jobs.map(|list| summarize_affected(list.jobs, list.total)),
         lagging_groups: groups,
         stuck_transactions: transactions
             .map(|list| summarize_affected(list.transactions, list.total)),
-        stuck_sagas: stuck.map(|list| summarize_affected(list.sagas, list.total)),
-        retrying_sagas: retrying.map(|list| summarize_affected(list.sagas, list.total)),
+        stuck_sagas: stuck_sagas.map(|list| summarize_affected(list.sagas, list.total)),
+        retrying_sagas: retrying_sagas.map(|list| summarize_affected(list.sagas, list.total)),
         unavailable_services: services.map(|list| summarize_affected(list.services, list.total)),
         open_breakers: breakers.map(|items| summarize_affected(items, None)),
         firing_alerts: alerts.map(|mut list| {

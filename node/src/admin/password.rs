@@ -9,6 +9,7 @@ use diwan_wire_admin::{ApiError, Empty, ErrorCode, Reason};
 
 use super::Admin;
 
+/// Changes the caller's own password, after checking the current one.
 pub(super) async fn change_password(admin: Admin, call: ApiRequest) -> Reply<Empty> {
     let caller = call.extension::<Principal>()?;
     // The name of a user from an identity provider may equal that of a stored user.
@@ -40,6 +41,7 @@ pub(super) async fn change_password(admin: Admin, call: ApiRequest) -> Reply<Emp
         }
     }
 
+    // Hashing is deliberately slow, so it must not block the runtime.
     let password = tokio::task::spawn_blocking(move || hash_password(&new_password)).await;
     let change = UserChange::Password {
         name: name.to_owned(),

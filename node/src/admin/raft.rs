@@ -43,6 +43,7 @@ pub(super) async fn show_group(admin: Admin, call: ApiRequest) -> Reply<RaftGrou
     )))
 }
 
+/// Converts the state of a Raft group on `node` to its form in the admin API.
 pub(crate) fn describe_group(node: &PeerId, group: &GroupMetrics) -> RaftGroup {
     let status = &group.status;
     let names = |peers: &[PeerId]| peers.iter().map(PeerId::to_string).collect::<Vec<_>>();

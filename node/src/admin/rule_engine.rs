@@ -19,6 +19,7 @@ fn validate_rules(rules: &Value) -> (Vec<RuleError>, Vec<RuleError>) {
     }
 }
 
+/// Replays recorded calls of a resource against `rules`, and counts how many would be blocked.
 fn replay_recordings(
     Replay {
         resource,
@@ -46,6 +47,7 @@ fn replay_recordings(
             .map_err(|error| invalid(&error))?
             .split_whitespace()
         {
+            // The output has a word for each run of equal decisions, such as `pass*3` or `flow`.
             let (decision, times) = run.split_once('*').unwrap_or((run, "1"));
             let times = times.parse().unwrap_or(1);
             result.calls += times;

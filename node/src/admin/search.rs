@@ -67,6 +67,7 @@ impl Search<'_> {
         self.reader.get(&path).await
     }
 
+    /// Returns the objects of all roles whose names contain the search text.
     async fn find_by_name(&self) -> Vec<SearchHit> {
         let (configs, services, jobs, topics, groups, machines, applications) = tokio::join!(
             self.fetch_matching::<ConfigItemList>("/config/v1/items"),
@@ -135,18 +136,20 @@ impl Search<'_> {
         hits
     }
 
+    /// Returns the runs, messages, transactions, sagas and traces that the search text identifies.
+    /// An ID is looked up only in the roles whose IDs have its form.
     async fn find_by_id(&self) -> Vec<SearchHit> {
         let text = self.text;
         let is_number = |text: &str| text.parse::<u64>().is_ok();
         let is_trace =
-            (16..=32).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_hexdigit());
+            (16..=32).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         let by_key = format!(
             "/mq/v1/messages?key={}&limit={}&body_bytes_max=0",
             percent_encode(text),
             self.limit
         );
 
-        let (run, message, keyed, transaction, saga, live_sagas, trace) = tokio::join!(
+        let (run, message, keyed_messages, transaction, saga, live_sagas, trace) = tokio::join!(
             self.fetch_by_id::<Run>("/job/v1/runs", is_number(text)),
             self.fetch_by_id::<Message>("/mq/v1/messages", text.len() >= MESSAGE_ID_BYTES_MIN),
             self.reader.get::<MessageList>(&by_key),
@@ -160,34 +163,32 @@ impl Search<'_> {
         );
 
         let mut hits = Vec::new();
-        hits.extend(trace.map(|it| {
-            search_hit(
-                SearchKind::Trace,
-                &it.trace,
-                &format!("{} {}", it.service, it.operation),
-            )
+        hits.extend(trace.map(|root| {
+            let name = format!("{} {}", root.service, root.operation);
+            search_hit(SearchKind::Trace, &root.trace, &name)
         }));
-        hits.extend(transaction.map(|it| search_hit(SearchKind::Transaction, &it.xid, &it.name)));
-        hits.extend(run.map(|it| search_hit(SearchKind::Run, &it.id.to_string(), &it.job)));
+        hits.extend(transaction.map(|transaction| {
+            search_hit(SearchKind::Transaction, &transaction.xid, &transaction.name)
+        }));
+        hits.extend(run.map(|run| search_hit(SearchKind::Run, &run.id.to_string(), &run.job)));
+
         let messages = message
             .into_iter()
-            .chain(keyed.into_iter().flat_map(|list| list.messages));
-        hits.extend(messages.map(|it| SearchHit {
-            topic: Some(it.topic),
-            ..search_hit(SearchKind::Message, &it.id, text)
+            .chain(keyed_messages.into_iter().flat_map(|list| list.messages));
+        hits.extend(messages.map(|message| SearchHit {
+            topic: Some(message.topic),
+            ..search_hit(SearchKind::Message, &message.id, text)
         }));
 
         // The list also matches the name of the definition, which has a hit of its own.
         let has_text = |name: &str| ListQuery::contains_ignoring_case(name, text);
         let other_sagas = live_sagas.into_iter().flat_map(|list| list.sagas);
-        let other_sagas = other_sagas.filter(|it| {
-            it.id != text && (has_text(&it.id) || it.business_key.as_deref().is_some_and(has_text))
+        let other_sagas = other_sagas.filter(|saga| {
+            saga.id != text
+                && (has_text(&saga.id) || saga.business_key.as_deref().is_some_and(has_text))
         });
-        hits.extend(
-            saga.into_iter()
-                .chain(other_sagas)
-                .map(|it| search_hit(SearchKind::Saga, &it.id, &it.id)),
-        );
+        let sagas = saga.into_iter().chain(other_sagas);
+        hits.extend(sagas.map(|saga| search_hit(SearchKind::Saga, &saga.id, &saga.id)));
 
         hits
     }

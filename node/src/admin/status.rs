@@ -7,12 +7,14 @@ use diwan_wire_admin::server::{ApiRequest, Reply};
 
 use super::{Admin, cluster_status, health};
 
+/// Summarizes this node for `diwan status`: its readiness, all problems, and the state and the
+/// addresses of each role.
 pub(super) async fn show_status(admin: Admin, call: ApiRequest) -> Reply<NodeStatus> {
-    let readiness = health::check_readiness(State(admin.clone())).await.err();
+    let readiness_error = health::check_readiness(State(admin.clone())).await.err();
     let Json(cluster) = cluster_status(admin.clone(), call).await?;
 
     let mut problems = Vec::from_iter(
-        readiness
+        readiness_error
             .as_ref()
             .map(|reason| format!("not ready: {reason}")),
     );
@@ -45,7 +47,7 @@ pub(super) async fn show_status(admin: Admin, call: ApiRequest) -> Reply<NodeSta
     Ok(Json(NodeStatus {
         node: admin.backups.name.clone(),
         version: admin.backups.version.to_owned(),
-        ready: readiness.is_none(),
+        ready: readiness_error.is_none(),
         cluster: cluster.verdict,
         problems,
         roles: roles.collect(),

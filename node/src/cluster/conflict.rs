@@ -60,34 +60,36 @@ pub(crate) fn explain_conflict(
     let in_conflict = groups
         .iter()
         .filter(|group| other_id(&group.status).is_some());
-    let shown = in_conflict.min_by_key(|group| group.name != system);
-    let Some((own, other)) =
-        shown.and_then(|group| group.status.cluster_id.zip(other_id(&group.status)))
+    // Prefer the system group, because `false` sorts first.
+    let reported_group = in_conflict.min_by_key(|group| group.name != system);
+    let Some((own_cluster, other_cluster)) =
+        reported_group.and_then(|group| group.status.cluster_id.zip(other_id(&group.status)))
     else {
         return Vec::new();
     };
 
-    let foreign = groups
+    let foreign_nodes = groups
         .iter()
         .flat_map(|group| &group.status.foreign_members);
-    let foreign: BTreeSet<String> = foreign.map(|(peer, _)| peer.to_string()).collect();
-    let foreign = if foreign.is_empty() {
+    let foreign_nodes: BTreeSet<String> = foreign_nodes.map(|(peer, _)| peer.to_string()).collect();
+    let foreign_nodes = if foreign_nodes.is_empty() {
         "a member that is now unreachable or empty".to_owned()
     } else {
-        Vec::from_iter(foreign).join(", ")
+        Vec::from_iter(foreign_nodes).join(", ")
     };
 
-    let (own_age, other_age) = if own < other {
+    // Cluster IDs are ordered by their creation time.
+    let (own_age, other_age) = if own_cluster < other_cluster {
         ("older", "younger")
     } else {
         ("younger", "older")
     };
     let mut lines = vec![format!(
         "Two clusters use the same node names. This node, {node}, belongs to the {own_age} {}. The \
-         {other_age} {} has the data of {foreign}. This happens when nodes start with empty data \
+         {other_age} {} has the data of {foreign_nodes}. This happens when nodes start with empty data \
          directories. Neither cluster has overwritten the other.",
-        describe_cluster(own),
-        describe_cluster(other),
+        describe_cluster(own_cluster),
+        describe_cluster(other_cluster),
     )];
 
     if groups
@@ -106,7 +108,7 @@ pub(crate) fn explain_conflict(
         );
     } else {
         lines.push(format!(
-            "This cluster still works. Stop {foreign}, move its data directory away, and start it \
+            "This cluster still works. Stop {foreign_nodes}, move its data directory away, and start it \
              with --join."
         ));
     }

@@ -49,6 +49,7 @@ pub(super) async fn examine_members(
             member.is_alive = Some(false);
         }
 
+        // A member's last health report counts only while that member is reachable.
         let is_reachable = report.is_some() || member.is_alive == Some(true);
         let health = health_reports.get(name).filter(|_| is_reachable);
         let failure = describe_failure(name, member, report, health);

@@ -126,7 +126,7 @@ pub(crate) async fn apply_membership_change(
     let wait = query.wait_ms.map_or(START_TIMEOUT, Duration::from_millis);
     let mut rows = Vec::new();
     let mut done = true;
-    let (groups, unknown) = voters_by_group(node).await;
+    let (groups, skipped_groups) = voters_by_group(node).await;
     if groups.is_empty() {
         return Err(NO_MEMBER);
     }
@@ -138,6 +138,7 @@ pub(crate) async fn apply_membership_change(
     };
     let replaces_non_member =
         matches!(change, MembershipChange::Replace(old, new) if !is_voter(old) && !is_voter(new));
+    // A new node may still be starting, unless it is already a voter everywhere.
     if let (_, Some(new)) = change.removed_and_added()
         && !replaces_non_member
         && !groups
@@ -161,17 +162,7 @@ pub(crate) async fn apply_membership_change(
         .values()
         .flatten()
         .any(|report| !report.damaged_logs.is_empty());
-    let health = monitor.reports();
-    let cannot_write = |name: &str| {
-        health
-            .get(name)
-            .is_some_and(|report| report.is_disk_hung || report.is_disk_full)
-    };
-    let failed_members: Vec<String> = reports
-        .into_iter()
-        .filter(|(name, report)| report.is_err() || cannot_write(name))
-        .map(|(name, _)| name)
-        .collect();
+    let failed_members = failed_members(reports, monitor);
 
     for (group, current_voters) in &groups {
         let result = match change {
@@ -202,19 +193,55 @@ pub(crate) async fn apply_membership_change(
         });
     }
 
-    let note = match change {
+    let mut notes = Vec::new();
+    match change {
         MembershipChange::Remove(peer) if !is_voter(peer) => {
-            Some(format!("{peer} is not a member of the cluster"))
+            notes.push(format!("{peer} is not a member of the cluster"));
         }
-        _ if !unknown.is_empty() => Some(format!(
+        _ if !skipped_groups.is_empty() => notes.push(format!(
             "skipped groups that this node is not a member of: {}; repeat the command on a \
              member of those groups",
-            unknown.join(", ")
+            skipped_groups.join(", ")
         )),
-        _ => None,
+        _ => {}
+    }
+    notes.extend(warnings_after_change(monitor, change, &rows, has_damage).await);
+
+    Ok(MembershipResult {
+        done,
+        groups: rows,
+        note: (!notes.is_empty()).then(|| notes.join("\n")),
+    })
+}
+
+/// Returns the members that did not respond to the probe, or whose disk is hung or full.
+fn failed_members(
+    reports: BTreeMap<String, Result<NodeReport, String>>,
+    monitor: &Monitor,
+) -> Vec<String> {
+    let health = monitor.reports();
+    let cannot_write = |name: &str| {
+        health
+            .get(name)
+            .is_some_and(|report| report.is_disk_hung || report.is_disk_full)
     };
 
-    let mut notes = Vec::from_iter(note);
+    reports
+        .into_iter()
+        .filter(|(name, report)| report.is_err() || cannot_write(name))
+        .map(|(name, _)| name)
+        .collect()
+}
+
+/// Returns warnings about the data of a removed node and about the settings of an added one.
+/// `has_damage` is true if any member has a damaged file.
+async fn warnings_after_change(
+    monitor: &Monitor,
+    change: &MembershipChange,
+    rows: &[GroupChange],
+    has_damage: bool,
+) -> Vec<String> {
+    let mut notes = Vec::new();
     if let (Some(old), _) = change.removed_and_added()
         && has_damage
     {
@@ -232,11 +259,7 @@ pub(crate) async fn apply_membership_change(
         notes.extend(differences.map(|difference| format!("Warning: {difference}")));
     }
 
-    Ok(MembershipResult {
-        done,
-        groups: rows,
-        note: (!notes.is_empty()).then(|| notes.join("\n")),
-    })
+    notes
 }
 
 /// Returns whether a log is damaged on all other reachable members, but is not known to be damaged
@@ -268,6 +291,7 @@ fn may_have_the_only_good_copy(
     })
 }
 
+/// Applies `change` to one group. Returns whether the group needed it, and its voters afterwards.
 async fn change_group(
     node: &NodeHandle,
     group: &str,
@@ -282,6 +306,8 @@ async fn change_group(
         return Ok((false, voters));
     };
 
+    // Check that the working voters will still be a majority. `staying` has an entry for each
+    // future voter, which is true if that voter works.
     let (removed, added) = change.removed_and_added();
     let others = voters.iter().filter(|voter| {
         ![removed, added]

@@ -187,41 +187,44 @@ pub(crate) async fn has_duplicate_node(settings: &Settings) -> bool {
         return false;
     }
 
+    let name = request_node_name(settings);
+    matches!(tokio::time::timeout(REQUEST_TIMEOUT, name).await, Ok(Some(name)) if name == settings.node)
+}
+
+/// Returns the name of the node that responds at this node's advertised address, if there is one.
+async fn request_node_name(settings: &Settings) -> Option<PeerId> {
     let node = &settings.node;
     let security = &settings.security;
-    let name = async {
-        // Try a plain TCP connection first. Usually nothing listens there, and the RPC client would
-        // log a warning.
-        let host = node.host().trim_matches(['[', ']']);
-        TcpStream::connect((host, node.port())).await.ok()?;
 
-        let client = CliClient::new(
-            REQUEST_TIMEOUT,
-            security.token.clone(),
-            security.tls.as_ref(),
-        );
-        let mut client = client.ok()?;
-        let request = serde_json::to_vec(&LeaderRequest::default()).ok()?;
-        let Ok(response) = client
-            .call(node, CLUSTER_REQUEST_CLASS, &request)
-            .await
-            .ok()?
-            .await
-        else {
-            // A node that serves only its members still reports its name.
-            let name = client.call(node, NAME_CLASS, &[]).await.ok()?.await.ok()?;
-            return std::str::from_utf8(&name).ok()?.parse().ok();
-        };
+    // Try a plain TCP connection first. Usually nothing listens there, and the RPC client would
+    // log a warning.
+    let host = node.host().trim_matches(['[', ']']);
+    TcpStream::connect((host, node.port())).await.ok()?;
 
-        let response: LeaderResponse = serde_json::from_slice(&response).ok()?;
-        NodeReport::deserialize(response.answer)
-            .ok()?
-            .name
-            .parse::<PeerId>()
-            .ok()
+    let client = CliClient::new(
+        REQUEST_TIMEOUT,
+        security.token.clone(),
+        security.tls.as_ref(),
+    );
+    let mut client = client.ok()?;
+    let request = serde_json::to_vec(&LeaderRequest::default()).ok()?;
+    let Ok(response) = client
+        .call(node, CLUSTER_REQUEST_CLASS, &request)
+        .await
+        .ok()?
+        .await
+    else {
+        // A node that serves only its members still reports its name.
+        let name = client.call(node, NAME_CLASS, &[]).await.ok()?.await.ok()?;
+        return std::str::from_utf8(&name).ok()?.parse().ok();
     };
 
-    matches!(tokio::time::timeout(REQUEST_TIMEOUT, name).await, Ok(Some(name)) if name == *node)
+    let response: LeaderResponse = serde_json::from_slice(&response).ok()?;
+    NodeReport::deserialize(response.answer)
+        .ok()?
+        .name
+        .parse::<PeerId>()
+        .ok()
 }
 
 /// Handles a request from another node or from this one.
@@ -249,6 +252,7 @@ fn handle_request(
         });
     }
 
+    // A request without a group asks for the node's own report.
     if group.is_empty() {
         let node = node.clone();
         tokio::spawn(async move {
@@ -260,6 +264,7 @@ fn handle_request(
         return;
     }
 
+    // A request without an operation asks for the group's status and its live members.
     let operation = match operation {
         None => Operation::Peers { alive: true },
         Some((name, parameters)) => match Operation::parse(&name, &parameters) {

@@ -75,30 +75,15 @@ pub(crate) async fn collect_cluster_status(
     monitor: &Monitor,
     system_group: &str,
 ) -> ClusterStatus {
-    let mut rows = Vec::new();
-    let mut problems = Vec::new();
     let mut members = BTreeMap::<String, MemberHealth>::new();
-    let mut memberships = BTreeSet::new();
+    let mut rows = query_group_rows(node, &mut members).await;
 
-    for (group, known_voters, report) in query_leaders(node).await {
-        match report {
-            Ok(report) => {
-                let row = group_row(group, report, &mut members);
-                memberships.insert(row.voters.iter().cloned().collect::<BTreeSet<String>>());
-                rows.push(row);
-            }
-            Err(reason) => {
-                for voter in &known_voters {
-                    members.entry(voter.clone()).or_default();
-                }
-                problems.push(format!("{group}: {reason}"));
-                rows.push(ClusterGroup {
-                    group,
-                    voters: known_voters,
-                    error: Some(reason),
-                    ..ClusterGroup::default()
-                });
-            }
+    let mut problems = Vec::new();
+    let mut memberships = BTreeSet::new();
+    for row in &rows {
+        match &row.error {
+            Some(reason) => problems.push(format!("{}: {reason}", row.group)),
+            None => _ = memberships.insert(BTreeSet::from_iter(row.voters.iter().cloned())),
         }
     }
 
@@ -125,6 +110,7 @@ pub(crate) async fn collect_cluster_status(
 
     problems.extend(member_health::examine_members(node, monitor, &mut members).await);
     problems.extend(monitor.settings_differences());
+    // A voter counts only if its leader reaches it and it has not failed otherwise.
     for row in rows.iter_mut().filter(|row| row.error.is_none()) {
         let is_working =
             |name: &&String| members.get(*name).is_some_and(|member| !member.has_failed);
@@ -136,6 +122,7 @@ pub(crate) async fn collect_cluster_status(
     let tolerated_failures = rows.iter().map(|row| row.may_fail.unwrap_or(0));
     let tolerated_failures = tolerated_failures.min();
 
+    // A conflict or a fence stops this node, so it goes before all other problems.
     let mut stop_reason = None;
     let mut cluster_id = None;
     if let Some(own_metrics) = node.metrics().await {
@@ -187,6 +174,32 @@ pub(crate) async fn collect_cluster_status(
         nodes: nodes.collect(),
         groups: rows,
     }
+}
+
+/// Returns a row for each group from its leader's report, and adds the voters to `members`. A group
+/// whose leader does not respond gets a row with the error and the voters that this node knows.
+async fn query_group_rows(
+    node: &NodeHandle,
+    members: &mut BTreeMap<String, MemberHealth>,
+) -> Vec<ClusterGroup> {
+    let mut rows = Vec::new();
+    for (group, known_voters, report) in query_leaders(node).await {
+        match report {
+            Ok(report) => rows.push(group_row(group, report, members)),
+            Err(reason) => {
+                for voter in &known_voters {
+                    members.entry(voter.clone()).or_default();
+                }
+                rows.push(ClusterGroup {
+                    group,
+                    voters: known_voters,
+                    error: Some(reason),
+                    ..ClusterGroup::default()
+                });
+            }
+        }
+    }
+    rows
 }
 
 /// Converts a leader's report, and adds what it shows about the voters to `members`.

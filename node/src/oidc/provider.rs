@@ -170,6 +170,7 @@ impl Provider {
         Ok(claims)
     }
 
+    /// Redeems an authorization code at the provider's token endpoint.
     async fn request_tokens(
         &self,
         settings: &Settings,
@@ -186,6 +187,8 @@ impl Provider {
             ("code_verifier", &verifier),
         ];
 
+        // Send the client's secret as Basic credentials, which is the default of a provider that
+        // lists no methods. Otherwise send the client's ID and any secret in the form.
         let methods = &metadata.token_endpoint_auth_methods_supported;
         let has_basic =
             methods.is_empty() || methods.iter().any(|method| method == "client_secret_basic");

@@ -58,6 +58,7 @@ fn read_secret(path: &Path) -> Result<ClientSecret, ConfigError> {
 }
 
 impl Settings {
+    /// Validates the settings. Returns `None` if OpenID Connect is not configured.
     pub(crate) fn from_section(section: &ConsoleOidc) -> Result<Option<Self>, ConfigError> {
         if section.issuer.is_none() && section.client_id.is_none() && section.public_url.is_none() {
             return Ok(None);
@@ -95,6 +96,7 @@ impl Settings {
             Some(path) => ClientTls::from_files(path, "localhost", None),
             None => ClientTls::from_system_roots("localhost"),
         };
+        // The scope `openid` is required, so it always comes first, and only once.
         let scopes = section.scopes.iter().filter(|scope| *scope != "openid");
         let secret_file = section.client_secret_file.as_deref();
 

@@ -68,6 +68,8 @@ pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeErro
     ))
 }
 
+/// Binds the ports, opens the logs and starts the roles. Then it serves until a signal arrives or
+/// the node fails.
 async fn run_node(
     mut settings: Settings,
     lifeline: bool,
@@ -97,6 +99,7 @@ async fn run_node(
     let node_name = settings.node.clone();
     drop(settings);
 
+    // `start_roles` ends the wait only if it fails.
     tokio::select! {
         () = signals.next() => {}
         reason = admin.node.failed() => return Err(ServeError::Failed(reason)),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use diwan_service_role::RoleDescriptor;
 use toml::{Table, Value};
 
 use crate::ConfigError;
@@ -66,123 +67,27 @@ pub fn check(arguments: &Overrides) -> Result<Effective, ConfigError> {
 
 /// Describes the settings that were read with `arguments`.
 pub(crate) fn effective_settings(settings: &Settings, arguments: &Overrides) -> Effective {
-    let file = arguments.config.as_deref();
-    let file: Table = match file.map(std::fs::read_to_string) {
+    // `settings.table` also has the values from other sources, so read the file again.
+    let path = arguments.config.as_deref();
+    let file = match path.map(std::fs::read_to_string) {
         Some(Ok(text)) => toml::from_str(&text).unwrap_or_default(),
         _ => Table::new(),
     };
-    let file_name = arguments
-        .config
-        .as_ref()
-        .map(|path| path.display().to_string());
+    let sources = SettingSources {
+        settings,
+        arguments,
+        file,
+    };
 
     let mut rows = Vec::new();
     for (table, keys, defaults) in leaf_keys() {
-        let role = settings.roles.iter().find(|(role, _)| role.name == table);
         for key in keys {
-            let full = dotted_key_name(table, key);
-            let value_in = |root: &Table| {
-                let mut path = table.split_terminator('.');
-                let inner = path.try_fold(root, |outer, name| outer.get(name)?.as_table());
-                let inner = inner?;
-                let keys = settings_tables().find(|(name, _)| *name == table)?.1;
-                let mut aliases = keys.aliases.iter().filter(|(_, current)| *current == key);
-                inner
-                    .get(key)
-                    .or_else(|| aliases.find_map(|(old, _)| inner.get(*old)))
-                    .cloned()
-            };
-
-            let by_command_line = match &*full {
-                "data" => {
-                    command_line_value(arguments.data.is_some(), "--data", settings.data.display())
-                }
-                "host" => arguments
-                    .host
-                    .and_then(|host| command_line_value(true, "--host", host)),
-                "node" if arguments.node.is_none() && arguments.host.is_some() => {
-                    command_line_value(
-                        value_in(&settings.table).is_none(),
-                        "--host",
-                        &settings.node,
-                    )
-                }
-                "node" => command_line_value(arguments.node.is_some(), "--node", &settings.node),
-                "peers" => command_line_value(
-                    !arguments.peers.is_empty(),
-                    "--peers",
-                    arguments.peers.join(","),
-                ),
-                "log.level" => {
-                    let set = std::env::var("DIWAN_LOG").unwrap_or_default();
-                    command_line_value(!set.is_empty(), "DIWAN_LOG", set)
-                }
-                "join" => command_line_value(arguments.join, "--join", true),
-                "admin" => command_line_value(arguments.admin.is_some(), "--admin", settings.admin),
-                "probe.listen" => {
-                    let address = arguments.probe.map(|address| address.to_string());
-                    command_line_value(address.is_some(), "--probe", address.unwrap_or_default())
-                }
-                "engine.url" => {
-                    let shown = settings
-                        .external_store_address
-                        .as_ref()
-                        .map(ToString::to_string);
-                    command_line_value(arguments.log.is_some(), "--log", shown.unwrap_or_default())
-                }
-                _ => match role {
-                    Some((role, _)) if key == "enabled" => {
-                        let off = arguments.off.contains(&role.name);
-                        command_line_value(off, &format!("--{}", role.off.0), false)
-                    }
-                    _ => None,
-                },
-            };
-
-            let (value, source) = match (by_command_line, value_in(&settings.table)) {
-                (Some((value, option)), _) => (value, option),
-                (None, Some(value)) => {
-                    let variable = variable_name_for(table, key);
-                    let table_variable = variable_name_for("", table);
-                    let source = match () {
-                        () if std::env::var_os(&variable).is_some() => variable,
-                        () if std::env::var_os(&table_variable).is_some() => table_variable,
-                        () if value_in(&file).is_some() => file_name.clone().unwrap_or_default(),
-                        () if settings.restored.contains(&full) => "restored backup".to_owned(),
-                        () if settings.implied.contains(&full) => "[security]".to_owned(),
-                        () if arguments.host.is_some() => "--host".to_owned(),
-                        () => "host".to_owned(),
-                    };
-                    (format_value(&value), source)
-                }
-                (None, None) => match (&*full, defaults.get(key)) {
-                    ("node", _) => (
-                        settings.node.to_string(),
-                        "default, or data directory".to_owned(),
-                    ),
-                    ("data", _) => (
-                        settings.data.display().to_string(),
-                        "default, or STATE_DIRECTORY".to_owned(),
-                    ),
-                    (_, Some(default)) => (format_value(default), "default".to_owned()),
-                    (_, None) => ("not set".to_owned(), "default".to_owned()),
-                },
-            };
-
-            let value = match &*full {
-                _ if !value.is_empty()
-                    && role.is_some_and(|(role, _)| role.secrets.contains(&key)) =>
-                {
-                    "(not shown)".to_owned()
-                }
-                // The parsed address omits the password.
-                "engine.url" => settings
-                    .external_store_address
-                    .as_ref()
-                    .map_or(value, ToString::to_string),
-                _ => value,
-            };
-            rows.push(vec![full, value, source]);
+            let (value, source) = sources
+                .command_line_value(table, key)
+                .or_else(|| sources.configured_value(table, key))
+                .unwrap_or_else(|| sources.default_value(table, key, &defaults));
+            let value = sources.redact(table, key, value);
+            rows.push(vec![dotted_key_name(table, key), value, source]);
         }
     }
 
@@ -190,6 +95,147 @@ pub(crate) fn effective_settings(settings: &Settings, arguments: &Overrides) -> 
         rows,
         kept_local: settings.kept_local.clone(),
     }
+}
+
+/// The value of a setting, and a description of where it comes from.
+type ValueAndSource = (String, String);
+
+/// Everything that the value of a setting can come from.
+struct SettingSources<'a> {
+    settings: &'a Settings,
+    arguments: &'a Overrides,
+    /// The content of the settings file alone.
+    file: Table,
+}
+
+impl SettingSources<'_> {
+    /// Returns the value that an option or `DIWAN_LOG` sets, which overrides all other sources.
+    fn command_line_value(&self, table: &str, key: &str) -> Option<ValueAndSource> {
+        let Self {
+            settings,
+            arguments,
+            ..
+        } = *self;
+
+        match &*dotted_key_name(table, key) {
+            "data" => value_if_set(arguments.data.is_some(), "--data", settings.data.display()),
+            "host" => arguments
+                .host
+                .and_then(|host| value_if_set(true, "--host", host)),
+            // `--host` also names the node, unless the name is configured.
+            "node" if arguments.node.is_none() && arguments.host.is_some() => {
+                let is_unnamed = find_value(&settings.table, table, key).is_none();
+                value_if_set(is_unnamed, "--host", &settings.node)
+            }
+            "node" => value_if_set(arguments.node.is_some(), "--node", &settings.node),
+            "peers" => value_if_set(
+                !arguments.peers.is_empty(),
+                "--peers",
+                arguments.peers.join(","),
+            ),
+            "log.level" => {
+                let level = std::env::var("DIWAN_LOG").unwrap_or_default();
+                value_if_set(!level.is_empty(), "DIWAN_LOG", level)
+            }
+            "join" => value_if_set(arguments.join, "--join", true),
+            "admin" => value_if_set(arguments.admin.is_some(), "--admin", settings.admin),
+            "probe.listen" => arguments
+                .probe
+                .and_then(|address| value_if_set(true, "--probe", address)),
+            "engine.url" => {
+                let url = settings
+                    .external_store_address
+                    .as_ref()
+                    .map(ToString::to_string);
+                value_if_set(arguments.log.is_some(), "--log", url.unwrap_or_default())
+            }
+            _ if key == "enabled" => {
+                let role = self.role(table)?;
+                let is_off = arguments.off.contains(&role.name);
+                value_if_set(is_off, &format!("--{}", role.off.0), false)
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the value in the merged settings. The merge does not record sources, so this checks
+    /// them in the order of their precedence.
+    fn configured_value(&self, table: &str, key: &str) -> Option<ValueAndSource> {
+        let value = find_value(&self.settings.table, table, key)?;
+
+        let name = dotted_key_name(table, key);
+        let variable = variable_name_for(table, key);
+        let table_variable = variable_name_for("", table);
+        let source = if std::env::var_os(&variable).is_some() {
+            variable
+        } else if std::env::var_os(&table_variable).is_some() {
+            table_variable
+        } else if let Some(path) = &self.arguments.config
+            && find_value(&self.file, table, key).is_some()
+        {
+            path.display().to_string()
+        } else if self.settings.restored.contains(&name) {
+            "restored backup".to_owned()
+        } else if self.settings.implied.contains(&name) {
+            "[security]".to_owned()
+        } else if self.arguments.host.is_some() {
+            "--host".to_owned()
+        } else {
+            "host".to_owned()
+        };
+
+        Some((format_value(value), source))
+    }
+
+    /// Returns the value of a setting that is not configured. `defaults` are those of its table.
+    fn default_value(&self, table: &str, key: &str, defaults: &Table) -> ValueAndSource {
+        let settings = self.settings;
+        match (&*dotted_key_name(table, key), defaults.get(key)) {
+            ("node", _) => (
+                settings.node.to_string(),
+                "default, or data directory".to_owned(),
+            ),
+            ("data", _) => (
+                settings.data.display().to_string(),
+                "default, or STATE_DIRECTORY".to_owned(),
+            ),
+            (_, Some(default)) => (format_value(default), "default".to_owned()),
+            (_, None) => ("not set".to_owned(), "default".to_owned()),
+        }
+    }
+
+    /// Returns `value` without any secret.
+    fn redact(&self, table: &str, key: &str, value: String) -> String {
+        let is_secret = self
+            .role(table)
+            .is_some_and(|role| role.secrets.contains(&key));
+        if is_secret && !value.is_empty() {
+            return "(not shown)".to_owned();
+        }
+
+        match &self.settings.external_store_address {
+            // The parsed address omits the password.
+            Some(address) if dotted_key_name(table, key) == "engine.url" => address.to_string(),
+            _ => value,
+        }
+    }
+
+    /// Returns the role whose settings are in `table`.
+    fn role(&self, table: &str) -> Option<&RoleDescriptor> {
+        let mut roles = self.settings.roles.iter().map(|(role, _)| *role);
+        roles.find(|role| role.name == table)
+    }
+}
+
+/// Returns the value of a key in `root`, under its current name or an earlier one.
+fn find_value<'a>(root: &'a Table, table: &str, key: &str) -> Option<&'a Value> {
+    let mut path = table.split_terminator('.');
+    let values = path.try_fold(root, |outer, name| outer.get(name)?.as_table())?;
+    let keys = settings_tables().find(|(name, _)| *name == table)?.1;
+    let mut aliases = keys.aliases.iter().filter(|(_, current)| *current == key);
+    values
+        .get(key)
+        .or_else(|| aliases.find_map(|(old, _)| values.get(*old)))
 }
 
 /// The settings that a node would run with. Secrets are left out.
@@ -208,11 +254,7 @@ fn format_value(value: &Value) -> String {
 }
 
 /// Returns the value and the name of a command-line option if `is_set` is true.
-fn command_line_value(
-    is_set: bool,
-    option: &str,
-    value: impl ToString,
-) -> Option<(String, String)> {
+fn value_if_set(is_set: bool, option: &str, value: impl ToString) -> Option<ValueAndSource> {
     is_set.then(|| (value.to_string(), option.to_owned()))
 }
 

@@ -29,6 +29,7 @@ pub(crate) fn add_host_addresses(file: &mut Table, host: IpAddr) -> Vec<(String,
     let mut kept_local = Vec::new();
     for (table, keys) in settings_tables() {
         for (key, default) in (keys.defaults)() {
+            // Only settings whose default is a loopback address are ports.
             let default = default.as_str().and_then(|text| text.parse().ok());
             let Some(default) = default.filter(|addr: &SocketAddr| addr.ip().is_loopback()) else {
                 continue;
@@ -49,19 +50,23 @@ pub(crate) fn add_host_addresses(file: &mut Table, host: IpAddr) -> Vec<(String,
                 continue;
             }
 
+            // The admin port never leaves loopback. A port that needs authentication leaves it only
+            // if one of the settings that enable authentication is set.
             if !host.is_loopback() {
                 if (table, &*key) == ("", "admin") {
                     continue;
                 }
                 let port = all_ports().find(|port| port.key.split_once('.') == Some((table, &key)));
-                let guards = port.map_or(&[][..], |port| port.leaves_loopback_with);
+                let authentication_keys = port.map_or(&[][..], |port| port.leaves_loopback_with);
                 let is_set = |guard: &&str| {
                     !matches!(section.get(*guard), None | Some(Value::Boolean(false)))
                 };
-                if !guards.is_empty() && !guards.iter().any(is_set) {
-                    let guards = guards.iter().map(|guard| format!("{table}.{guard}"));
-                    let guards: Vec<String> = guards.collect();
-                    kept_local.push((format!("{table}.{key}"), guards.join(" or ")));
+                if !authentication_keys.is_empty() && !authentication_keys.iter().any(is_set) {
+                    let authentication_keys = authentication_keys
+                        .iter()
+                        .map(|guard| format!("{table}.{guard}"));
+                    let authentication_keys: Vec<String> = authentication_keys.collect();
+                    kept_local.push((format!("{table}.{key}"), authentication_keys.join(" or ")));
                     continue;
                 }
             }

@@ -150,34 +150,21 @@ impl Settings {
         }
     }
 
+    /// Combines the command line with the settings in `text`, adds the defaults, and validates the
+    /// result. The command line takes precedence.
     pub(crate) fn from_text(arguments: &Overrides, text: &str) -> Result<Self, ConfigError> {
         let (mut file, mut explicit_keys) = parse_settings_file(text)?;
         let mut table: Table = toml::from_str(text).map_err(redacted_toml_error)?;
         // Logins decide which ports `host` moves off loopback, so their defaults come first.
         let implied = transport::add_defaults(&mut table, &file.security);
 
-        // systemd passes a service's state directory in this variable.
-        let state_directory = || std::env::var_os("STATE_DIRECTORY").map(PathBuf::from);
-        let data = arguments
-            .data
-            .clone()
-            .or(file.data.take())
-            .or_else(state_directory);
-        let data = data.unwrap_or_else(|| "diwan-data".into());
+        let data = data_directory(arguments, file.data.take());
         let restored = restored::add_defaults(&mut table, &data)?;
 
         let host = arguments.host.or(file.host);
-        let kept_local = match host {
-            None => Vec::new(),
-            Some(host) if host.is_unspecified() => {
-                return Err(ConfigError(format!(
-                    "host = {host}: this address is advertised to other nodes and clients, so \
-                     it must be a specific address that they can reach"
-                )));
-            }
-            Some(host) => host::add_host_addresses(&mut table, host),
-        };
+        let kept_local = add_host_addresses(&mut table, host)?;
 
+        // If defaults were added to the table, parse it again so that the typed settings have them.
         let completed;
         let text = if host.is_some() || !implied.is_empty() || !restored.is_empty() {
             completed = table.to_string();
@@ -200,28 +187,26 @@ impl Settings {
         if arguments.admin.is_some() {
             explicit_keys.insert("admin".to_owned());
         }
-        if !admin.ip().is_loopback() {
-            return Err(ConfigError(format!(
-                "admin = {admin}: this port has no authentication, so it must be a loopback \
-                 address, such as 127.0.0.1:{}",
-                admin.port()
-            )));
-        }
+        check_admin_address(admin)?;
 
         check_group_name(&file.raft.group)?;
         ranges::check_ranges(&file)?;
 
         let external_store_address = parse_external_store(arguments, &file, join)?;
-        let jraft = file.raft.jraft.iter().map(|address| address.parse());
-        let jraft: Result<_, _> = jraft.collect();
-        let jraft = jraft.map_err(|error: diwan_storage_runtime::JraftAddressError| {
-            ConfigError(format!("raft.jraft: {error}"))
-        })?;
+        let jraft = file
+            .raft
+            .jraft
+            .iter()
+            .map(|address| address.parse::<JraftAddress>());
+        let jraft = jraft
+            .collect::<Result<_, _>>()
+            .map_err(|error| ConfigError(format!("raft.jraft: {error}")))?;
 
         let has_external_store = external_store_address.is_some();
         let (roles, disabled_by_external_store) =
             read_roles(arguments, text, &explicit_keys, has_external_store)?;
 
+        // The console uses the client ports' certificate unless it has its own.
         if file.console.certificate.is_none() && file.console.key.is_none() {
             file.console.certificate = file.security.certificate.clone();
             file.console.key = file.security.key.clone();
@@ -271,6 +256,45 @@ impl Settings {
             external_store_address,
         })
     }
+}
+
+/// Returns the data directory from the command line, the settings file, or the defaults.
+fn data_directory(arguments: &Overrides, configured: Option<PathBuf>) -> PathBuf {
+    // systemd passes a service's state directory in this variable.
+    let state_directory = || std::env::var_os("STATE_DIRECTORY").map(PathBuf::from);
+    let data = arguments
+        .data
+        .clone()
+        .or(configured)
+        .or_else(state_directory);
+    data.unwrap_or_else(|| "diwan-data".into())
+}
+
+/// Moves the default ports in `table` to `host`, if one is set. Returns the ports that stay on
+/// loopback.
+fn add_host_addresses(
+    table: &mut Table,
+    host: Option<IpAddr>,
+) -> Result<Vec<(String, String)>, ConfigError> {
+    match host {
+        None => Ok(Vec::new()),
+        Some(host) if host.is_unspecified() => Err(ConfigError(format!(
+            "host = {host}: this address is advertised to other nodes and clients, so it must be a \
+             specific address that they can reach"
+        ))),
+        Some(host) => Ok(host::add_host_addresses(table, host)),
+    }
+}
+
+fn check_admin_address(admin: SocketAddr) -> Result<(), ConfigError> {
+    if !admin.ip().is_loopback() {
+        return Err(ConfigError(format!(
+            "admin = {admin}: this port has no authentication, so it must be a loopback \
+                 address, such as 127.0.0.1:{}",
+            admin.port()
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the configured name, or else the one of the host or of the data directory.

@@ -29,6 +29,7 @@ pub(crate) struct Port {
 }
 
 impl Port {
+    /// Derives a port's encryption, authentication and address filter from the settings in `file`.
     pub(crate) fn new(
         kind: &'static PortKind,
         security: &ClientSecurity,
@@ -50,6 +51,8 @@ impl Port {
             _ => (Encryption::Off, false),
         };
 
+        // The node port and the console have their own TLS settings, so they may use TLS even if
+        // this policy does not.
         let has_node_tls = kind.key == "node" && is_set(file, "tls.certificate");
         let node_tls_mode = setting_value(file, "tls.mode").and_then(Value::as_str);
         let accepts_plaintext = node_tls_mode.is_some_and(|mode| mode != "required");
@@ -61,6 +64,7 @@ impl Port {
             Encryption::Required(_) => Tls::Required,
         };
 
+        // The port is authenticated only if each requirement is met by one of its alternatives.
         let mut authentication = Vec::new();
         let mut missing_authentication = Vec::new();
         for alternatives in kind.authentication {
@@ -73,6 +77,7 @@ impl Port {
             authentication.clear();
         }
 
+        // A client certificate authenticates only if clients cannot avoid TLS.
         if requires_client_certificate && tls == Tls::Required {
             authentication.push("security.client_ca");
         }

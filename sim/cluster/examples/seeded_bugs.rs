@@ -5,6 +5,8 @@
 use diwan_storage_raft::seeded_bugs::{Bug, Bugs};
 
 fn main() {
+    // The arguments are the first seed, the number of seeds, and optionally the name of one bug and
+    // a text that the violation must contain.
     let mut arguments = std::env::args().skip(1);
     let mut next_number = || {
         arguments
@@ -12,8 +14,8 @@ fn main() {
             .and_then(|argument| argument.parse::<u64>().ok())
             .unwrap_or(0)
     };
-    let first = next_number();
-    let count = next_number();
+    let first_seed = next_number();
+    let seed_count = next_number();
     let only_bug = arguments.next();
     let violation_filter = arguments.next().unwrap_or_default();
 
@@ -24,7 +26,7 @@ fn main() {
             continue;
         }
 
-        let detections = (first..first + count).filter_map(|seed| {
+        let detections = (first_seed..first_seed + seed_count).filter_map(|seed| {
             let report = diwan_sim_cluster::run_simulation(&diwan_sim_cluster::Options {
                 bugs,
                 trusts_page_cache,
@@ -37,10 +39,10 @@ fn main() {
             Some(format!("seed {seed}: {violation}"))
         });
 
-        for detections in detections.take(3) {
+        for detection in detections.take(3) {
             println!(
                 "{name}: {}",
-                detections.chars().take(160).collect::<String>()
+                detection.chars().take(160).collect::<String>()
             );
         }
         println!("{name}: done");

@@ -112,6 +112,7 @@ impl Simulation {
         self.schedule_after(4_000_000, Event::GiveUp { operation_id });
     }
 
+    /// Delivers a client's put or get to `node`, after any pause of that node.
     pub(crate) fn on_operation_arrival(&mut self, operation_id: u64, node: usize) {
         let Some(operation) = self.pending_operations.get(&operation_id).copied() else {
             return;
@@ -137,6 +138,8 @@ impl Simulation {
                     if process.queue.is_disk_full() && member.group.raft().role() == Role::Leader {
                         self.counts.add("proposals rejected by a full disk");
                     }
+                    // The client follows the node's hint about the leader, or else tries another
+                    // node.
                     let leader = member.group.raft().leader().cloned();
                     if operation.client != Client::Guesser {
                         self.groups[group].search_node = (node + 1) % self.nodes.len();

@@ -254,6 +254,8 @@ impl SimDisk {
         self.current_handle()
     }
 
+    /// Discards a random part of the unsynced changes, and returns a handle for the restarted node.
+    /// With `garbling`, a block that was being written may also be filled with random bytes.
     fn lose_power(&self, garbling: bool) -> SimDisk {
         let mut state = self.state();
         let mut random = state.fork_random();
@@ -267,6 +269,8 @@ impl SimDisk {
         } = &mut *state;
 
         counts.crashes += 1;
+        // Each unsynced directory operation survives as a whole or not at all. It cannot survive if
+        // it removes a name that did not become durable.
         for change in name_changes.drain(..) {
             let applies = change.iter().all(|change| match change {
                 NameChange::Set(..) => true,
@@ -309,9 +313,9 @@ impl SimDisk {
                     }
                 }
                 if garbling && random.chance(1, 16) {
-                    let per_block = BLOCK_BYTES as usize / SECTOR_BYTES;
-                    let first = sector_index / per_block * per_block;
-                    for sector_index in first..first + per_block {
+                    let sectors_per_block = BLOCK_BYTES as usize / SECTOR_BYTES;
+                    let first = sector_index / sectors_per_block * sectors_per_block;
+                    for sector_index in first..first + sectors_per_block {
                         let mut garbage = [0; SECTOR_BYTES];
                         garbage.fill_with(|| random.bits() as u8);
                         file.make_sector_durable(sector_index, &garbage);
@@ -321,7 +325,8 @@ impl SimDisk {
             }
             file.bytes = file.durable.len();
         }
-        files.retain(|id, _| names.values().any(|named_ids| named_ids == id));
+        // A file without a name is gone.
+        files.retain(|id, _| names.values().any(|named_id| named_id == id));
 
         state.incarnation += 1;
         state.operations_until_power_failure = None;
@@ -555,6 +560,7 @@ impl File for SimFile {
 
         state.check_modification(self.incarnation)?;
         state.counts.writes += 1;
+        // An injected failure may also leave a prefix behind.
         if state.write_failures > 0 {
             state.write_failures -= 1;
             state.counts.writes_failed += 1;
@@ -568,6 +574,7 @@ impl File for SimFile {
         let used = state.used_bytes();
         let file = state.files.get(&self.id).ok_or(io::ErrorKind::NotFound)?;
         let growth_bytes = (offset + bytes.len() as u64).saturating_sub(file.bytes as u64);
+        // A full disk still accepts writes that do not grow the file.
         if state
             .capacity_bytes
             .is_some_and(|bytes| used + growth_bytes > bytes)
@@ -578,6 +585,7 @@ impl File for SimFile {
         }
 
         let mut offset = offset as usize;
+        // A misdirected write reports success, but lands in a random block of the file.
         if state.misdirections > 0 {
             state.misdirections -= 1;
             state.counts.writes_misdirected += 1;

@@ -15,8 +15,8 @@ use crate::simulation::{ELECTION_TIMEOUT_MICROS, Event, Simulation};
 /// to reach the rare interleavings that a run with a single fault type reaches every minute.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FaultRates {
-    /// Relative frequency of each fault type.
-    weights: [u64; 13],
+    /// Relative frequency of each fault type, in the order of [`FaultType::ALL`].
+    weights: [u64; FaultType::ALL.len()],
     /// Maximum time between two faults.
     pause_micros: u64,
     /// Probability, in permille, of a power failure right after a member sends a message that
@@ -28,9 +28,6 @@ pub(crate) struct FaultRates {
 
 impl FaultRates {
     pub(crate) fn draw_random(random: &mut Random) -> Self {
-        // Order of the weights: crash, power failure of all nodes, pause, partition, heal, network
-        // disturbance, slow disk, clock change, leadership transfer, full disk, disk corruption,
-        // disk loss, membership change or snapshot.
         let mut weights = [4, 1, 2, 3, 1, 1, 1, 1, 2, 1, 1, 2, 3];
         for weight in &mut weights {
             *weight = match random.below(4) {
@@ -40,7 +37,8 @@ impl FaultRates {
                 _ => 1,
             };
         }
-        weights[4] = weights[4].max(1);
+        let heal = FaultType::Heal as usize;
+        weights[heal] = weights[heal].max(1);
 
         let pause_micros = *random.pick(&[300_000, 1_000_000, 3_000_000]);
         let crash_after_message_permille = *random.pick(&[0, 0, 2, 20]);
@@ -75,16 +73,51 @@ impl FaultRates {
         }
     }
 
-    fn choose_fault_type(&self, random: &mut Random) -> usize {
+    fn choose_fault_type(&self, random: &mut Random) -> FaultType {
         let mut remaining = random.below(self.weights.iter().sum::<u64>().max(1));
-        for (choice, weight) in self.weights.iter().enumerate() {
+        for (fault_type, weight) in FaultType::ALL.into_iter().zip(&self.weights) {
             if remaining < *weight {
-                return choice;
+                return fault_type;
             }
             remaining -= weight;
         }
-        0
+        FaultType::Crash
     }
+}
+
+#[derive(Clone, Copy)]
+enum FaultType {
+    Crash,
+    PowerFailureOfAllNodes,
+    Pause,
+    Partition,
+    Heal,
+    NetworkDisturbance,
+    SlowOrFailingDisk,
+    ClockChange,
+    LeadershipTransfer,
+    FullDisk,
+    DiskCorruption,
+    DiskLoss,
+    MembershipChangeOrSnapshot,
+}
+
+impl FaultType {
+    const ALL: [Self; 13] = [
+        Self::Crash,
+        Self::PowerFailureOfAllNodes,
+        Self::Pause,
+        Self::Partition,
+        Self::Heal,
+        Self::NetworkDisturbance,
+        Self::SlowOrFailingDisk,
+        Self::ClockChange,
+        Self::LeadershipTransfer,
+        Self::FullDisk,
+        Self::DiskCorruption,
+        Self::DiskLoss,
+        Self::MembershipChangeOrSnapshot,
+    ];
 }
 
 /// State of the fault injector.
@@ -142,8 +175,8 @@ impl Simulation {
         }
 
         let rates = self.faults.rates;
-        let choice = rates.choose_fault_type(&mut self.random);
-        self.mix_into_digest(&[4, choice as u64]);
+        let fault_type = rates.choose_fault_type(&mut self.random);
+        self.mix_into_digest(&[4, fault_type as u64]);
         let group = self.pick_group();
         let node = usize::try_from(self.random.below(self.nodes.len() as u64)).unwrap_or(0);
         let victim = if self.random.permille(400) {
@@ -152,16 +185,15 @@ impl Simulation {
             node
         };
 
-        match choice {
-            0 => {
+        match fault_type {
+            FaultType::Crash => {
                 let loses_power = self.random.permille(600);
                 self.crash_node(victim, loses_power);
                 let downtime_micros = self.random.between(1_000, 8_000_000);
                 self.schedule_after(downtime_micros, Event::Start { node: victim });
             }
 
-            1 => {
-                // All nodes lose power simultaneously.
+            FaultType::PowerFailureOfAllNodes => {
                 self.counts.add("power failures of all nodes");
                 for node in 0..self.nodes.len() {
                     self.crash_node(node, true);
@@ -170,40 +202,44 @@ impl Simulation {
                 }
             }
 
-            2 => {
+            FaultType::Pause => {
                 self.counts.add("pauses");
                 let until = self.now + self.random.between(10_000, 4 * ELECTION_TIMEOUT_MICROS);
                 self.nodes[victim].paused_until = until;
                 self.schedule_after(until - self.now, Event::Resume { node: victim });
             }
 
-            3 => self.inject_partition(victim),
-            4 => self.heal_network(),
-            5 => self.disturb_network(),
+            FaultType::Partition => self.inject_partition(victim),
+            FaultType::Heal => self.heal_network(),
+            FaultType::NetworkDisturbance => self.disturb_network(),
 
-            6 if self.random.permille(500) && self.faults.corrupted_node() != Some(victim) => {
+            FaultType::SlowOrFailingDisk
+                if self.random.permille(500) && self.faults.corrupted_node() != Some(victim) =>
+            {
                 self.counts.add("failing syncs");
                 self.nodes[victim].disk_may_fail = true;
                 self.nodes[victim].store.fail_next_sync();
             }
-            6 => {
+            FaultType::SlowOrFailingDisk => {
                 self.counts.add("slow disks");
                 self.nodes[victim].disk_factor = self.random.between(1, 300);
             }
 
-            7 => {
+            FaultType::ClockChange => {
                 self.counts.add("clock changes");
                 self.randomize_clock_rate(victim);
                 let year_ms = 366 * 86_400_000;
                 self.nodes[victim].wall_error_ms = *self.random.pick(&[0, 0, year_ms, -year_ms]);
             }
 
-            8 => self.transfer_leadership(group),
-            9 => self.fill_disk(victim),
-            10 => self.corrupt_disk(victim),
-            11 => self.inject_disk_loss(victim),
-            _ if self.random.permille(800) => self.inject_membership_change(group),
-            _ => self.take_snapshot(victim, group),
+            FaultType::LeadershipTransfer => self.transfer_leadership(group),
+            FaultType::FullDisk => self.fill_disk(victim),
+            FaultType::DiskCorruption => self.corrupt_disk(victim),
+            FaultType::DiskLoss => self.inject_disk_loss(victim),
+            FaultType::MembershipChangeOrSnapshot if self.random.permille(800) => {
+                self.inject_membership_change(group)
+            }
+            FaultType::MembershipChangeOrSnapshot => self.take_snapshot(victim, group),
         }
 
         if self.random.permille(300) {
@@ -224,6 +260,7 @@ impl Simulation {
         })
     }
 
+    /// Replaces the cut links with a partition of a random shape. A cut link is directed.
     pub(crate) fn inject_partition(&mut self, victim: usize) {
         let node_count = self.nodes.len();
         self.network.cut_links.clear();
@@ -306,13 +343,16 @@ impl Simulation {
         self.process_ready(leader, group);
     }
 
+    /// Asks the group's leader to change to a random set of voters and learners. The leader may be
+    /// partitioned right afterwards.
     fn inject_membership_change(&mut self, group: usize) {
         let is_recovering = self.faults.disk_loss.is_some();
         let Some(leader) = self.current_leader(group).filter(|_| !is_recovering) else {
             return;
         };
 
-        let voters = self.random.between(1, 5).max(self.random.between(1, 5));
+        // The maximum of two draws favours larger groups.
+        let voter_count = self.random.between(1, 5).max(self.random.between(1, 5));
         // Exclude a node whose disk may have to be replaced.
         let healthy_nodes =
             (0..self.nodes.len()).filter(|node| self.faults.corrupted_node() != Some(*node));
@@ -326,7 +366,7 @@ impl Simulation {
             peers.swap(index, other);
         }
 
-        let learners = peers.split_off(usize::try_from(voters).unwrap_or(1).min(peers.len()));
+        let learners = peers.split_off(usize::try_from(voter_count).unwrap_or(1).min(peers.len()));
         let learners = learners
             .into_iter()
             .filter(|_| self.random.permille(400))

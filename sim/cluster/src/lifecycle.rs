@@ -19,12 +19,13 @@ use crate::traffic::Outboxes;
 const START_MS: u64 = 1_800_000_000_000;
 
 impl Simulation {
+    /// Starts a stopped node from its disk, and checks that it has recovered all durable data.
     pub(crate) fn start_node(&mut self, node: usize) {
         if self.nodes[node].process.is_some() || self.now < self.nodes[node].down_until {
             return;
         }
 
-        let groups = self.groups.len();
+        let group_count = self.groups.len();
         let host = &mut self.nodes[node];
         host.incarnation += 1;
         #[cfg(feature = "seeded-bugs")]
@@ -32,7 +33,9 @@ impl Simulation {
             host.store.trust_page_cache();
         }
 
-        let recovery = host.store.open(groups, host.incarnation, &mut self.counts);
+        let recovery = host
+            .store
+            .open(group_count, host.incarnation, &mut self.counts);
         let Some(starts) = self.check_wal_recovery(node, recovery) else {
             return;
         };
@@ -92,10 +95,13 @@ impl Simulation {
         }
     }
 
+    /// Returns the Raft settings of one member, for the node's current incarnation.
     fn raft_config(&self, node: usize, group: usize) -> Config {
         let host = &self.nodes[node];
         let options = &self.options;
         let initial_count = self.faults.first_members;
+        // The first nodes bootstrap the cluster, and all others join it. After a majority has lost
+        // its disks, those nodes bootstrap a second cluster.
         let second_cluster = match &self.faults.disk_loss {
             Some(DiskLoss::Majority { intact, peers }) if *intact != node => Some(peers),
             _ => None,
@@ -113,6 +119,7 @@ impl Simulation {
         };
 
         let mut config = Config::new(host.id.clone(), initial);
+        // Each member and incarnation gets its own seed.
         config.seed = options.seed
             ^ (node as u64) << 32
             ^ (group as u64) << 40

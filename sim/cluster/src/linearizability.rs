@@ -75,8 +75,9 @@ impl OperationSet {
     }
 }
 
-/// Searches for a valid order of the remaining operations. All operations before `first` are
-/// already ordered.
+/// Searches for a valid order of the remaining operations, by backtracking. All operations before
+/// `first` are already ordered. `value` is the register's value after the `ordered` operations, and
+/// `visited` has the states that have already been tried.
 fn search_valid_order(
     operations: &[Operation],
     ordered: &mut OperationSet,
@@ -90,6 +91,7 @@ fn search_valid_order(
 
     let remaining = || (first..operations.len()).filter(|index| !ordered.contains(*index));
     let has_response = |index: usize| operations[index].returned != u64::MAX;
+    // An operation without a response may never have taken effect, so it needs no position.
     if !remaining().any(has_response) {
         return true;
     }

@@ -44,6 +44,7 @@ impl Simulation {
             }
         }
 
+        // Count the change of state. A disk that has just become full is checked again later.
         let host = &self.nodes[node];
         let incarnation = host.incarnation;
         let factor = host.disk_factor;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_storage_raft::{Event as RaftEvent, Payload, Role, Time};
+use diwan_storage_raft::{Event as RaftEvent, Payload, Role, Time, Write};
 use diwan_storage_replica::Outcome;
 
 use crate::simulation::{ELECTION_TIMEOUT_MICROS, Event, Simulation};
@@ -26,6 +26,7 @@ impl Simulation {
             member.group.advance(now);
         }
 
+        // Handling one output can cause the next, so repeat until there is none.
         loop {
             let Some(member) = self.nodes[node].member_mut(group) else {
                 return;
@@ -41,28 +42,15 @@ impl Simulation {
                 self.on_raft_event(node, group, event);
             }
 
-            let host = &mut self.nodes[node];
-            if let (Some(write), Some(process)) = (&ready.write, &mut host.process) {
-                host.store
-                    .reported_durable
-                    .entry(group)
-                    .or_default()
-                    .record_write(write);
-                let snapshot = host.store.snapshots.get(&group);
-                process.members[group].track_configurations(write, snapshot);
-            }
             if let Some(write) = ready.write {
-                self.mix_into_digest(&[2, node as u64, write.sequence, write.append.len() as u64]);
-                if let Some(process) = &mut self.nodes[node].process {
-                    process.queue.push(group::wal_id(group), write);
-                }
-                self.start_sync(node);
+                self.queue_write(node, group, write);
             }
 
             for message in ready.messages {
                 self.send_message(node, group, &message.to, message.token, message.body);
             }
 
+            // Reads from the log and snapshot transfers complete after a delay.
             for read in ready.read_back {
                 let delay = self.random.between(50, 3_000);
                 self.schedule_after(
@@ -118,6 +106,26 @@ impl Simulation {
         self.update_timer(node, group);
     }
 
+    /// Records a member's write for the checks, and queues it for the node's disk.
+    fn queue_write(&mut self, node: usize, group: usize, write: Write) {
+        let host = &mut self.nodes[node];
+        if let Some(process) = &mut host.process {
+            host.store
+                .reported_durable
+                .entry(group)
+                .or_default()
+                .record_write(&write);
+            let snapshot = host.store.snapshots.get(&group);
+            process.members[group].track_configurations(&write, snapshot);
+        }
+
+        self.mix_into_digest(&[2, node as u64, write.sequence, write.append.len() as u64]);
+        if let Some(process) = &mut self.nodes[node].process {
+            process.queue.push(group::wal_id(group), write);
+        }
+        self.start_sync(node);
+    }
+
     fn update_timer(&mut self, node: usize, group: usize) {
         let host = &self.nodes[node];
         let Some(member) = host.member(group) else {
@@ -154,6 +162,7 @@ impl Simulation {
         );
     }
 
+    /// Counts an event of a member, and checks the invariants of a new leader.
     fn on_raft_event(&mut self, node: usize, group: usize, event: RaftEvent) {
         match event {
             RaftEvent::Role { role, term, leader } => {
@@ -196,6 +205,8 @@ impl Simulation {
         }
     }
 
+    /// Checks committed entries, applies them to the member's state machine, and responds to the
+    /// clients that wait for them.
     fn apply_entries(
         &mut self,
         node: usize,
@@ -231,6 +242,7 @@ impl Simulation {
             }
         }
 
+        // In hostile runs, a leader sometimes crashes right after it has applied entries.
         let incarnation = self.nodes[node].incarnation;
         let member = self.nodes[node].member(group);
         let is_leader = member.is_some_and(|running| running.group.raft().role() == Role::Leader);
@@ -243,6 +255,7 @@ impl Simulation {
             self.schedule_after(delay, Event::Crash { node, incarnation });
         }
 
+        // Sometimes simulate a slow state machine, which reports its progress later.
         let is_slow = self.random.permille(100);
         if let Some(member) = self.nodes[node].member_mut(group) {
             member.applied = last_index;

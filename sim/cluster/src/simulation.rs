@@ -123,6 +123,34 @@ pub(crate) enum Event {
     HalfCalm,
 }
 
+impl Event {
+    /// Returns the node and the incarnation of the process that an event is for. `Departs` and
+    /// `Watch` are left out, because their handlers check the incarnation.
+    fn target_process(&self) -> Option<(usize, u64)> {
+        match *self {
+            Self::Timer {
+                node, incarnation, ..
+            }
+            | Self::Synced { node, incarnation }
+            | Self::ReadBack {
+                node, incarnation, ..
+            }
+            | Self::Applied {
+                node, incarnation, ..
+            }
+            | Self::Fetched {
+                node, incarnation, ..
+            }
+            | Self::Loaded {
+                node, incarnation, ..
+            }
+            | Self::Crash { node, incarnation }
+            | Self::Room { node, incarnation } => Some((node, incarnation)),
+            _ => None,
+        }
+    }
+}
+
 pub(crate) struct Simulation {
     pub(crate) options: Options,
     pub(crate) now: u64,
@@ -145,9 +173,11 @@ pub(crate) struct Simulation {
 }
 
 impl Simulation {
+    /// Creates the nodes, and schedules their start, the clients, the first fault and the end of
+    /// the fault phase.
     fn new(options: &Options) -> Self {
         let mut random = Random::new(options.seed);
-        let members = if random.permille(500) { 3 } else { 5 }.min(options.nodes);
+        let member_count = if random.permille(500) { 3 } else { 5 }.min(options.nodes);
         let node = |index: usize, random: &mut Random| Node {
             id: Node::peer_id(index, 0),
             store: Store::new(options.seed ^ (index as u64 + 1) << 40),
@@ -166,7 +196,7 @@ impl Simulation {
             .map(|index| node(index, &mut random))
             .collect();
         let faults = FaultInjector::new(
-            members,
+            member_count,
             if options.hostile_elections {
                 FaultRates::hostile_to_elections()
             } else if options.hostile_changes {
@@ -256,6 +286,13 @@ impl Simulation {
     }
 
     fn handle_event(&mut self, event: Event) {
+        // The pending work of a process is lost when it crashes.
+        if let Some((node, incarnation)) = event.target_process()
+            && self.nodes[node].incarnation != incarnation
+        {
+            return;
+        }
+
         match event {
             Event::Arrives(packet) => match self.pause_end(self.node_index(&packet.to)) {
                 Some(until) => self.schedule_at(until, Event::Arrives(packet)),
@@ -264,65 +301,24 @@ impl Simulation {
             Event::Departs { node, incarnation } => self.send_batches(node, incarnation),
 
             Event::Timer {
-                node,
-                group,
-                incarnation,
-                at,
-            } => {
-                let state = &self.nodes[node];
-                if state.incarnation == incarnation
-                    && state.member(group).is_some_and(|state| state.timer == at)
-                {
-                    match self.pause_end(node) {
-                        Some(until) => self.schedule_timer(node, group, until),
-                        None => self.process_ready(node, group),
-                    }
-                }
-            }
-
-            Event::Synced { node, incarnation } => {
-                if self.nodes[node].incarnation == incarnation {
-                    self.on_sync_complete(node);
-                }
-            }
+                node, group, at, ..
+            } => self.on_timer(node, group, at),
+            Event::Synced { node, .. } => self.on_sync_complete(node),
 
             Event::ReadBack {
                 node,
                 group,
-                incarnation,
                 purpose,
                 low,
                 high,
                 bytes_max,
-            } => {
-                if self.nodes[node].incarnation == incarnation {
-                    self.counts.add("entries read back");
-                    let store = &self.nodes[node].store;
-                    let entries = match store.read_entries(group, low, high, bytes_max) {
-                        Ok(entries) => entries,
-                        Err(error) => {
-                            return self.record_violation(format!(
-                                "node {node} cannot read entries {low}..={high} from its WAL: {error}"
-                            ));
-                        }
-                    };
-                    if let Some(member) = self.nodes[node].member_mut(group) {
-                        member.group.raft_mut().entries_read(&purpose, entries);
-                        self.process_ready(node, group);
-                    }
-                }
-            }
+                ..
+            } => self.read_back_entries(node, group, &purpose, low..=high, bytes_max),
 
             Event::Applied {
-                node,
-                group,
-                incarnation,
-                index,
+                node, group, index, ..
             } => {
-                let state = &mut self.nodes[node];
-                if state.incarnation == incarnation
-                    && let Some(member) = state.member_mut(group)
-                {
+                if let Some(member) = self.nodes[node].member_mut(group) {
                     member.group.report_applied(index);
                     self.process_ready(node, group);
                 }
@@ -331,25 +327,13 @@ impl Simulation {
             Event::Fetched {
                 node,
                 group,
-                incarnation,
                 token,
                 from,
-            } => {
-                if self.nodes[node].incarnation == incarnation {
-                    self.on_snapshot_fetched(node, group, token, from);
-                }
-            }
-
+                ..
+            } => self.on_snapshot_fetched(node, group, token, from),
             Event::Loaded {
-                node,
-                group,
-                incarnation,
-                token,
-            } => {
-                if self.nodes[node].incarnation == incarnation {
-                    self.on_snapshot_loaded(node, group, token);
-                }
-            }
+                node, group, token, ..
+            } => self.on_snapshot_loaded(node, group, token),
 
             Event::Resume { node } => self.process_ready_of_all_groups(node),
             Event::Start { node } => self.start_node(node),
@@ -359,21 +343,14 @@ impl Simulation {
                 }
             }
 
-            Event::Crash { node, incarnation } => {
-                if self.nodes[node].incarnation == incarnation {
-                    self.counts.add("power failures after a message");
-                    self.crash_node(node, true);
-                    let downtime_micros = self.random.between(1_000, 2_000_000);
-                    self.schedule_after(downtime_micros, Event::Start { node });
-                }
+            Event::Crash { node, .. } => {
+                self.counts.add("power failures after a message");
+                self.crash_node(node, true);
+                let downtime_micros = self.random.between(1_000, 2_000_000);
+                self.schedule_after(downtime_micros, Event::Start { node });
             }
 
-            Event::Room { node, incarnation } => {
-                if self.nodes[node].incarnation == incarnation {
-                    self.retry_after_full_disk(node);
-                }
-            }
-
+            Event::Room { node, .. } => self.retry_after_full_disk(node),
             Event::Free { node } => self.nodes[node].store.set_full(None),
             Event::DiskLoss => self.advance_disk_loss(),
             Event::Operator => self.replace_member(),
@@ -385,23 +362,67 @@ impl Simulation {
             Event::GiveUp { operation_id } => self.finish_unknown(operation_id),
             Event::Fault => self.inject_fault(),
 
-            Event::Calm => {
-                self.stop_faults();
-                self.fault_free_since = Some(self.now);
-                for group in self.all_groups() {
-                    self.start_client_operation(Client::Searcher { group });
-                }
-                let isolates_leader = self.options.hostile_changes || self.random.permille(500);
-                if isolates_leader && self.sync_delay_micros == 0 {
-                    self.cut_inbound_links_of_leader();
-                    self.schedule_after(HALF_FAULT_FREE_MICROS, Event::HalfCalm);
-                }
-            }
+            Event::Calm => self.start_fault_free_phase(),
 
             Event::HalfCalm => {
                 self.check_progress(20, "with one deaf member");
                 self.network = Network::fault_free();
             }
+        }
+    }
+
+    /// Runs a member whose timer has fired, unless that timer has been replaced by one with a time
+    /// other than `at`.
+    fn on_timer(&mut self, node: usize, group: usize, at: u64) {
+        let member = self.nodes[node].member(group);
+        if member.is_some_and(|member| member.timer == at) {
+            match self.pause_end(node) {
+                Some(until) => self.schedule_timer(node, group, until),
+                None => self.process_ready(node, group),
+            }
+        }
+    }
+
+    /// Passes entries from the node's log to the member that requested them.
+    fn read_back_entries(
+        &mut self,
+        node: usize,
+        group: usize,
+        purpose: &Purpose,
+        indexes: std::ops::RangeInclusive<u64>,
+        bytes_max: usize,
+    ) {
+        let (low, high) = indexes.into_inner();
+        self.counts.add("entries read back");
+        let store = &self.nodes[node].store;
+        let entries = match store.read_entries(group, low, high, bytes_max) {
+            Ok(entries) => entries,
+            Err(error) => {
+                return self.record_violation(format!(
+                    "node {node} cannot read entries {low}..={high} from its WAL: {error}"
+                ));
+            }
+        };
+
+        if let Some(member) = self.nodes[node].member_mut(group) {
+            member.group.raft_mut().entries_read(purpose, entries);
+            self.process_ready(node, group);
+        }
+    }
+
+    /// Ends the faults, and starts the clients that measure progress. In some runs, a leader
+    /// receives no messages for the first half of the phase, and the others must replace it.
+    fn start_fault_free_phase(&mut self) {
+        self.stop_faults();
+        self.fault_free_since = Some(self.now);
+        for group in self.all_groups() {
+            self.start_client_operation(Client::Searcher { group });
+        }
+
+        let isolates_leader = self.options.hostile_changes || self.random.permille(500);
+        if isolates_leader && self.sync_delay_micros == 0 {
+            self.cut_inbound_links_of_leader();
+            self.schedule_after(HALF_FAULT_FREE_MICROS, Event::HalfCalm);
         }
     }
 

@@ -59,6 +59,8 @@ impl Simulation {
         }
     }
 
+    /// Completes a snapshot transfer from the node `from`. It fails if that node is down or
+    /// unreachable, if it has replaced the snapshot, or if the disk of `node` rejects it.
     pub(crate) fn on_snapshot_fetched(
         &mut self,
         node: usize,

@@ -56,6 +56,8 @@ fn distinct_groups(sent_tokens: &Tokens) -> BTreeSet<usize> {
 }
 
 impl Simulation {
+    /// Encodes a Raft message as a real node would, and sends it, in a batch if the node has
+    /// several groups.
     pub(crate) fn send_message(
         &mut self,
         node: usize,
@@ -207,11 +209,13 @@ impl Simulation {
         copies
     }
 
+    /// Decodes a packet, passes its messages to their groups, and runs those groups.
     pub(crate) fn receive_packet(&mut self, packet: Packet) {
         let Packet { to, from, content } = packet;
         let node = self.node_index(&to);
         let sender = self.node_index(&from);
         let endpoints = [node as u64, sender as u64];
+        // The digest shows whether two runs with the same seed were identical.
         match &content {
             PacketContent::One { token, message, .. } => {
                 self.mix_into_digest(&[
@@ -312,12 +316,13 @@ impl Simulation {
             wire::decode_response(item.message).map_err(|error| error.to_string())?
         };
 
-        let value = &mut self.nodes[node];
-        let now = value.clock.local_time(self.now);
-        let members = value.process.as_mut().map(|process| &mut process.members);
-        let Some(member) = members.and_then(|value| value.get_mut(group)) else {
+        let host = &mut self.nodes[node];
+        let now = host.clock.local_time(self.now);
+        let members = host.process.as_mut().map(|process| &mut process.members);
+        let Some(member) = members.and_then(|members| members.get_mut(group)) else {
             return Err(format!("unknown group {group}"));
         };
+        // Remember the kind of a request, because the encoding of its response depends on it.
         if let Some(kind) = RequestKind::from_body(&body) {
             member
                 .pending_requests

@@ -68,6 +68,8 @@ struct ScheduleWorkload {
 
 const START_MS: u64 = 1_800_000_000_000;
 
+/// Returns a command that stores one of five jobs with random settings. With `is_brief`, its
+/// schedule ends within ten seconds.
 fn random_put_job(random: &mut Random, is_brief: bool) -> Command {
     // The schedules end within the first minutes of the simulation, which starts on 2027-01-15 at
     // 08:00.
@@ -158,6 +160,7 @@ impl Script for ScheduleWorkload {
 
     fn on_response(&mut self, _: &Command, _: CommandResult) {}
 
+    /// Plays the executor. The ID of a run determines its result, so that `check` can verify it.
     fn perform_effect(&mut self, effect: Effect) -> Command {
         let trigger = match effect {
             Effect::Plan(request) => return request.compute_plan(),
@@ -207,6 +210,7 @@ impl Script for ScheduleWorkload {
     }
 
     fn check(&self, state: &Scheduler) -> Result<(), String> {
+        // Every run was sent, has its own result, and is the only one for its due time and shard.
         let mut decided = BTreeSet::new();
         for run in state.runs(0) {
             if run.state.is_open() {
@@ -233,6 +237,8 @@ impl Script for ScheduleWorkload {
             let timing = timing.map_err(|error| error.to_string())?;
             let mut due = timing.next(job.since_ms).filter(|_| !job.is_paused);
             while let Some(due_ms) = due {
+                // A due time is accounted for if it ran, or if a recorded gap explains it. A missed
+                // one needs a misfire rule that skips it, or that replaces the gap with one run.
                 let is_decided = |due_ms| decided.contains(&(job.id, due_ms, 0));
                 let is_accounted = is_decided(due_ms)
                     || match (job.spec().misfire, state.history_at(job.name(), due_ms)) {

@@ -108,6 +108,8 @@ impl WorkflowWorkload {
         }))
     }
 
+    /// Checks one run of a workflow at the end: each step started once, after its predecessors, and
+    /// has finished. Only an operator's retry may start a step again.
     fn check_steps(&self, state: &Scheduler, run: &Run, progress: &Progress) -> Result<(), String> {
         let awaits_approval = progress
             .states
@@ -191,6 +193,8 @@ impl Script for WorkflowWorkload {
         Scheduler::default()
     }
 
+    /// Returns a random command: a job, an executor, a workflow, an operator's action or, most
+    /// often, a trigger. The first commands create the jobs that the steps refer to.
     fn next_command(&mut self, random: &mut Random) -> Command {
         self.requests += 1;
         let workflow = format!("workflow-{}", random.below(2));

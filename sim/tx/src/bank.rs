@@ -145,6 +145,7 @@ impl Banks {
             return BankReply::Refused;
         }
 
+        // The fence decides whether the order must be executed, is a repetition, or comes too late.
         let mut rows = FenceTransaction {
             rows: &mut self.rows,
             undo: None,
@@ -174,6 +175,7 @@ impl Banks {
                 }
                 return BankReply::Refused;
             }
+            // A debit is reserved by its try. A credit takes effect only when it is committed.
             Operation::Try if side == Side::Debit => account.reserved += cents,
             Operation::Commit if side == Side::Debit => {
                 account.reserved -= cents;

@@ -33,6 +33,8 @@ impl Simulation {
         descriptions.join("; ")
     }
 
+    /// Checks that each transfer is applied fully or not at all, that money is conserved, and that
+    /// nothing is still reserved.
     pub(crate) fn check_final_invariants(&mut self) {
         for number in 0..self.transfers.len() {
             let result = match &self.transfers[number].mode {
@@ -75,12 +77,15 @@ impl Simulation {
         }
     }
 
+    /// Checks that the status of a saga matches the banks. Returns the name of the counter for its
+    /// outcome.
     fn check_saga(&self, transfer: &Transfer, machine: &str) -> Result<&'static str, String> {
         let fence_status = |(side, account): (Side, usize)| {
             let key = step_key(&transfer.id, side, account).ok();
             key.and_then(|key| self.banks.fence_status(&key))
         };
 
+        // A step that was executed and not compensated has the fence status `Tried`.
         let is_credited = fence_status((Side::Credit, transfer.to)) == Some(FenceStatus::Tried);
         let payers = transfer.payers(machine).into_iter();
         let debited = payers.filter(|payer| fence_status(*payer) == Some(FenceStatus::Tried));

@@ -181,9 +181,11 @@ pub fn run_simulation(options: &Options) -> Report {
 }
 
 impl Simulation {
+    /// Creates random accounts, of which some are closed, and random transfers between them.
     fn new(options: Options) -> Self {
         let mut random = Random::new(options.seed);
         let config = SagaConfig {
+            // Finished sagas must still exist for the final check.
             retention_ms: 1 << 50,
             transaction_timeout_ms: *random.pick(&[2_000, 8_000, 30_000, 1_800_000]),
             call_timeout_ms: 10_000,
@@ -248,6 +250,8 @@ impl Simulation {
             .insert((self.now_us + us, self.event_sequence), event);
     }
 
+    /// Processes events until the faults have ended and all work is done, or an invariant is
+    /// violated.
     fn run_to_end(&mut self) {
         self.sagas.elect(0);
         self.coordinator.elect(0);
@@ -467,6 +471,7 @@ impl Simulation {
             for signal in sagas {
                 let calls = match signal {
                     SagaSignal::Calls(calls) => calls,
+                    // A new leader repeats the calls that its predecessor left open.
                     SagaSignal::Leads { epoch }
                         if self.options.seeded_bug != Some(SeededBug::CallsForgotten) =>
                     {
@@ -592,6 +597,8 @@ impl Simulation {
 
     // Fault injection.
 
+    /// Injects one random fault into the saga engine, the coordinator or a bank, and schedules the
+    /// next.
     fn inject_fault(&mut self) {
         if !self.is_fault_phase() {
             return;

@@ -7,7 +7,7 @@ use diwan_wire_seata::{BranchType, GlobalStatus};
 
 use crate::bank::{BankOrder, BankReply, Side};
 use crate::requests::{CallFailure, Waiter, branch_key, encode_branch_data, resource_name};
-use crate::simulation::{Event, Simulation, TransferMode};
+use crate::simulation::{Event, Simulation, Transfer, TransferMode};
 
 /// Maximum number of retries of the begin request for one transfer.
 const BEGIN_RETRIES_MAX: u32 = 3;
@@ -68,15 +68,16 @@ impl Simulation {
         }
     }
 
+    /// Registers the branch for one side of a transfer, and sends its try to the bank. If the
+    /// registration fails, the application decides to roll back.
     fn try_side(&mut self, transfer: usize, side: Side) {
         if self.maybe_crash_application(transfer) {
             return;
         }
 
-        let (from, to, cents) = {
-            let details = &self.transfers[transfer];
-            (details.from, details.to, details.cents)
-        };
+        let Transfer {
+            from, to, cents, ..
+        } = self.transfers[transfer];
         let account = if side == Side::Debit { from } else { to };
         let TransferMode::Tcc(tcc) = &self.transfers[transfer].mode else {
             return;

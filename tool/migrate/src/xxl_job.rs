@@ -58,6 +58,8 @@ pub struct DatabaseLogin {
     pub password: String,
 }
 
+/// Imports the jobs of XXL-JOB from a dump file, or from its MySQL database through
+/// `read_database`.
 pub(crate) async fn migrate_xxl_job(
     arguments: &XxlJobArguments,
     read_database: impl AsyncFnOnce(DatabaseLogin) -> Result<Database, String>,
@@ -82,12 +84,13 @@ pub(crate) async fn migrate_xxl_job(
                 options,
             } = MySqlUrl::parse(url);
 
-            let file = arguments
+            let password_file_text = arguments
                 .from_password_file
                 .as_deref()
                 .map(read_text)
                 .transpose()?;
-            let password = file.map_or(password, |text| {
+            // A password file takes precedence over the password in the URL.
+            let password = password_file_text.map_or(password, |text| {
                 text.trim_end_matches(['\r', '\n']).to_owned()
             });
             let login = DatabaseLogin {
@@ -96,8 +99,8 @@ pub(crate) async fn migrate_xxl_job(
                 password,
             };
 
-            let read = tokio::time::timeout(TIMEOUT, read_database(login)).await;
-            let database = read.map_err(|_| Error::DatabaseTimeout(location.clone()))?;
+            let database_result = tokio::time::timeout(TIMEOUT, read_database(login)).await;
+            let database = database_result.map_err(|_| Error::DatabaseTimeout(location.clone()))?;
             convert_to_import(
                 &database.map_err(|reason| Error::Database(location.clone(), reason))?,
                 &location,

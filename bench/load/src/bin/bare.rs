@@ -18,6 +18,7 @@ struct Connection {
     responses: Vec<u8>,
 }
 
+/// Runs a single-threaded epoll server that responds to every request with the content of a file.
 fn main() -> io::Result<()> {
     let mut arguments = std::env::args().skip(1);
     let (Some(addr), Some(response_file)) = (arguments.next(), arguments.next()) else {
@@ -42,6 +43,7 @@ fn main() -> io::Result<()> {
         let count =
             unsafe { libc::epoll_wait(epoll, events.as_mut_ptr(), events.len() as i32, -1) };
         for event in &events[..count.max(0) as usize] {
+            // Each socket is registered with its file descriptor as the event data.
             let descriptor = event.u64 as i32;
             if descriptor == listener.as_raw_fd() {
                 while let Ok((stream, _)) = listener.accept() {

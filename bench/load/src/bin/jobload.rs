@@ -64,6 +64,8 @@ fn main() -> ExitCode {
     }
 }
 
+/// Runs periodic jobs on an in-process executor, and prints their rate, their delay and the node's
+/// resource usage. With `--armed`, it measures only the memory of jobs that are not due.
 fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
     if let Some(count) = arguments.armed {
         let rss_before = process::rss_mb(arguments.pid)?;
@@ -77,11 +79,12 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
         return Ok(());
     }
 
-    let admins = SchedulerNodes {
+    let scheduler_nodes = SchedulerNodes {
         addresses: vec![arguments.listen.clone()],
         token: arguments.token.clone(),
     };
-    let executor = Executor::start("load", Arc::new(admins)).map_err(|error| error.to_string())?;
+    let executor =
+        Executor::start("load", Arc::new(scheduler_nodes)).map_err(|error| error.to_string())?;
     if !arguments.created {
         let schedule = format!("{{\"every_ms\":{}}}", arguments.every_ms);
         create_jobs(arguments, arguments.jobs, &schedule)?;
@@ -91,16 +94,18 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
     thread::sleep(Duration::from_secs(3));
     drop(executor.take_runs());
 
-    let cpu = process::cpu_us(arguments.pid)?;
+    let cpu_before_us = process::cpu_us(arguments.pid)?;
     let started = Instant::now();
     thread::sleep(Duration::from_secs(arguments.seconds));
     let runs = executor.take_runs();
     let elapsed_s = started.elapsed().as_secs_f64();
-    let cpu = process::cpu_us(arguments.pid)? - cpu;
+    let cpu_us = process::cpu_us(arguments.pid)? - cpu_before_us;
 
     let mut delays = Histogram::new();
     for run in &runs {
         let late_us = match arguments.grid_ms {
+            // With `--grid-ms`, a run was due at the last multiple of the interval before it
+            // arrived.
             Some(grid_ms) => (run.due_ms * 1_000 + run.late_us) % (grid_ms * 1_000),
             None => run.late_us,
         };
@@ -114,8 +119,8 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
         delays.quantile_us(0.5) / 1e3,
         delays.quantile_us(0.99) / 1e3,
         delays.max_us() / 1e3,
-        cpu as f64 / runs.len().max(1) as f64,
-        cpu as f64 / 1e6 / elapsed_s,
+        cpu_us as f64 / runs.len().max(1) as f64,
+        cpu_us as f64 / 1e6 / elapsed_s,
         process::rss_mb(arguments.pid)?
     );
     Ok(())

@@ -204,6 +204,8 @@ fn encode_batch(arguments: &Arguments, first_id: u128) -> Vec<u8> {
     out
 }
 
+/// Sends batches on connection `number` until the run is over, with up to `--in-flight` requests
+/// outstanding, and records their response times.
 fn run_producer(shared: &LoadState, number: u32) -> io::Result<()> {
     let arguments = &shared.arguments;
     let mut connection = Connection::open(arguments)?;
@@ -218,6 +220,8 @@ fn run_producer(shared: &LoadState, number: u32) -> io::Result<()> {
 
     while !shared.is_over() || !send_times.is_empty() {
         while !shared.is_over() && send_times.len() < arguments.in_flight {
+            // With a rate limit, each request has a due time. Wait for it only if there is no
+            // response to read in the meantime.
             if let Some(rate) = arguments.rate {
                 let interval_ns =
                     arguments.batch as u64 * connections * 1_000_000_000 / rate.max(1);
@@ -232,20 +236,7 @@ fn run_producer(shared: &LoadState, number: u32) -> io::Result<()> {
             }
 
             let queue = (requests * connections + u64::from(number)) % u64::from(arguments.queues);
-
-            // The single letters are the field names of RocketMQ's compact send header.
-            let fields = [
-                ("a", "load".to_owned()),
-                ("b", shared.topic.clone()),
-                ("c", "TBW102".to_owned()),
-                ("d", "4".to_owned()),
-                ("e", queue.to_string()),
-                ("f", "0".to_owned()),
-                ("g", (now_ns() / 1_000_000).to_string()),
-                ("h", "0".to_owned()),
-                ("i", String::new()),
-                ("m", "true".to_owned()),
-            ];
+            let fields = send_header_fields(&shared.topic, queue);
 
             let body = encode_batch(arguments, next_id);
             connection.send(code::SEND_BATCH_MESSAGE, &fields, &body)?;
@@ -254,6 +245,7 @@ fn run_producer(shared: &LoadState, number: u32) -> io::Result<()> {
             requests += 1;
         }
 
+        // Match the next response with the oldest outstanding request.
         let Some(sent_at) = send_times.pop_front() else {
             continue;
         };
@@ -271,6 +263,23 @@ fn run_producer(shared: &LoadState, number: u32) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns the fields of RocketMQ's compact send header, whose names are single letters.
+fn send_header_fields(topic: &str, queue: u64) -> [(&'static str, String); 10] {
+    [
+        ("a", "load".to_owned()),                  // producerGroup
+        ("b", topic.to_owned()),                   // topic
+        ("c", "TBW102".to_owned()),                // defaultTopic
+        ("d", "4".to_owned()),                     // defaultTopicQueueNums
+        ("e", queue.to_string()),                  // queueId
+        ("f", "0".to_owned()),                     // sysFlag
+        ("g", (now_ns() / 1_000_000).to_string()), // bornTimestamp
+        ("h", "0".to_owned()),                     // flag
+        ("i", String::new()),                      // properties
+        ("m", "true".to_owned()),                  // batch
+    ]
+}
+
+/// Pulls from `queue` until the run is stopped, and records the end-to-end latency of each message.
 fn run_consumer(shared: &LoadState, queue: u32) -> io::Result<()> {
     let mut connection = Connection::open(&shared.arguments)?;
     let mut offset = "0".to_owned();
@@ -283,6 +292,7 @@ fn run_consumer(shared: &LoadState, queue: u32) -> io::Result<()> {
             ("queueId", queue.to_string()),
             ("queueOffset", offset.clone()),
             ("maxMsgNums", "32".to_owned()),
+            // Flag 2 lets the broker hold the request until a message arrives.
             (
                 "sysFlag",
                 if shared.arguments.replay { "0" } else { "2" }.to_owned(),
@@ -295,13 +305,15 @@ fn run_consumer(shared: &LoadState, queue: u32) -> io::Result<()> {
         let mut position = 0;
         while position < body.len() {
             let (message, bytes) = Message::read(&body[position..]).map_err(io::Error::other)?;
-            if let Some(sent) = message.body.first_chunk::<8>() {
-                delivery_times.record(now.saturating_sub(u64::from_be_bytes(*sent)));
+            // The producer stores the send time in the first 8 bytes of the body.
+            if let Some(sent_ns) = message.body.first_chunk::<8>() {
+                delivery_times.record(now.saturating_sub(u64::from_be_bytes(*sent_ns)));
             }
             shared.received.fetch_add(1, Relaxed);
             position += bytes;
         }
 
+        // A replay starts over at the end of the queue.
         if shared.arguments.replay && reply.code == response::PULL_NOT_FOUND {
             "0".clone_into(&mut offset);
         } else if let Some(next) = reply.fields.get("nextBeginOffset") {
@@ -364,6 +376,7 @@ fn measure_time_to_first_write(arguments: &Arguments) -> Result<(), String> {
     ))
 }
 
+/// Runs the producers and consumers that `arguments` ask for, and prints the results.
 fn run_benchmark(arguments: Arguments) -> Result<(), String> {
     let describe_error = |error: io::Error| format!("{}: {error}", arguments.broker);
     let new_topic = || format!("load-{}", std::process::id());
@@ -388,7 +401,7 @@ fn run_benchmark(arguments: Arguments) -> Result<(), String> {
         }
     }
 
-    let cpu = process::cpu_us(arguments.pid)?;
+    let cpu_before_us = process::cpu_us(arguments.pid)?;
     let started = Instant::now();
     let producers: Vec<_> = (0..arguments.connections)
         .filter(|_| !arguments.replay)
@@ -398,6 +411,7 @@ fn run_benchmark(arguments: Arguments) -> Result<(), String> {
         })
         .collect();
 
+    // With `--fill`, the producers stop by themselves after the last message.
     if arguments.fill.is_none() {
         thread::sleep(Duration::from_secs(arguments.seconds));
         shared.should_stop.store(true, Relaxed);
@@ -411,8 +425,14 @@ fn run_benchmark(arguments: Arguments) -> Result<(), String> {
     shared.should_stop.store(true, Relaxed);
     let elapsed_s = started.elapsed().as_secs_f64();
     consumers.into_iter().try_for_each(join)?;
-    let cpu = process::cpu_us(arguments.pid)? - cpu;
+    let cpu_us = process::cpu_us(arguments.pid)? - cpu_before_us;
 
+    print_results(&shared, elapsed_s, cpu_us)
+}
+
+/// Prints the throughput and latencies of a run, in which the node used `cpu_us` of CPU time.
+fn print_results(shared: &LoadState, elapsed_s: f64, cpu_us: u64) -> Result<(), String> {
+    let arguments = &shared.arguments;
     if arguments.replay {
         println!(
             "{:.0} messages/s read",
@@ -433,7 +453,7 @@ fn run_benchmark(arguments: Arguments) -> Result<(), String> {
         sent as f64 / elapsed_s,
         arguments.bytes,
         arguments.batch,
-        cpu as f64 / sent.max(1) as f64,
+        cpu_us as f64 / sent.max(1) as f64,
         process::rss_mb(arguments.pid)?
     );
 

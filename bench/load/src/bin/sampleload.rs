@@ -86,6 +86,7 @@ fn write_bytes_field(out: &mut Vec<u8>, number: u8, parts: &[&[u8]]) {
 
 /// Returns the name, the labels and the kind of one of the 500 series of an instance.
 fn describe_metric(index: usize) -> (String, Vec<(&'static str, String)>, ValueModel) {
+    // Each of the 25 routes combines one of five resources with one of five suffixes.
     let uri = |number: usize| {
         let resource = ["orders", "customers", "payments", "products", "carts"][number % 5];
         let suffix = ["", "/{id}", "/{id}/items", "/search", "/{id}/history"][number / 5];
@@ -95,6 +96,7 @@ fn describe_metric(index: usize) -> (String, Vec<(&'static str, String)>, ValueM
     let traffic = |route: usize| 600.0 / (route + 1).pow(2) as f64;
 
     let (name, labels, kind) = match index {
+        // A timer for each of 25 routes and 4 statuses: 100 counts, and then 100 sums.
         0..200 => {
             let (status, outcome, share) = [
                 ("200", "SUCCESS", 1.0),
@@ -123,6 +125,7 @@ fn describe_metric(index: usize) -> (String, Vec<(&'static str, String)>, ValueM
                 ),
             }
         }
+        // A histogram with 15 buckets for each of 10 routes.
         200..350 => {
             let route = (index - 200) / 15;
             let bucket = (index - 200) % 15;
@@ -138,6 +141,7 @@ fn describe_metric(index: usize) -> (String, Vec<(&'static str, String)>, ValueM
                 ValueModel::Count(events),
             )
         }
+        // The remaining 150 series are gauges of pools.
         _ => {
             let (name, kind) = match index {
                 350..400 => ("used_bytes", ValueModel::Bytes),
@@ -154,12 +158,13 @@ fn describe_metric(index: usize) -> (String, Vec<(&'static str, String)>, ValueM
 }
 
 impl Series {
+    /// Creates the series `number`. Each simulated instance has 500 consecutive series.
     fn new(number: usize) -> Self {
         let instance = number / 500;
         let seed = split_mix64(number as u64);
         let (name, mut pairs, kind) = describe_metric(number % 500);
         let job = format!("shop-service-{:02}", instance % JOBS);
-        let pod = split_mix64(instance as u64);
+        let pod_hash = split_mix64(instance as u64);
 
         pairs.extend([
             ("__name__", name),
@@ -168,12 +173,14 @@ impl Series {
             ("namespace", format!("team-{}", instance % 5)),
             (
                 "pod",
-                format!("{job}-{:09x}-{:05x}", pod >> 28, pod & 0xfffff),
+                format!("{job}-{:09x}-{:05x}", pod_hash >> 28, pod_hash & 0xfffff),
             ),
             ("job", job),
         ]);
         pairs.sort();
 
+        // Encode the labels as in Prometheus remote write: field 1 of a `TimeSeries` is a `Label`,
+        // whose fields 1 and 2 are the name and the value.
         let mut labels = Vec::new();
         for (name, value) in pairs {
             let mut label = Vec::new();
@@ -182,10 +189,12 @@ impl Series {
             write_bytes_field(&mut labels, 1, &[&label]);
         }
 
-        let age = (1_000 + pod % 20_000) as f64;
+        // Counters start as if the instance had already been running. A timed event takes 20 ms
+        // (2e7 ns) on average.
+        let past_scrapes = (1_000 + pod_hash % 20_000) as f64;
         let value = match kind {
-            ValueModel::Count(events) => (events * age).floor(),
-            ValueModel::Seconds(events) => (events * age * 2e7).floor(),
+            ValueModel::Count(events) => (events * past_scrapes).floor(),
+            ValueModel::Seconds(events) => (events * past_scrapes * 2e7).floor(),
             ValueModel::Bytes | ValueModel::Ratio | ValueModel::Constant => {
                 (1_u64 << (seed % 30)) as f64
             }

@@ -46,11 +46,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut decoded = Vec::new();
     let mut stored = Vec::new();
     for round in 0..rounds {
+        // Decode only.
         let began = cpu_ns();
         for one in &requests {
             black_box(SpanBatch::from_protobuf(one)?);
         }
         decoded.push((cpu_ns() - began) / spans);
+
+        // Decode and store, with `REQUESTS` concurrent requests in each turn.
         let store = SpanStore::open(directory.join(round.to_string()), retention)?;
         let began = cpu_ns();
         for turn in requests.chunks(REQUESTS as usize) {
@@ -72,6 +75,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         std::fs::remove_dir_all(directory.join(round.to_string()))?;
     }
     std::fs::remove_dir_all(&directory)?;
+
+    // Print the median and the range of the rounds.
     for (what, mut each) in [("decoded", decoded), ("decoded, stored and synced", stored)] {
         each.sort_by(f64::total_cmp);
         let ns = each[each.len() / 2];

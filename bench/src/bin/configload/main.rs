@@ -177,20 +177,11 @@ async fn main() -> Result<(), BoxError> {
 
     if let Some(seconds) = query_seconds {
         publish_value(server, &data_id, &"x".repeat(bytes)).await?;
-        let deadline = Instant::now() + Duration::from_secs(seconds);
-        let query_tasks: JoinSet<_> = (0..clients)
-            .map(|_| query_until(server, data_id.clone(), deadline))
-            .collect();
-        let queries = query_tasks
-            .join_all()
-            .await
-            .into_iter()
-            .sum::<Result<u64, _>>()?;
-        println!("{} queries/s", queries / seconds);
-        return Ok(());
+        return measure_query_rate(server, &data_id, clients, seconds).await;
     }
 
-    let (value_sender, mut received) = mpsc::unbounded_channel();
+    // Each listener reports every value that it receives, and the error that ends it.
+    let (value_sender, mut received_values) = mpsc::unbounded_channel();
     let (failure_sender, mut failure) = watch::channel(None);
     for started in 0..clients {
         let data_id = data_id.clone();
@@ -204,11 +195,13 @@ async fn main() -> Result<(), BoxError> {
             }));
         });
 
+        // Connect in batches of 200 instead of all at once.
         if started % 200 == 199 {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
+    // Round 0 publishes nothing. It waits until every client has reported that it is listening.
     let mut listening = 0;
     for change in 0..=changes {
         let value = format!("{change}-{}", "x".repeat(bytes));
@@ -221,7 +214,7 @@ async fn main() -> Result<(), BoxError> {
         let mut latencies = Vec::with_capacity(clients);
         while latencies.len() < clients {
             tokio::select! {
-                Some(received) = received.recv() => match change {
+                Some(received) = received_values.recv() => match change {
                     0 => {
                         listening += 1;
                         latencies.push(started_at.elapsed());
@@ -249,5 +242,26 @@ async fn main() -> Result<(), BoxError> {
         // Let the clients listen again before the next change is measured.
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
+    Ok(())
+}
+
+/// Lets `clients` connections query `data_id` in a loop, and prints the total rate.
+async fn measure_query_rate(
+    server: SocketAddr,
+    data_id: &str,
+    clients: usize,
+    seconds: u64,
+) -> Result<(), BoxError> {
+    let deadline = Instant::now() + Duration::from_secs(seconds);
+    let query_tasks: JoinSet<_> = (0..clients)
+        .map(|_| query_until(server, data_id.to_owned(), deadline))
+        .collect();
+    let queries = query_tasks
+        .join_all()
+        .await
+        .into_iter()
+        .sum::<Result<u64, _>>()?;
+
+    println!("{} queries/s", queries / seconds);
     Ok(())
 }

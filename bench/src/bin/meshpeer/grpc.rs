@@ -78,6 +78,8 @@ async fn serve_connection(stream: TcpStream) -> BenchResult {
     Ok(())
 }
 
+/// Keeps `in_flight` unary calls running on each connection, and prints the statistics, including
+/// the CPU time of the process `pid`.
 pub(crate) fn generate_load(
     addr: &str,
     connections: usize,
@@ -86,7 +88,7 @@ pub(crate) fn generate_load(
     pid: u32,
 ) -> Result<(), String> {
     block_on_local(async {
-        let tally = Rc::new(RefCell::new(LoadStatistics::start(pid)?));
+        let statistics = Rc::new(RefCell::new(LoadStatistics::start(pid)?));
 
         for _ in 0..connections {
             let stream = TcpStream::connect(addr).await?;
@@ -99,14 +101,14 @@ pub(crate) fn generate_load(
 
             for _ in 0..in_flight {
                 let sender = sender.clone();
-                let tally = tally.clone();
+                let statistics = statistics.clone();
                 spawn_local(async move {
                     loop {
                         let started = Instant::now();
                         if make_unary_call(sender.clone()).await.is_ok() {
-                            tally.borrow_mut().record_success(started.elapsed());
+                            statistics.borrow_mut().record_success(started.elapsed());
                         } else {
-                            tally.borrow_mut().errors += 1;
+                            statistics.borrow_mut().errors += 1;
                             sleep(Duration::from_millis(10)).await;
                         }
                     }
@@ -117,9 +119,9 @@ pub(crate) fn generate_load(
         sleep(Duration::from_secs(1)).await;
 
         // The first second is a warm-up, so its results are discarded.
-        tally.replace(LoadStatistics::start(pid)?);
+        statistics.replace(LoadStatistics::start(pid)?);
         sleep(Duration::from_secs(seconds)).await;
-        Ok(tally.borrow().print_json(encoded_message().len())?)
+        Ok(statistics.borrow().print_json(encoded_message().len())?)
     })
 }
 

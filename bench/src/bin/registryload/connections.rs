@@ -110,6 +110,7 @@ impl ConnectionSet {
         let mut has_new_connections = false;
         for event in &self.events {
             let Token(index) = event.token();
+            // The only token without a connection is that of the listener.
             let Some(link) = self.links.get_mut(index) else {
                 has_new_connections = true;
                 continue;
@@ -141,6 +142,7 @@ impl ConnectionSet {
                     link.input = Vec::new();
                 }
 
+                // A short read means that the socket is drained.
                 if count < self.buffer.len() {
                     break;
                 }

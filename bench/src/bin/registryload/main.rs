@@ -8,6 +8,7 @@ mod baseline;
 mod connections;
 mod requests;
 
+use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -180,6 +181,8 @@ fn percentile(sorted: &[f64], fraction: f64) -> f64 {
     sorted[rank.clamp(1, sorted.len()) - 1]
 }
 
+/// Publishes `changes` changes one at a time, and prints how long each took to reach all
+/// subscribers and how much CPU time a push cost.
 fn measure_change_propagation(
     arguments: &Arguments,
     subscribers: usize,
@@ -197,8 +200,10 @@ fn measure_change_propagation(
     )?;
     links.flush(publisher_link)?;
 
-    let notified = std::cell::Cell::new(0);
-    let latest_stamps = std::cell::RefCell::new(vec![usize::MAX; subscribers]);
+    // The published data contains a stamp, which is the number of the change. Each subscriber is
+    // counted once per stamp, even if the registry repeats a push.
+    let notified = Cell::new(0);
+    let latest_stamps = RefCell::new(vec![usize::MAX; subscribers]);
     let count_pushes_with = |stamp: usize| {
         let notified = &notified;
         let latest_stamps = &latest_stamps;
@@ -212,6 +217,7 @@ fn measure_change_propagation(
         }
     };
 
+    // Subscribe, and wait for the initial push.
     for number in 0..subscribers {
         links.queue_request(number, &subscriber_request(&service, number))?;
         links.flush(number)?;
@@ -222,22 +228,11 @@ fn measure_change_propagation(
         || notified.get() == subscribers,
     )?;
 
-    let mut millis = Vec::new();
-    let mut cpu = 0;
-    let mut load_cpu = 0;
+    let mut latencies_ms = Vec::new();
+    let mut server_cpu_total_us = 0;
+    let mut load_cpu_total_us = 0;
     for change in 1..=changes {
-        let end = Instant::now() + Duration::from_millis(pause_ms);
-        while Instant::now() < end {
-            let remaining = end.saturating_duration_since(Instant::now());
-            links.poll_once(
-                remaining.min(Duration::from_millis(100)),
-                |_, received, out| {
-                    if let ReceivedFrame::Request(frame) = received {
-                        acknowledge_push(frame, out);
-                    }
-                },
-            )?;
-        }
+        acknowledge_pushes_for(&mut links, Duration::from_millis(pause_ms))?;
 
         notified.set(0);
         let cpu_before = server_cpu_us(arguments);
@@ -254,27 +249,44 @@ fn measure_change_propagation(
             count_pushes_with(change),
             || notified.get() == subscribers,
         )?;
-        millis.push(started.elapsed().as_secs_f64() * 1e3);
+        latencies_ms.push(started.elapsed().as_secs_f64() * 1e3);
 
         // Include the CPU time that the server spends on the last acknowledgements.
         std::thread::sleep(Duration::from_millis(20));
-        cpu += server_cpu_us(arguments) - cpu_before;
-        load_cpu += process_cpu_us() - load_cpu_before;
+        server_cpu_total_us += server_cpu_us(arguments) - cpu_before;
+        load_cpu_total_us += process_cpu_us() - load_cpu_before;
     }
 
-    millis.sort_by(f64::total_cmp);
+    latencies_ms.sort_by(f64::total_cmp);
     let pushes = (changes * subscribers) as f64;
     println!(
         "{{\"case\":\"change\",\"subscribers\":{subscribers},\"changes\":{changes},\"ms_p50\":{:.2},\"ms_p95\":{:.2},\"ms_p99\":{:.2},\
          \"ms_max\":{:.2},\"cpu_us_per_push\":{:.2},\"load_cpu_us_per_push\":{:.2},\"rss_mb\":{:.1}}}",
-        percentile(&millis, 0.5),
-        percentile(&millis, 0.95),
-        percentile(&millis, 0.99),
-        percentile(&millis, 1.0),
-        cpu as f64 / pushes,
-        load_cpu as f64 / pushes,
+        percentile(&latencies_ms, 0.5),
+        percentile(&latencies_ms, 0.95),
+        percentile(&latencies_ms, 0.99),
+        percentile(&latencies_ms, 1.0),
+        server_cpu_total_us as f64 / pushes,
+        load_cpu_total_us as f64 / pushes,
         server_rss_mb(arguments)
     );
+    Ok(())
+}
+
+/// Waits for `duration`, and acknowledges any pushes that arrive in the meantime.
+fn acknowledge_pushes_for(links: &mut ConnectionSet, duration: Duration) -> BenchResult {
+    let end = Instant::now() + duration;
+    while Instant::now() < end {
+        let remaining = end.saturating_duration_since(Instant::now());
+        links.poll_once(
+            remaining.min(Duration::from_millis(100)),
+            |_, received, out| {
+                if let ReceivedFrame::Request(frame) = received {
+                    acknowledge_push(frame, out);
+                }
+            },
+        )?;
+    }
     Ok(())
 }
 
@@ -288,6 +300,7 @@ fn send_pipelined(
     total: usize,
     mut next_request: impl FnMut(usize) -> Request,
 ) -> BenchResult {
+    // `window` limits the requests in flight on each connection.
     let window = (IN_FLIGHT_MAX / connections).clamp(1, 200);
     let mut unsent: Vec<usize> = vec![total / connections; connections];
     for unsent in unsent.iter_mut().take(total % connections) {
@@ -296,7 +309,7 @@ fn send_pipelined(
 
     let mut sent_count = 0;
     let mut in_flight = vec![0_usize; connections];
-    let responses = std::cell::Cell::new(0);
+    let responses = Cell::new(0);
     let mut ready: Vec<usize> = (0..connections).collect();
 
     while responses.get() < total {
@@ -316,6 +329,8 @@ fn send_pipelined(
                 ReceivedFrame::Answer => {
                     responses.set(responses.get() + 1);
                     in_flight[link] -= 1;
+                    // Refill a connection in batches: when half of its window is free, and when it
+                    // is idle.
                     if in_flight[link] == window / 2 || in_flight[link] == 0 {
                         ready.push(link);
                     }
@@ -355,6 +370,8 @@ fn measure_registration_rate(
     Ok(())
 }
 
+/// Alternately registers a publisher and a subscriber on one connection, each after the previous
+/// response, and prints the total time.
 fn measure_sequential_registrations(
     arguments: &Arguments,
     registrations: usize,
@@ -363,10 +380,10 @@ fn measure_sequential_registrations(
     let mut links = ConnectionSet::new()?;
     links.connect(arguments.connect, 1)?;
 
-    let cpu = server_cpu_us(arguments);
-    let load_cpu = process_cpu_us();
+    let server_cpu_before_us = server_cpu_us(arguments);
+    let load_cpu_before_us = process_cpu_us();
     let started = Instant::now();
-    let mut waited = Duration::ZERO;
+    let mut response_wait = Duration::ZERO;
     let mut pushes = 0;
     for number in 0..registrations {
         let service = format!("load.serial.{}.{}", std::process::id(), number / 2);
@@ -376,7 +393,7 @@ fn measure_sequential_registrations(
         };
 
         links.queue_request(0, &request)?;
-        let sent = Instant::now();
+        let sent_at = Instant::now();
         links.flush(0)?;
 
         let mut has_response = false;
@@ -392,7 +409,7 @@ fn measure_sequential_registrations(
                 },
             )?;
         }
-        waited += sent.elapsed();
+        response_wait += sent_at.elapsed();
     }
 
     // Wait for the last push and for the server to process its acknowledgement.
@@ -406,17 +423,20 @@ fn measure_sequential_registrations(
         })?;
     }
 
+    // The reported time excludes those 50 ms.
     println!(
         "{{\"case\":\"serial\",\"registrations\":{registrations},\"pushes\":{pushes},\"ms\":{:.1},\"waited_ms\":{:.1},\
          \"server_cpu_ms\":{:.1},\"load_cpu_ms\":{:.1}}}",
         (started.elapsed().as_secs_f64() - 0.05) * 1e3,
-        waited.as_secs_f64() * 1e3,
-        (server_cpu_us(arguments) - cpu) as f64 / 1e3,
-        (process_cpu_us() - load_cpu) as f64 / 1e3
+        response_wait.as_secs_f64() * 1e3,
+        (server_cpu_us(arguments) - server_cpu_before_us) as f64 / 1e3,
+        (process_cpu_us() - load_cpu_before_us) as f64 / 1e3
     );
     Ok(())
 }
 
+/// Registers many publishers and subscribers, and prints the server's memory usage after each
+/// phase.
 fn measure_memory_usage(
     arguments: &Arguments,
     connections: usize,
@@ -457,8 +477,8 @@ fn measure_memory_usage(
         let pushes_before = pushes;
         let end = Instant::now() + Duration::from_secs(3);
         while Instant::now() < end {
-            links.poll_once(Duration::from_millis(100), |_, phase, out| {
-                if let ReceivedFrame::Request(frame) = phase {
+            links.poll_once(Duration::from_millis(100), |_, received, out| {
+                if let ReceivedFrame::Request(frame) = received {
                     pushes += 1;
                     acknowledge_push(frame, out);
                 }
@@ -474,6 +494,72 @@ fn measure_memory_usage(
     Ok(())
 }
 
+/// Counts pushes, and the subscribers whose latest push has exactly the expected instances.
+///
+/// The fields are cells because [`ConnectionSet::run_until`] reads them in one closure while
+/// another closure updates them.
+struct ConvergenceTracker {
+    /// Number of instances per service.
+    instances: usize,
+    /// Instances with a lower stamp are outdated.
+    first_new_stamp: usize,
+    /// Indexed by connection.
+    is_converged: RefCell<Vec<bool>>,
+    converged_count: Cell<usize>,
+    push_count: Cell<usize>,
+    pushed_bytes: Cell<usize>,
+}
+
+impl ConvergenceTracker {
+    fn new(connections: usize, instances: usize, first_new_stamp: usize) -> Self {
+        Self {
+            instances,
+            first_new_stamp,
+            is_converged: RefCell::new(vec![false; connections]),
+            converged_count: Cell::new(0),
+            push_count: Cell::new(0),
+            pushed_bytes: Cell::new(0),
+        }
+    }
+
+    fn record_push(&self, link: usize, frame: &Frame<'_>) {
+        self.push_count.set(self.push_count.get() + 1);
+        self.pushed_bytes
+            .set(self.pushed_bytes.get() + frame.content.len());
+
+        let is_converged = count_instances(frame.content, self.first_new_stamp)
+            == (self.instances, self.instances);
+        let was_converged =
+            std::mem::replace(&mut self.is_converged.borrow_mut()[link], is_converged);
+        self.converged_count.set(
+            self.converged_count.get() + usize::from(is_converged) - usize::from(was_converged),
+        );
+    }
+
+    /// Processes pushes until `subscribers` connections have converged.
+    fn wait_for(&self, links: &mut ConnectionSet, subscribers: usize) -> BenchResult {
+        links.run_until(
+            |_| {},
+            |link, frame| self.record_push(link, frame),
+            || self.converged_count.get() == subscribers,
+        )
+    }
+}
+
+/// Returns the request that removes the publisher `id` of `service`.
+fn unregister_request(service: &str, id: usize) -> Request {
+    let mut request = publisher_request(service, id, 2, String::new());
+    if let Request::PublisherRegister(register) = &mut request {
+        register.base.event_type = Some("UNREGISTER".into());
+    }
+    request
+}
+
+/// Replaces every instance of every service within `seconds`, and prints how long the subscribers
+/// then take to converge, and what the pushes cost.
+///
+/// The first `instances` connections each publish one instance of every service. The others each
+/// subscribe to one service.
 fn measure_rolling_restart(
     arguments: &Arguments,
     services: usize,
@@ -487,27 +573,8 @@ fn measure_rolling_restart(
     let service = |number: usize| format!("load.restart.{}", number % services);
     let total = instances * services;
 
-    let responses = std::cell::Cell::new(0);
-    let converged = std::cell::Cell::new(0);
-    let pushes = std::cell::Cell::new((0_usize, 0_usize));
-    let is_converged = std::cell::RefCell::new(vec![false; instances + subscribers]);
-
-    let track_pushes = |first_new_stamp: usize| {
-        let converged = &converged;
-        let is_converged = &is_converged;
-        let pushes = &pushes;
-        move |link: usize, frame: &Frame<'_>| {
-            pushes.set((pushes.get().0 + 1, pushes.get().1 + frame.content.len()));
-            let has_all_instances =
-                count_instances(frame.content, first_new_stamp) == (instances, instances);
-            let had_all_instances =
-                std::mem::replace(&mut is_converged.borrow_mut()[link], has_all_instances);
-            converged.set(
-                converged.get() + usize::from(has_all_instances) - usize::from(had_all_instances),
-            );
-        }
-    };
-
+    // Publish the old instances. The stamp of an instance is its ID.
+    let responses = Cell::new(0);
     for link in 0..instances {
         for number in 0..services {
             let id = link * services + number;
@@ -530,26 +597,25 @@ fn measure_rolling_restart(
         links.queue_request(link, &subscriber_request(&service(number), number))?;
         links.flush(link)?;
     }
-    links.run_until(|_| {}, track_pushes(0), || converged.get() == subscribers)?;
+    ConvergenceTracker::new(instances + subscribers, instances, 0)
+        .wait_for(&mut links, subscribers)?;
 
-    converged.set(0);
-    is_converged.borrow_mut().fill(false);
-    pushes.set((0, 0));
+    // Restart one publisher connection after the other, at even intervals. The IDs of the new
+    // instances start at `total`.
+    let tracker = ConvergenceTracker::new(instances + subscribers, instances, total);
     responses.set(0);
-
     let started = Instant::now();
-    let cpu = server_cpu_us(arguments);
-    let mut rss: f64 = 0.0;
+    let cpu_before_us = server_cpu_us(arguments);
+    let mut peak_rss_mb: f64 = 0.0;
     for link in 0..instances {
         let due = started
             + Duration::from_secs(seconds) * u32::try_from(link)? / u32::try_from(instances)?;
         while Instant::now() < due {
             let remaining = due.saturating_duration_since(Instant::now());
-            let on_push = track_pushes(total);
             links.poll_once(remaining, |link, received, out| match received {
                 ReceivedFrame::Answer => responses.set(responses.get() + 1),
                 ReceivedFrame::Request(frame) => {
-                    on_push(link, frame);
+                    tracker.record_push(link, frame);
                     acknowledge_push(frame, out);
                 }
             })?;
@@ -557,11 +623,7 @@ fn measure_rolling_restart(
 
         for number in 0..services {
             let id = link * services + number;
-            let mut unregister = publisher_request(&service(number), id, 2, String::new());
-            if let Request::PublisherRegister(unregister) = &mut unregister {
-                unregister.base.event_type = Some("UNREGISTER".into());
-            }
-            links.queue_request(link, &unregister)?;
+            links.queue_request(link, &unregister_request(&service(number), id))?;
             let new_id = total + id;
             links.queue_request(
                 link,
@@ -570,30 +632,27 @@ fn measure_rolling_restart(
         }
 
         links.flush(link)?;
-        rss = rss.max(server_rss_mb(arguments));
+        peak_rss_mb = peak_rss_mb.max(server_rss_mb(arguments));
     }
 
+    // Each instance has caused two requests.
     links.run_until(
         |_| responses.set(responses.get() + 1),
-        track_pushes(total),
+        |link, frame| tracker.record_push(link, frame),
         || responses.get() == 2 * total,
     )?;
     let restart_ended = Instant::now();
-    links.run_until(
-        |_| {},
-        track_pushes(total),
-        || converged.get() == subscribers,
-    )?;
+    tracker.wait_for(&mut links, subscribers)?;
 
-    let (count, pushed_bytes) = pushes.get();
+    let count = tracker.push_count.get();
     println!(
         "{{\"case\":\"restart\",\"services\":{services},\"instances\":{instances},\"subscribers\":{subscribers},\"took_s\":{:.1},\
          \"converged_s\":{:.2},\"pushes\":{count},\"pushed_mb\":{},\"cpu_s\":{:.1},\"rss_mb\":{:.0}}}",
         restart_ended.duration_since(started).as_secs_f64(),
         restart_ended.elapsed().as_secs_f64(),
-        pushed_bytes >> 20,
-        (server_cpu_us(arguments) - cpu) as f64 / 1e6,
-        rss.max(server_rss_mb(arguments)),
+        tracker.pushed_bytes.get() >> 20,
+        (server_cpu_us(arguments) - cpu_before_us) as f64 / 1e6,
+        peak_rss_mb.max(server_rss_mb(arguments)),
     );
     Ok(())
 }

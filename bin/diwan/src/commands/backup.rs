@@ -193,6 +193,7 @@ impl Backup {
 impl RunCommand for Restore {
     const ABOUT: &'static str = "Create a data directory from a backup, for a new cluster";
 
+    /// Restores the backup into the data directory, and prints a summary and how to start the node.
     fn run(self) -> Result<ExitCode> {
         let options = RestoreOptions {
             node: self.node.as_ref(),
@@ -228,13 +229,16 @@ impl RunCommand for Restore {
             "The settings above are the defaults of this data directory. Set secrets and mq.tier again."
         };
         let data = self.data.display();
-        let line = format!(
+        let instructions = format!(
             "Restored {node} as the only member of a new cluster.\n{settings_note}\n{objects_note}Start it with \
              `diwan server --data {data}`, and add --host IP to serve clients on other hosts.\nIf the \
              original cluster is still running, add --no-job --no-saga --no-tx, or both will run the \
              same jobs and transactions."
         );
-        println!("{}", format_summary(&line, (head, total), self.json));
+        println!(
+            "{}",
+            format_summary(&instructions, (head, total), self.json)
+        );
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -320,13 +324,15 @@ fn open_backup(label: &str, path: &Path) -> Result<Box<dyn Read>> {
     Ok(Box::new(io::BufReader::with_capacity(1 << 20, file)))
 }
 
+/// Describes a backup as JSON or as text. Only the text ends with `result`, the command's outcome.
 fn format_summary(result: &str, (head, total): (Head, Total), is_json: bool) -> String {
     let logs = Vec::from_iter(total.logs.iter().map(|(log, _)| log.as_str()));
-    let missing = diwan_node::roles_without(&logs);
+    let missing_roles = diwan_node::roles_without(&logs);
     let settings: BTreeMap<&str, &str> = head
         .settings
         .iter()
         .map(|(key, value)| {
+            // A backup records only the digest of a secret.
             let is_secret = value.starts_with("sha256:");
             (key.as_str(), if is_secret { "(secret)" } else { value })
         })
@@ -336,7 +342,7 @@ fn format_summary(result: &str, (head, total): (Head, Total), is_json: bool) -> 
         let summary = json!({
             "node": head.node, "started_ms": head.began_ms, "bytes": total.bytes,
             "log_entries": total.entries, "archived_records": total.ended,
-            "trace_files": total.files, "logs": logs, "missing_roles": missing,
+            "trace_files": total.files, "logs": logs, "missing_roles": missing_roles,
             "settings": settings, "required_objects": object_count(&total),
         });
         return format!("{summary:#}");
@@ -357,10 +363,10 @@ fn format_summary(result: &str, (head, total): (Head, Total), is_json: bool) -> 
         text += "\n";
         text += &columns!(for (key, value) in &settings; "SETTING" => key, "VALUE" => value);
     }
-    if !missing.is_empty() {
+    if !missing_roles.is_empty() {
         text += &format!(
             "\nNot included, because they were off on that node: {}\n",
-            missing.join(", ")
+            missing_roles.join(", ")
         );
     }
 

@@ -90,6 +90,7 @@ fn print_exception(thrown: &Throwable) {
     }
 }
 
+/// Calls the method `--repeat` times, and returns the last response.
 fn call_method(arguments: &Call) -> Result<Value<'static>, CommandError> {
     let usage = |problem: String| CommandError::Usage(problem);
     let binding = arguments
@@ -104,22 +105,7 @@ fn call_method(arguments: &Call) -> Result<Value<'static>, CommandError> {
 
     let (method, declared) =
         parse_method(&arguments.method).map_err(|error| usage(error.to_string()))?;
-    let json: Vec<serde_json::Value> = parse_exact_json(arguments.arguments.as_bytes())
-        .and_then(serde_json::from_value)
-        .map_err(|error| {
-            usage(format!(
-                "arguments must be a JSON array such as '[\"Ann\", 7]': {error}"
-            ))
-        })?;
-    if let Some(declared) = &declared
-        && declared.len() != json.len()
-    {
-        return Err(usage(format!(
-            "the signature has {} types, but {} arguments were given",
-            declared.len(),
-            json.len()
-        )));
-    }
+    let json = parse_arguments(&arguments.arguments, declared.as_ref().map(Vec::len))?;
 
     let types = arguments
         .types
@@ -130,28 +116,16 @@ fn call_method(arguments: &Call) -> Result<Value<'static>, CommandError> {
         .map_err(|error| usage(error.to_string()))?
         .unwrap_or_default();
 
-    let json: Vec<Arc<serde_json::Value>> = json.into_iter().map(Arc::new).collect();
     if declared.is_none() && !json.is_empty() {
-        let guessed: Result<Vec<String>, String> = json
-            .iter()
-            .enumerate()
-            .map(|(index, json)| {
-                let checked = to_value(json, None, &types);
-                checked.map_err(|problem| format!("argument {}: {problem}", index + 1))?;
-                Ok(infer_type(json).signature().to_owned())
-            })
-            .collect();
-        eprintln!("calling {method}({})", guessed.map_err(usage)?.join(","));
+        print_inferred_signature(method, &json, &types)?;
     }
 
-    let baggage = arguments.baggage.iter().map(|pair| {
-        let (key, value) = pair
-            .split_once('=')
-            .ok_or_else(|| usage(format!("invalid --baggage {pair:?}: expected KEY=VALUE")))?;
-        Ok((key.to_owned(), value.to_owned()))
-    });
     let call_options = CallOptions {
-        baggage: baggage.collect::<Result<_, _>>()?,
+        baggage: arguments
+            .baggage
+            .iter()
+            .map(|pair| parse_baggage(pair))
+            .collect::<Result<_, _>>()?,
         ..CallOptions::default()
     };
 
@@ -166,6 +140,8 @@ fn call_method(arguments: &Call) -> Result<Value<'static>, CommandError> {
         allows_arity_mismatch: false,
     };
 
+    // Without declared types, a call may try several signatures. The cache keeps the one that
+    // worked.
     let signatures = SignatureCache::default();
     let mut latencies = Vec::new();
     let mut response = Value::null();
@@ -180,6 +156,7 @@ fn call_method(arguments: &Call) -> Result<Value<'static>, CommandError> {
         response = block_on(method_call.call(&signatures, attempt)).map_err(|failure| match failure {
             CallError::Argument(reason) => usage(reason),
             CallError::Call(error) => CommandError::Call(error),
+            // Without arguments, there are no parameter types that the user could give.
             CallError::NoMethod(error, ..) if json.is_empty() => CommandError::Call(error),
             CallError::NoMethod(error, first, others) => usage(format!(
                 "{error}\ntried {first}{}; give the parameter types, as in '{method}(String,Long)'",
@@ -196,6 +173,57 @@ fn call_method(arguments: &Call) -> Result<Value<'static>, CommandError> {
         print_latencies(latencies);
     }
     Ok(response)
+}
+
+/// Parses the JSON array of arguments. Its length must equal `declared_count`, the number of types
+/// in the signature, if the user gave one.
+fn parse_arguments(
+    text: &str,
+    declared_count: Option<usize>,
+) -> Result<Vec<Arc<serde_json::Value>>, CommandError> {
+    let json: Vec<serde_json::Value> = parse_exact_json(text.as_bytes())
+        .and_then(serde_json::from_value)
+        .map_err(|error| {
+            CommandError::Usage(format!(
+                "arguments must be a JSON array such as '[\"Ann\", 7]': {error}"
+            ))
+        })?;
+
+    if let Some(declared_count) = declared_count
+        && declared_count != json.len()
+    {
+        return Err(CommandError::Usage(format!(
+            "the signature has {} types, but {} arguments were given",
+            declared_count,
+            json.len()
+        )));
+    }
+
+    Ok(json.into_iter().map(Arc::new).collect())
+}
+
+/// Checks that each argument can be converted, and prints the signature that the arguments suggest.
+fn print_inferred_signature(
+    method: &str,
+    arguments: &[Arc<serde_json::Value>],
+    types: &diwan_wire_java::Types,
+) -> Result<(), CommandError> {
+    let mut signature = Vec::new();
+    for (index, json) in arguments.iter().enumerate() {
+        to_value(json, None, types)
+            .map_err(|problem| CommandError::Usage(format!("argument {}: {problem}", index + 1)))?;
+        signature.push(infer_type(json).signature().to_owned());
+    }
+
+    eprintln!("calling {method}({})", signature.join(","));
+    Ok(())
+}
+
+fn parse_baggage(pair: &str) -> Result<(String, String), CommandError> {
+    let (key, value) = pair.split_once('=').ok_or_else(|| {
+        CommandError::Usage(format!("invalid --baggage {pair:?}: expected KEY=VALUE"))
+    })?;
+    Ok((key.to_owned(), value.to_owned()))
 }
 
 fn print_latencies(mut latencies: Vec<Duration>) {

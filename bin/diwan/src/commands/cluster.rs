@@ -84,6 +84,8 @@ impl RunCommand for Cluster {
     const ABOUT: &'static str = "Show the health of the cluster, and add or remove nodes";
 
     fn run(mut self) -> Result<ExitCode> {
+        // All commands except `status` are membership changes with an old node, a new node, both or
+        // none.
         let (change, old, new) = match self.command {
             Command::Status { check } => {
                 let request = self.node.api("/cluster").get(&[]);
@@ -99,8 +101,10 @@ impl RunCommand for Cluster {
             Command::Replace { old, new } => ("replace", Some(old), Some(new)),
         };
 
+        // `recover` cannot be parsed without `--accept-loss`.
         let accepts_loss = change == "recover" || old.as_ref().is_some_and(|old| old.accept_loss);
         let wait_ms = new.as_ref().map(|new| new.wait);
+        // The API takes the first node as `peer`. Only `replace` has a second one, `with`.
         let peers = old
             .map(|old| old.old)
             .into_iter()

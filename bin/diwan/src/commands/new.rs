@@ -115,8 +115,9 @@ impl super::RunCommand for New {
     }
 }
 
+/// Creates the directory `name` from the project template, and prints how to run the service.
 fn create_project(New { name, dubbo, diwan }: &New) -> crate::Result<ExitCode> {
-    let sources = find_sdk(diwan.as_deref())?;
+    let sdk = find_sdk(diwan.as_deref())?;
     let directory = Path::new(name);
     if let Err(error) = fs::create_dir(directory) {
         return Err(match error.kind() {
@@ -126,10 +127,11 @@ fn create_project(New { name, dubbo, diwan }: &New) -> crate::Result<ExitCode> {
         .into());
     }
 
-    let facade = sources.join("app/diwan");
-    let changes = if *dubbo { &DUBBO_CHANGES[..] } else { &[] };
+    // The template is written for SOFARPC. With `--dubbo`, some strings and files are replaced.
+    let facade = sdk.join("app/diwan");
+    let text_changes = if *dubbo { &DUBBO_CHANGES[..] } else { &[] };
     let adapt = |text: &str| {
-        changes
+        text_changes
             .iter()
             .fold(text.to_owned(), |text, (old, new)| text.replace(old, new))
     };
@@ -139,6 +141,7 @@ fn create_project(New { name, dubbo, diwan }: &New) -> crate::Result<ExitCode> {
             .iter()
             .find(|(replaced, _)| *dubbo && *replaced == path);
         let text = adapt(replacement.map_or(text, |(_, text)| text))
+            // Fill in the placeholders: the path of the SDK and the three spellings of the name.
             .replace(
                 "\"DIWAN\"",
                 &toml::Value::from(facade.display().to_string()).to_string(),
@@ -150,7 +153,7 @@ fn create_project(New { name, dubbo, diwan }: &New) -> crate::Result<ExitCode> {
     }
 
     // The lock file pins the tested versions. Cargo removes the entries that are not needed.
-    if let Ok(versions) = fs::read_to_string(sources.join("Cargo.lock")) {
+    if let Ok(versions) = fs::read_to_string(sdk.join("Cargo.lock")) {
         write_file(&directory.join("Cargo.lock"), &versions)?;
     }
 

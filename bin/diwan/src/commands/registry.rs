@@ -121,6 +121,7 @@ struct Edit {
 }
 
 impl Edit {
+    /// Overrides the state, weight or metadata of one instance, or resets the overrides.
     fn run(self, api: Api<'_>) -> Result {
         let Self {
             address,
@@ -129,6 +130,7 @@ impl Edit {
             reset,
             ..
         } = self;
+        // The brackets of an IPv6 address are not part of the instance's IP.
         let (ip, port) = address
             .rsplit_once(':')
             .and_then(|(ip, port)| {
@@ -256,25 +258,27 @@ impl RunCommand for Registry {
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/registry/v1");
-        let get = |route, service: Service| {
+        let get_for_service = |route, service: Service| {
             service
                 .query(api)
                 .map(|query| api.get(&[route]).query(&query))
         };
-        let set = |push| api.post(&["switch"]).query(&SwitchQuery { push });
-        let client = |route, ip| api.post(&[route]).query(&ClientQuery { ip });
+        let set_switch = |push| api.post(&["switch"]).query(&SwitchQuery { push });
+        let post_for_client = |route, ip| api.post(&[route]).query(&ClientQuery { ip });
 
         match self.command {
             Command::List { namespace, filter } => {
                 list_services_request(api, namespace, filter.query()).print(format_services)
             }
-            Command::Get { service, filter } => get("instances", service)?
+            Command::Get { service, filter } => get_for_service("instances", service)?
                 .query(&filter.query())
                 .print(format_instances),
             Command::Edit(edit) => edit.run(api),
-            Command::Subscribers(service) => get("subscribers", service)?.print(format_subscribers),
+            Command::Subscribers(service) => {
+                get_for_service("subscribers", service)?.print(format_subscribers)
+            }
             Command::PushHistory(service) => {
-                get("push-history", service)?.print(format_push_history)
+                get_for_service("push-history", service)?.print(format_push_history)
             }
             Command::Nodes => api.get(&["nodes"]).print(format_nodes),
             Command::Diff { one, other } => {
@@ -287,32 +291,32 @@ impl RunCommand for Registry {
                 ));
             }
             Command::Switch { position } => match position {
-                Position::Open => set(SwitchPosition::Open).print(format_push_switch),
-                Position::Close => set(SwitchPosition::Close).print(format_push_switch),
+                Position::Open => set_switch(SwitchPosition::Open).print(format_push_switch),
+                Position::Close => set_switch(SwitchPosition::Close).print(format_push_switch),
                 Position::Status => api.get(&["switch"]).print(format_push_switch),
             },
             Command::Offline { ip: None } => api.get(&["offline"]).print(format_offline_clients),
             Command::Offline { ip: Some(ip) } => {
-                client("offline", ip).print(format_offline_clients)
+                post_for_client("offline", ip).print(format_offline_clients)
             }
-            Command::Online { ip } => client("online", ip)
+            Command::Online { ip } => post_for_client("online", ip)
                 .print(|list| format!("{ip} is online.\n{}", format_offline_clients(list))),
             Command::Key(Key::List) => api.get(&["keys"]).print(format_keys),
             Command::Key(Key::Put { key }) => {
-                let line = format!("Saved access key {key}.");
+                let confirmation = format!("Saved access key {key}.");
                 let secret = read_password("secret")?;
                 api.post(&["keys"])
                     .json(&AddKey {
                         key,
                         secret: secret.trim().to_owned(),
                     })
-                    .print_confirmation(line)
+                    .print_confirmation(confirmation)
             }
             Command::Key(Key::Delete { key }) => {
-                let line = format!("Deleted access key {key}.");
+                let confirmation = format!("Deleted access key {key}.");
                 api.delete(&["keys"])
                     .query(&KeyQuery { key })
-                    .print_confirmation(line)
+                    .print_confirmation(confirmation)
             }
             Command::Protection(Protection::List) => {
                 api.get(&["guard"]).print(format_protected_services)

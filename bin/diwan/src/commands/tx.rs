@@ -113,8 +113,9 @@ impl RunCommand for Tx {
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/tx/v1");
-        let decide = |Xid { xid }, decision: &str, part: DecisionQuery| {
-            let request = api.post(&["transactions", &xid, decision]).query(&part);
+        // Posts an operator's decision. `scope` limits it to a branch or a lock of the transaction.
+        let decide = |Xid { xid }, decision: &str, scope: DecisionQuery| {
+            let request = api.post(&["transactions", &xid, decision]).query(&scope);
             request.print(|result: DecisionResult| {
                 let status = result.status.cell();
                 format!("The status of transaction {xid} is now {status}\n")

@@ -7,6 +7,7 @@ use diwan_core_terminal::{columns, read_password};
 use diwan_wire_admin::users::{PutUser, UserList, UserRole};
 
 use super::{Result, RunCommand, mq};
+use crate::api::Api;
 use crate::options::{Filter, Node, with_default};
 
 #[derive(Args)]
@@ -69,43 +70,12 @@ impl RunCommand for User {
                 name,
                 role,
                 namespaces,
-            } => {
-                let password = Some(read_password("password")?);
-                let all = api.get(&["users"]).fetch::<UserList>()?.users;
-                let existing = all.iter().find(|user| user.name == name);
-
-                let role = match role {
-                    Some(Role::Viewer) => Some(UserRole::Viewer),
-                    Some(Role::Operator) => Some(UserRole::Operator),
-                    Some(Role::Admin) => Some(UserRole::Admin),
-                    None => existing.map_or(Some(UserRole::Viewer), |user| user.role),
-                };
-                let namespaces = match namespaces.as_deref() {
-                    Some([all]) if all == "*" => Some(Vec::new()),
-                    _ => namespaces,
-                };
-
-                let user = PutUser {
-                    password,
-                    role,
-                    namespaces,
-                    ..PutUser::default()
-                };
-
-                let verb = if existing.is_some() {
-                    "Updated"
-                } else {
-                    "Created"
-                };
-                let role = role.map_or("none", UserRole::name);
-                let line = format!("{verb} user {name} with the role {role}.");
-                api.put(&["users", &name])
-                    .json(&user)
-                    .print_confirmation(line)
-            }
+            } => put_user(api, &name, role, namespaces),
             Command::Delete { name } => api
                 .delete(&["users", &name])
                 .print_confirmation(format!("Deleted user {name}.")),
+            // The hidden `user key` command is an older spelling of `mq key delete` and `mq key
+            // put`.
             Command::Key { name, may } if may.is_empty() => {
                 mq::Key::Delete { name }.run(&self.node)
             }
@@ -118,6 +88,48 @@ impl RunCommand for User {
         }?;
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// Creates or updates a user, with a password from standard input.
+fn put_user(
+    api: Api<'_>,
+    name: &str,
+    role: Option<Role>,
+    namespaces: Option<Vec<String>>,
+) -> Result {
+    let password = Some(read_password("password")?);
+    let users = api.get(&["users"]).fetch::<UserList>()?.users;
+    let existing = users.iter().find(|user| user.name == name);
+
+    let role = match role {
+        Some(Role::Viewer) => Some(UserRole::Viewer),
+        Some(Role::Operator) => Some(UserRole::Operator),
+        Some(Role::Admin) => Some(UserRole::Admin),
+        None => existing.map_or(Some(UserRole::Viewer), |user| user.role),
+    };
+    // An empty list removes the limit, while `None` keeps the current one.
+    let namespaces = match namespaces.as_deref() {
+        Some([only]) if only == "*" => Some(Vec::new()),
+        _ => namespaces,
+    };
+
+    let user = PutUser {
+        password,
+        role,
+        namespaces,
+        ..PutUser::default()
+    };
+
+    let verb = if existing.is_some() {
+        "Updated"
+    } else {
+        "Created"
+    };
+    let role = role.map_or("none", UserRole::name);
+    let line = format!("{verb} user {name} with the role {role}.");
+    api.put(&["users", name])
+        .json(&user)
+        .print_confirmation(line)
 }
 
 fn format_users(list: UserList) -> String {

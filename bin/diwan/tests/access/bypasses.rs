@@ -16,6 +16,8 @@ async fn no_encoding_of_a_nacos_request_reaches_another_namespace() {
     let nacos = node.connect("config.nacos").await;
     let dev = bearer_auth(&node.log_in("dev").await);
 
+    // The user has no grant for `prod`. Try every pair of spellings of the namespace in the query
+    // and the form, in case the permission check and the handler read different ones.
     let common =
         "group=g&dataId=d&content=changed&serviceName=s&ip=127.0.1.1&port=80&ephemeral=false";
     let spellings = [
@@ -56,6 +58,7 @@ async fn no_encoding_of_a_nacos_request_reaches_another_namespace() {
         }
     }
 
+    // Export and import must check each parameter that can name a namespace.
     for name in ["tenant", "namespace", "namespaceId"] {
         for request in [
             "GET /nacos/v1/cs/configs?export=true",
@@ -77,6 +80,7 @@ async fn no_encoding_of_a_nacos_request_reaches_another_namespace() {
     let injected = "POST /nacos/v1/ns/instance?namespaceId=dev&serviceName=s%23@%23prod&ip=127.0.1.1&port=80&ephemeral=false";
     assert_eq!(nacos.send(injected, &dev, "").await.status, 400);
 
+    // None of the requests has changed `prod`, although the writes to `dev` took effect.
     assert_eq!(
         node.server.get("/config/v1/items/prod/g/d")["live"]["content"],
         "the secret"
@@ -101,6 +105,8 @@ async fn apollo_checks_the_key_of_the_decoded_application() {
         let apollo = node.connect("config.apollo").await;
         let secret = key["secret"].as_str().unwrap();
 
+        // An application with a key always needs a signature, even if its name is percent-encoded.
+        // The others need one only while the login is on.
         let without_key = if login { 401 } else { 200 };
         for (application, status) in [
             ("shop", 401),
@@ -116,6 +122,7 @@ async fn apollo_checks_the_key_of_the_decoded_application() {
             );
         }
 
+        // A signature is valid only with the right secret, and only for a minute.
         let path = "/configfiles/raw/shop/default/db.yaml";
         for (secret, age_ms, status) in
             [(secret, 0, 200), (secret, 61_000, 401), ("guessed", 0, 401)]
@@ -223,6 +230,7 @@ async fn a_limited_viewer_sees_only_its_namespaces_in_lists_and_streams() {
     let nacos = node.connect("config.nacos").await;
     let console = node.connect("console.listen").await;
 
+    // Both namespaces get a configuration and a service. The viewer's lists show only `dev`.
     for namespace in ["dev", "prod"] {
         node.publish(&format!("{namespace}/g/d"), namespace);
         let register = format!(
@@ -243,9 +251,10 @@ async fn a_limited_viewer_sees_only_its_namespaces_in_lists_and_streams() {
         );
     }
 
-    let other = "GET /registry/v1/instances?service=s%23@%23prod%23@%23DEFAULT_GROUP";
-    assert_eq!(console.send(other, &admin, "").await.status, 200);
-    assert_eq!(console.send(other, &ann, "").await.status, 404);
+    // The full name of a service in `prod` does not reveal that it exists.
+    let prod_service = "GET /registry/v1/instances?service=s%23@%23prod%23@%23DEFAULT_GROUP";
+    assert_eq!(console.send(prod_service, &admin, "").await.status, 200);
+    assert_eq!(console.send(prod_service, &ann, "").await.status, 404);
 
     // The administrator's open stream of the same path must not be shared with the viewer.
     let mut streams = Vec::new();

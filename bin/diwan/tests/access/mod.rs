@@ -12,7 +12,7 @@ use std::fs;
 use std::io::Write as _;
 use std::process::Stdio;
 
-use diwan_testkit::{decode_output, free_address, raw_http_request};
+use diwan_testkit::{Node, decode_output, free_address, raw_http_request};
 use serde_json::{Value, json};
 
 use crate::support::{diwan, start_node};
@@ -28,6 +28,62 @@ fn run_cli(admin: &str, arguments: &[&str], input: &str) -> String {
     let (code, out, err) = decode_output(running.wait_with_output().unwrap());
     assert_eq!(code, 0, "{arguments:?}: {out}{err}");
     out
+}
+
+/// Sends a JSON request to `port`, and returns the status and the body of the response. An empty
+/// `authorization` omits that header.
+fn send_json(port: &str, request: &str, authorization: &str, body: &Value) -> (u16, String) {
+    let user = match authorization {
+        "" => String::new(),
+        user => format!("Authorization: {user}\r\n"),
+    };
+    let headers = format!("Host: {port}\r\nContent-Type: application/json\r\n{user}");
+    raw_http_request(port, request, &headers, &body.to_string()).unwrap()
+}
+
+fn rejected_login_count(node: &Node) -> u32 {
+    let (_, metrics) = node.http("GET /metrics", "");
+    let count = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix("diwan_logins_refused_total "));
+    count.unwrap().parse::<u32>().unwrap()
+}
+
+/// Publishes a configuration through the Nacos port, and checks that the audit log has this change
+/// and the earlier requests of `ann` and `bob`.
+fn check_audit_log(node: &Node, nacos: &str) {
+    // The audit log does not record the content of a configuration.
+    let publish = "POST /nacos/v1/cs/configs?accessToken=secret";
+    let form = format!("Host: {nacos}\r\nContent-Type: application/x-www-form-urlencoded\r\n");
+    let body = "dataId=shop.yaml&group=g&content=secret%3A%207";
+    assert_eq!(
+        raw_http_request(nacos, publish, &form, body).unwrap().0,
+        200
+    );
+
+    let changes = run_cli(&node.admin, &["audit", "--json"], "");
+    let changes: Value = serde_json::from_str(&changes).unwrap();
+    let changes = changes["changes"].as_array().unwrap();
+
+    let is_recorded = |what: &str, user: Option<&str>, outcome: u64| {
+        changes.iter().any(|change| {
+            let is_by_user = user.is_none_or(|user| change["who"] == user);
+            change["what"] == what && change["outcome"] == outcome && is_by_user
+        })
+    };
+
+    for (what, user, outcome) in [
+        ("/saga/v1/machines", Some("bob"), 403),
+        ("/saga/v1/machines", Some("ann"), 200),
+        ("/job/v1/jobs/nightly/pause", Some("ann"), 404),
+        ("/nacos/v1/cs/configs?group=g&dataId=shop.yaml", None, 200),
+    ] {
+        assert!(
+            is_recorded(what, user, outcome),
+            "{what} {user:?} {outcome}: {changes:?}"
+        );
+    }
+    assert!(!format!("{changes:?}").contains("secret"));
 }
 
 #[test]
@@ -62,22 +118,17 @@ fn stored_users_can_use_role_ports_and_appear_in_the_audit_log() {
         run_cli(&node.admin, &add, "open sesame");
     }
 
-    // Base64 of `ann:open sesame`, `bob:open sesame` and `bob:wrong`.
+    // Basic credentials of `ann:open sesame`, `bob:open sesame` and `bob:wrong`.
     let [ann, bob, wrong] = [
         "YW5uOm9wZW4gc2VzYW1l",
         "Ym9iOm9wZW4gc2VzYW1l",
         "Ym9iOndyb25n",
     ];
-    let send = |port: &str, request: &str, user: &str, body: &Value| {
-        let user = match user {
-            "" => String::new(),
-            user => format!("Authorization: {user}\r\n"),
-        };
-        let headers = format!("Host: {port}\r\nContent-Type: application/json\r\n{user}");
-        raw_http_request(port, request, &headers, &body.to_string()).unwrap()
-    };
+    let send = send_json;
     let basic = |user: &str| format!("Basic {user}");
 
+    // Reading needs a valid login, and writing needs the operator role. The job does not exist, so
+    // 404 shows that the request was authorized.
     let machine =
         json!({ "Name": "m", "StartState": "E", "States": { "E": { "Type": "Succeed" } } });
     let define = "POST /saga/v1/machines";
@@ -112,19 +163,13 @@ fn stored_users_can_use_role_ports_and_appear_in_the_audit_log() {
     let (_, token) = log_in("open sesame");
     assert_eq!(send(&tx, globals, &token, &Value::Null).0, 200);
 
+    // Actions in Seata's console are audited under the user's name.
     let stop = "PUT /api/v1/console/globalSession/stopGlobalSession?xid=7";
     send(&tx, stop, &token, &Value::Null);
     assert!(run_cli(&node.admin, &["audit", "xid=7"], "").contains("ann"));
 
     // Concurrent failed logins are counted, and do not lock out a user who is already logged in.
-    let rejected_logins = || {
-        let (_, metrics) = node.http("GET /metrics", "");
-        let count = metrics
-            .lines()
-            .find_map(|line| line.strip_prefix("diwan_logins_refused_total "));
-        count.unwrap().parse::<u32>().unwrap()
-    };
-    let before = rejected_logins();
+    let before = rejected_login_count(&node);
     std::thread::scope(|scope| {
         // Each login waits for those of the other threads, which must fit into the read timeout.
         for _ in 0..20 {
@@ -132,40 +177,9 @@ fn stored_users_can_use_role_ports_and_appear_in_the_audit_log() {
         }
         assert_eq!(send(&tx, globals, &token, &Value::Null).0, 200);
     });
-    assert_eq!(rejected_logins() - before, 100);
+    assert_eq!(rejected_login_count(&node) - before, 100);
 
-    // The audit log does not record the content of a configuration.
-    let publish = "POST /nacos/v1/cs/configs?accessToken=secret";
-    let form = format!("Host: {nacos}\r\nContent-Type: application/x-www-form-urlencoded\r\n");
-    let body = "dataId=shop.yaml&group=g&content=secret%3A%207";
-    assert_eq!(
-        raw_http_request(&nacos, publish, &form, body).unwrap().0,
-        200
-    );
-
-    let changes = run_cli(&node.admin, &["audit", "--json"], "");
-    let changes: Value = serde_json::from_str(&changes).unwrap();
-    let changes = changes["changes"].as_array().unwrap();
-
-    let is_recorded = |what: &str, user: Option<&str>, outcome: u64| {
-        changes.iter().any(|change| {
-            let is_by_user = user.is_none_or(|user| change["who"] == user);
-            change["what"] == what && change["outcome"] == outcome && is_by_user
-        })
-    };
-
-    for (what, user, outcome) in [
-        ("/saga/v1/machines", Some("bob"), 403),
-        ("/saga/v1/machines", Some("ann"), 200),
-        ("/job/v1/jobs/nightly/pause", Some("ann"), 404),
-        ("/nacos/v1/cs/configs?group=g&dataId=shop.yaml", None, 200),
-    ] {
-        assert!(
-            is_recorded(what, user, outcome),
-            "{what} {user:?} {outcome}: {changes:?}"
-        );
-    }
-    assert!(!format!("{changes:?}").contains("secret"));
+    check_audit_log(&node, &nacos);
 
     // A removed user loses access immediately.
     run_cli(&node.admin, &["user", "remove", "ann"], "");

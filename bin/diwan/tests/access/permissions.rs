@@ -99,11 +99,13 @@ struct Fixture {
 }
 
 impl Fixture {
+    /// Starts a node with all logins on, and creates the credentials of every caller.
     async fn start() -> Self {
         let root = tempfile::tempdir().unwrap();
         let node = LoginNode::start(root.path(), ALL_LOGINS, &[]);
         let mut secrets = BTreeMap::new();
 
+        // Users, whose secret is a login token.
         let limited = |namespaces: &[&str]| json!({ "role": "viewer", "namespaces": namespaces });
         for (name, user, grants) in [
             ("grantee", json!({}), &["prod", "public"][..]),
@@ -118,6 +120,7 @@ impl Fixture {
             secrets.insert(name, node.log_in(name).await);
         }
 
+        // Access keys of Apollo applications and of the message queue.
         for (name, path, rights) in [
             ("application", "access-keys/prod", ""),
             ("other-application", "access-keys/other", ""),
@@ -269,6 +272,7 @@ async fn http_routes_accept_exactly_the_listed_callers() {
             continue;
         };
 
+        // Send each listed method as every caller, and compare the admitted callers with the row.
         let client = fixture.node.connect(&row.port).await;
         let path = concrete_path(pattern);
         for method in methods
@@ -294,16 +298,18 @@ async fn http_routes_accept_exactly_the_listed_callers() {
             );
         }
 
+        // Methods that no row lists for this path must not be served, even to privileged callers.
         let same_path = rows
             .iter()
             .filter(|other| other.port == row.port)
             .filter_map(Row::route);
         let same_path =
             same_path.filter(|(_, other)| other.split('?').next() == pattern.split('?').next());
-        let listed: Vec<&str> = same_path.flat_map(|(methods, _)| methods).collect();
+        let listed_methods: Vec<&str> = same_path.flat_map(|(methods, _)| methods).collect();
 
         for method in ["GET", "POST", "PUT", "DELETE", "PATCH"] {
-            if listed.contains(&method) || listed == ["ANY"] || pattern == "/whoami" {
+            if listed_methods.contains(&method) || listed_methods == ["ANY"] || pattern == "/whoami"
+            {
                 continue;
             }
             for caller in ["admin", "exporter", "executor"] {
@@ -329,6 +335,8 @@ async fn another_spelling_or_a_forwarded_address_does_not_replace_a_login() {
         .map(|name| (name, "127.0.0.1".to_owned()))
         .into();
 
+    // Disguise a private path through case, encoding and `..` segments that start at a public path.
+    // Each request also claims to come from the loopback address.
     for (port, public, private) in [
         ("console.listen", "/login", "/config/v1/users"),
         (
@@ -361,6 +369,7 @@ async fn another_spelling_or_a_forwarded_address_does_not_replace_a_login() {
             let response = client
                 .send(&format!("GET {path}?pageNo=1&pageSize=9"), &forwarded, "")
                 .await;
+            // A redirect to the login page, a rejection and an unknown route are all acceptable.
             assert!(
                 matches!(response.status, 302 | 303 | 401 | 403 | 404),
                 "{port} {path}: {}",
@@ -545,6 +554,8 @@ async fn rocketmq_commands_accept_exactly_the_listed_callers() {
     fixture.assert_no_mismatches();
 }
 
+/// Returns a minimal request for `method` that names the topic `orders` and the group `billing`,
+/// where the request has such fields.
 fn grpc_request_body(method: &str) -> Vec<u8> {
     let resource = |name: &str| {
         Some(proto::Resource {
@@ -641,6 +652,7 @@ async fn rocketmq_grpc_methods_accept_exactly_the_listed_callers() {
                 ("content-type", "application/grpc".to_owned()),
                 ("x-mq-client-id", caller.to_owned()),
             ];
+            // A caller with a key signs the current time, as RocketMQ's gRPC clients do.
             if let Some(secret) = queue_secret(&fixture, caller) {
                 let signature = hmac_sha1(secret, now.as_bytes());
                 let signature: String = signature
@@ -667,6 +679,7 @@ async fn rocketmq_grpc_methods_accept_exactly_the_listed_callers() {
                 .status
                 .unwrap()
                 .code();
+            // Any other error means that the request passed the permission check.
             admitted
                 .extend((!matches!(code, Code::Unauthorized | Code::Forbidden)).then_some(caller));
         }

@@ -53,6 +53,7 @@ async fn logout_revokes_one_token_on_all_nodes_and_across_a_restart() {
     let mut nodes = Vec::from(hosts.each_ref().map(spawn));
     nodes.iter().for_each(LoginNode::wait_for_ready);
 
+    // One user has two sessions. Logging out of one takes effect on that node immediately.
     nodes[0].add_user("ann", json!({ "role": "viewer" }), &[]);
     let revoked = nodes[0].log_in("ann").await;
     let kept = nodes[0].log_in("ann").await;
@@ -69,6 +70,7 @@ async fn logout_revokes_one_token_on_all_nodes_and_across_a_restart() {
         401
     );
 
+    // Restart one node from a snapshot, which must contain the revocation.
     nodes[2]
         .server
         .wait_for_ok("POST /raft/config/snapshot", "");
@@ -77,6 +79,7 @@ async fn logout_revokes_one_token_on_all_nodes_and_across_a_restart() {
     nodes.push(spawn(&hosts[2]));
     nodes.iter().for_each(LoginNode::wait_for_ready);
 
+    // Every node rejects the revoked token on every port, and still accepts the other one.
     for node in &nodes {
         wait_for_status(node, &revoked, 401).await;
         for (port, request, rejected) in READABLE_ROUTES {

@@ -128,6 +128,7 @@ fn every_http_route_in_the_source_is_in_the_table() {
                 continue;
             }
 
+            // The path is either a string literal or a constant of the same file.
             let constant = format!("const {}: &str = ", rest.split(',').next().unwrap());
             let literal = code.split_once(&constant).map_or(rest, |(_, value)| value);
             let path = literal
@@ -142,6 +143,7 @@ fn every_http_route_in_the_source_is_in_the_table() {
         }
     }
 
+    // Guard against a change of style that makes the search above find nothing.
     assert!(count > 200, "only {count} routes were found");
 }
 

@@ -24,6 +24,7 @@ fn namespaces_are_created_renamed_counted_and_deleted() {
     node.assert_fails(put, json!({ "create": true }), 409, "already_exists");
     node.cli_ok(&["config", "namespace", "put", "prod", "--name", "生产"]);
 
+    // Publishing into a namespace creates it implicitly.
     publish_config(&node, "prod/g/a", json!({ "content": "1" }));
     publish_config(&node, "implicit/g/a", json!({ "content": "1" }));
     node.assert_fails(
@@ -44,6 +45,7 @@ fn namespaces_are_created_renamed_counted_and_deleted() {
     );
     assert_eq!(node.get("/config/v1/items?namespace=public")["total"], 0);
 
+    // Only an empty namespace can be deleted.
     assert_eq!(
         node.assert_fails(delete, Null, 409, "namespace_not_empty")["count"],
         "1"
@@ -52,6 +54,7 @@ fn namespaces_are_created_renamed_counted_and_deleted() {
     node.send_ok("DELETE /config/v1/items/prod/g/a", Null);
     node.cli_ok(&["config", "namespace", "delete", "prod"]);
     node.assert_fails(delete, Null, 404, "object_not_found");
+    // `public` is reserved, and an ID cannot contain a space.
     for id in ["public", "a%20b"] {
         node.assert_fails(
             &format!("PUT /config/v1/namespaces/{id}"),
@@ -103,6 +106,7 @@ fn items_are_filtered_sorted_and_checked() {
     }
     node.assert_fails("GET /config/v1/items?sort=size", Null, 400, "invalid_field");
 
+    // The check route reports the line of a syntax error without storing anything.
     let invalid = json!({ "type": "json", "content": "{\n  \"a\": [1,\n}" });
     assert_eq!(
         node.send_ok("POST /config/v1/check", invalid.clone())["error"]["line"],
@@ -117,6 +121,7 @@ fn items_are_filtered_sorted_and_checked() {
     );
     assert_eq!(node.send("POST /config/v1/check", &json!({})).0, 400);
 
+    // Publishing fails for the same content, and for an MD5 that is not the current one.
     assert_eq!(
         node.assert_fails(
             "PUT /config/v1/items/prod/h/app.json",
@@ -133,6 +138,7 @@ fn items_are_filtered_sorted_and_checked() {
         "edit_conflict",
     );
 
+    // Checks are not audited. The three writes to `app.json` are, including the two that failed.
     assert_eq!(node.get("/audit?object=/config/v1/check")["total"], 0);
     assert_eq!(node.get("/audit?object=app.json")["total"], 3);
     assert_eq!(
@@ -153,6 +159,7 @@ fn any_release_can_be_read_and_restored() {
         );
     }
 
+    // Releases are listed newest first, so offset 12 leaves the two oldest.
     let item = "/config/v1/items/public/g/a";
     let list = node.wait_for_json(&format!("{item}/releases?offset=12"), |list| {
         list["total"] == 14
@@ -177,6 +184,7 @@ fn any_release_can_be_read_and_restored() {
         "invalid_field",
     );
 
+    // A rollback is conditional on the MD5 that the user saw.
     let rollback = format!("POST {item}/rollback");
     let md5 = node.get(item)["live"]["md5"].clone();
     node.send_ok(&rollback, json!({ "number": 13, "expected_md5": md5 }));
@@ -205,11 +213,13 @@ fn a_gray_release_reports_its_clients() {
         .unwrap()
     };
 
+    // Three Apollo clients fetch the first release.
     publish_config(&node, "shop/default/app", json!({ "content": "a=1" }));
     for ip in ["127.0.1.1", "127.0.1.2", "127.0.1.3"] {
         assert_eq!(poll(ip).0, 200);
     }
 
+    // A gray release targets two of them, but only one has fetched it so far.
     publish_config(
         &node,
         "shop/default/app",
@@ -217,6 +227,7 @@ fn a_gray_release_reports_its_clients() {
     );
     poll("127.0.1.1");
 
+    // The query asks which clients the audience `{"percent":100}` would select.
     let list =
         node.get("/config/v1/items/shop/default/app/watchers?audience=%7B%22percent%22:100%7D");
     assert_eq!(
@@ -228,6 +239,7 @@ fn a_gray_release_reports_its_clients() {
         (&json!(2), &json!(3))
     );
 
+    // The client that fetched the gray release has release 2.
     assert_eq!(
         node.get_column(
             "/config/v1/listeners?ip=127.0.1.1&contains=shop/",
@@ -265,6 +277,7 @@ fn a_clone_follows_its_policy() {
         )
     };
 
+    // One conflict aborts the whole clone.
     let aborted = clone("policy=abort");
     assert_eq!(
         field_values(&aborted["entries"], "status"),
@@ -275,6 +288,7 @@ fn a_clone_follows_its_policy() {
         (&json!(true), &json!(0))
     );
 
+    // A dry run writes nothing, and `skip` writes only the new item.
     assert_eq!(clone("policy=overwrite&dry_run=true")["written"], 0);
     assert_eq!(
         field_values(&clone("policy=skip")["entries"], "written"),
@@ -282,6 +296,7 @@ fn a_clone_follows_its_policy() {
     );
     assert_eq!(live_content(&node, "test/g/other"), "old");
 
+    // The CLI also aborts by default.
     assert_eq!(
         node.cli(&["config", "clone", "prod/g/other", "--to", "test"])
             .0,
@@ -298,6 +313,7 @@ fn a_clone_follows_its_policy() {
     ]);
     assert_eq!(live_content(&node, "test/g/other"), "3");
 
+    // A duplicate or malformed target name is invalid, and prevents all writes.
     let renamed =
         |id: &str| json!({ "namespace": "prod", "group": "g", "data_id": "new", "to_data_id": id });
     let invalid = node.send_ok(
@@ -331,6 +347,7 @@ async fn an_export_can_be_imported() {
         publish_config(&node, name, json!({ "content": text }));
     }
 
+    // Export two of the three items. In `test`, `a` is new and `b` has other content.
     let client = Client::connect(&node.admin, None).await;
     let file = client
         .send(

@@ -92,6 +92,7 @@ fn jobs_are_filtered_by_their_last_result() {
         json!({ "app": "a", "handler": "h", "paused": true }),
     );
 
+    // There is no executor, so the run fails.
     let run = node.send_ok(
         "POST /job/v1/jobs/Broken/trigger",
         json!({ "params": "x=1", "wait_ms": 30_000 }),
@@ -101,6 +102,7 @@ fn jobs_are_filtered_by_their_last_result() {
         (&json!("FAILED"), &json!("x=1"))
     );
 
+    // Only a scheduled job counts as unserved.
     node.wait_for_json("/job/v1/jobs?unserved=true", |list| {
         field_values(&list["jobs"], "name") == json!(["hourly"])
     });
@@ -126,6 +128,7 @@ fn jobs_are_filtered_by_their_last_result() {
 
     // A description can be stored again.
     node.send_ok("PUT /job/v1/jobs/Broken", job);
+    // Both ends of a time range are inclusive.
     let due = run["due"].as_u64().unwrap();
     assert_eq!(
         node.get(&format!("/job/v1/runs?from_ms={due}&to_ms={due}"))["total"],
@@ -153,6 +156,7 @@ fn saga_definitions_are_shown_and_checked() {
         node.send_ok("POST /saga/v1/machines", machine(version));
     }
 
+    // Without a number, the route returns the newest version.
     let newest = node.get("/saga/v1/machines/pay");
     assert_eq!(
         (&newest["versions"], &newest["number"]),
@@ -176,6 +180,7 @@ fn saga_definitions_are_shown_and_checked() {
         );
     }
 
+    // The check route returns a drawing for a valid definition, and findings for an invalid one.
     assert!(node.send_ok("POST /saga/v1/check", machine("3.0"))["drawing"].is_object());
     let broken = node.send_ok("POST /saga/v1/check", json!("{\n\"Name\": }"));
     assert_eq!(
@@ -183,6 +188,8 @@ fn saga_definitions_are_shown_and_checked() {
         (&Null, &json!(2))
     );
 
+    // Sagas are filtered by the exact definition name, by status (SU = succeeded, FA = failed) and
+    // by time.
     node.send_ok(
         "POST /saga/v1/sagas",
         json!({ "id": "one", "machine": "pay", "wait_ms": 10_000 }),

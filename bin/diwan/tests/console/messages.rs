@@ -36,6 +36,7 @@ fn messages_are_found_by_topic_key_tag_and_time() {
     let node = Fixture::start();
     send_sample_orders(&node);
 
+    // Results are newest first. A shortened body ends at a character boundary.
     for (query, expected) in [
         ("topic=orders&limit=3", json!(["订单5", "订单4", "订单3"])),
         ("topic=orders&tag=new", json!(["订单1", "订单0"])),
@@ -58,6 +59,7 @@ fn messages_are_found_by_topic_key_tag_and_time() {
         );
     }
 
+    // The topic has six messages.
     assert_eq!(
         node.get("/mq/v1/messages?topic=orders&limit=5")["more"],
         true
@@ -75,6 +77,7 @@ fn messages_are_found_by_topic_key_tag_and_time() {
         "object_not_found",
     );
 
+    // A delayed message is listed separately.
     node.send_ok(
         "POST /mq/v1/topics/later/messages",
         json!({ "body": "x", "delay_ms": 600_000 }),
@@ -100,6 +103,7 @@ fn messages_are_found_by_topic_key_tag_and_time() {
         "diwan_mq_topic_messages_total{topic=\"orders\"} 6",
     );
 
+    // `billing` has not consumed its six messages, while the new group has no subscription.
     node.send_ok("PUT /mq/v1/groups/audit", Null);
     for (query, expected) in [
         ("sort=-lag", json!(["billing", "audit"])),
@@ -127,6 +131,7 @@ fn messages_are_found_by_topic_key_tag_and_time() {
 fn selected_dead_letters_are_resent_or_dropped() {
     let mut node = Fixture::start();
     let mut client = Client(TcpStream::connect(format!("{}:10911", node.host)).unwrap());
+    // A delay level of -1 sends a message straight to the dead-letter queue.
     for id in send_sample_orders(&node) {
         let offset = id.parse::<OffsetId>().unwrap().offset.to_string();
         let fields = [
@@ -153,6 +158,7 @@ fn selected_dead_letters_are_resent_or_dropped() {
             .clone()
     };
 
+    // Resend messages 1 and 4, and delete message 3. A removed ID or an empty list selects nothing.
     assert_eq!(remove("resend", json!([ids[1], ids[4]])), 2);
     assert_eq!(remove("resend", json!([ids[1]])), 0);
     assert_eq!(remove("drop", json!([])), 0);
@@ -165,6 +171,7 @@ fn selected_dead_letters_are_resent_or_dropped() {
         ids[3].as_str().unwrap(),
     ]);
 
+    // A malformed selection must not be treated as "all".
     node.assert_fails(
         "POST /mq/v1/groups/billing/dead/drop",
         json!({ "ids": ["x"] }),
@@ -180,6 +187,7 @@ fn selected_dead_letters_are_resent_or_dropped() {
         400
     );
 
+    // Messages 0, 2 and 5 remain, and the resent ones are in the retry topic.
     for _ in ["before a restart", "after it"] {
         assert_eq!(
             field_values(&dead_letters(&node), "id"),

@@ -19,6 +19,60 @@ async fn files_are_compressed_and_revalidated_and_old_pages_redirect() {
     let node = LoginNode::start(root.path(), ALL_LOGINS, &[]);
     let admin = Client::connect(&node.server.admin, None).await;
 
+    check_static_files(&admin).await;
+
+    // The login page uses the first supported language that the browser asks for.
+    let console = node.connect("console.listen").await;
+    for (languages, text) in [
+        ("zh-CN,en;q=0.8", "密码"),
+        ("de,en;q=0.9,zh;q=0.5", "Password"),
+        ("", "Password"),
+    ] {
+        assert!(
+            console
+                .send(
+                    "GET /login",
+                    &single_header("accept-language", languages),
+                    ""
+                )
+                .await
+                .text()
+                .contains(text),
+            "{languages}"
+        );
+    }
+
+    // The addresses of the third-party consoles redirect to the matching page.
+    for (port, path, page) in [
+        ("config.nacos", "/nacos/", "#/configs"),
+        ("job.listen", "/xxl-job-admin/", "#/jobs"),
+        ("observe.jaeger", "/", "#/traces"),
+        ("observe.jaeger", "/search", "#/traces"),
+        ("observe.jaeger", "/trace/abc123", "#/traces/abc123"),
+        ("tx.http", "/", "#/transactions"),
+        ("metrics.listen", "/", "#/metrics"),
+        ("metrics.listen", "/graph", "#/metrics"),
+    ] {
+        let response = node
+            .connect(port)
+            .await
+            .send(&format!("GET {path}"), &vec![], "")
+            .await;
+        let expected = format!("https://{}/{page}", node.address("console.listen"));
+        assert_eq!(
+            response
+                .headers
+                .get("location")
+                .map(|location| location.to_str().unwrap()),
+            Some(&*expected),
+            "{port}{path}: {response:?}"
+        );
+    }
+}
+
+/// Checks that each file of the console is served plain, compressed and as "not modified", and
+/// that no other file is served.
+async fn check_static_files(admin: &Client) {
     let assets = std::fs::read_dir(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../console/build/assets"
@@ -56,52 +110,6 @@ async fn files_are_compressed_and_revalidated_and_old_pages_redirect() {
         assert_eq!(
             admin.send(&format!("GET {path}"), &vec![], "").await.status,
             404
-        );
-    }
-
-    let console = node.connect("console.listen").await;
-    for (languages, text) in [
-        ("zh-CN,en;q=0.8", "密码"),
-        ("de,en;q=0.9,zh;q=0.5", "Password"),
-        ("", "Password"),
-    ] {
-        assert!(
-            console
-                .send(
-                    "GET /login",
-                    &single_header("accept-language", languages),
-                    ""
-                )
-                .await
-                .text()
-                .contains(text),
-            "{languages}"
-        );
-    }
-
-    for (port, path, page) in [
-        ("config.nacos", "/nacos/", "#/configs"),
-        ("job.listen", "/xxl-job-admin/", "#/jobs"),
-        ("observe.jaeger", "/", "#/traces"),
-        ("observe.jaeger", "/search", "#/traces"),
-        ("observe.jaeger", "/trace/abc123", "#/traces/abc123"),
-        ("tx.http", "/", "#/transactions"),
-        ("metrics.listen", "/", "#/metrics"),
-        ("metrics.listen", "/graph", "#/metrics"),
-    ] {
-        let response = node
-            .connect(port)
-            .await
-            .send(&format!("GET {path}"), &vec![], "")
-            .await;
-        let expected = format!("https://{}/{page}", node.address("console.listen"));
-        assert_eq!(
-            response
-                .headers
-                .get("location")
-                .map(|location| location.to_str().unwrap()),
-            Some(&*expected),
-            "{port}{path}: {response:?}"
         );
     }
 }
@@ -145,6 +153,7 @@ async fn the_overview_and_the_search_respect_permissions() {
             .json()
     };
 
+    // A viewer without a namespace limit sees everything.
     let overview = get("viewer", "/overview").await;
     assert_eq!(
         field_values(&overview["failing_jobs"]["items"], "name"),
@@ -159,6 +168,7 @@ async fn the_overview_and_the_search_respect_permissions() {
         json!(["console.certificate"])
     );
 
+    // A limited viewer gets only the data that belongs to a namespace.
     let overview = get("limited", "/overview").await;
     assert_eq!(
         [
@@ -187,6 +197,7 @@ async fn the_overview_and_the_search_respect_permissions() {
         json!(["prod"])
     );
 
+    // A blank query is invalid, and characters of URL syntax are only search text.
     assert_eq!(
         get("viewer", "/search?q=+").await["reason"],
         "invalid_field"
@@ -201,6 +212,11 @@ async fn the_overview_and_the_search_respect_permissions() {
             .contains("message")
     );
 
+    check_settings_and_node_details(&node, &root.path().join("backup"));
+}
+
+/// Checks that the settings hide secrets, and that the node reports the time of its last backup.
+fn check_settings_and_node_details(node: &LoginNode, backup: &std::path::Path) {
     let settings = node.server.get("/settings");
     assert!(!settings.to_string().contains(JOB_TOKEN));
     assert_eq!(
@@ -217,8 +233,7 @@ async fn the_overview_and_the_search_respect_permissions() {
         "{details}"
     );
 
-    node.server
-        .cli_ok(&["backup", root.path().join("backup").to_str().unwrap()]);
+    node.server.cli_ok(&["backup", backup.to_str().unwrap()]);
     node.server
         .wait_for_json("/nodes", |list| list["nodes"][0]["last_backup_ms"].is_u64());
 }
@@ -237,6 +252,7 @@ async fn users_can_change_passwords_and_the_last_admin_is_protected() {
     let ann = bearer_auth(&node.log_in("ann").await);
     let li = bearer_auth(&node.log_in("li").await);
 
+    // The only administrator can be neither demoted nor deleted.
     for request in ["PUT /config/v1/users/ann", "DELETE /config/v1/users/ann"] {
         assert_eq!(
             console
@@ -247,6 +263,7 @@ async fn users_can_change_passwords_and_the_last_admin_is_protected() {
         );
     }
 
+    // A change through the console records the logged-in user as its author.
     console
         .send("PUT /config/v1/items/prod/g/a", &ann, r#"{"content": "x"}"#)
         .await;
@@ -273,6 +290,7 @@ async fn users_can_change_passwords_and_the_last_admin_is_protected() {
         "wrong_password"
     );
 
+    // A new password ends the old session. All three attempts are audited.
     assert_eq!(change(PASSWORD, "long-enough").await.status, 200);
     assert_eq!(console.send("GET /whoami", &li, "").await.status, 401);
     let login = console
@@ -286,6 +304,7 @@ async fn users_can_change_passwords_and_the_last_admin_is_protected() {
         ),
         json!([400, 400, 200])
     );
+    // The admin port has no logged-in user whose password could be changed.
     assert_eq!(
         node.server.try_request("POST /password", "{}").unwrap().0,
         409

@@ -47,6 +47,7 @@ fn services_are_listed_and_instances_are_edited() {
         json!(["prod", "public"])
     );
 
+    // Edits through the API and the CLI add up, and the metadata is merged with the instance's own.
     let edit = "PUT /registry/v1/endpoints?service=Orders&ip=127.0.1.1&port=80";
     let path = "/registry/v1/endpoints?service=Orders&contains=east";
     node.send_ok(
@@ -80,7 +81,8 @@ fn services_are_listed_and_instances_are_edited() {
         json!([1])
     );
 
-    let listed = raw_http_request(
+    // Nacos clients no longer receive the disabled instance.
+    let nacos_instances = raw_http_request(
         &format!("{}:8848", node.host),
         "GET /nacos/v1/ns/instance/list?serviceName=Orders",
         "Host: localhost\r\n",
@@ -89,10 +91,11 @@ fn services_are_listed_and_instances_are_edited() {
     .unwrap()
     .1;
     assert!(
-        listed.contains("127.0.1.2") && !listed.contains("127.0.1.1"),
-        "{listed}"
+        nacos_instances.contains("127.0.1.2") && !nacos_instances.contains("127.0.1.1"),
+        "{nacos_instances}"
     );
 
+    // A reset removes all edits.
     node.send_ok(edit, json!({ "reset": true }));
     node.wait_for_json(path, |list| {
         list["endpoints"][0]["edited"] == false && list["endpoints"][0]["enabled"] == true

@@ -55,10 +55,11 @@ fn the_kept_demo_has_data_in_every_system() {
         admin: String::new(),
     };
 
+    // The demo prints the address of its console.
     let mut lines = BufReader::new(demo.process.0.stdout.take().unwrap())
         .lines()
         .map(Result::unwrap);
-    let address = |line: String| {
+    let console_address = |line: String| {
         Some(
             line.split_once("console at http://")?
                 .1
@@ -67,8 +68,9 @@ fn the_kept_demo_has_data_in_every_system() {
                 .to_owned(),
         )
     };
-    demo.admin = lines.find_map(address).unwrap();
+    demo.admin = lines.find_map(console_address).unwrap();
 
+    // The demo's workload must cause each kind of problem that the overview shows.
     for problem in [
         "failing_jobs",
         "lagging_groups",
@@ -94,6 +96,7 @@ fn the_kept_demo_has_data_in_every_system() {
     check_a_run_can_be_killed(&demo);
     check_links_between_objects_and_traces(&demo);
 
+    // Ctrl-C stops the demo and its node.
     send_signal(demo.process.0.id(), Signal::INT);
     lines.for_each(drop);
     assert!(demo.process.0.wait().unwrap().success());

@@ -16,7 +16,8 @@ fn rules_are_checked_and_stored_only_at_the_expected_revision() {
     let put = |revision: &Value| {
         format!("PUT /quota/v1/rules/shop?strict=true&expected_revision={revision}")
     };
-    let first =
+    // Revision 0 means that no rules exist yet, so it is accepted only once.
+    let first_revision =
         node.send_ok(&put(&json!(0)), json!({ "local": flow_rules(1) }))["revision"].clone();
     node.assert_fails(
         &put(&json!(0)),
@@ -25,25 +26,38 @@ fn rules_are_checked_and_stored_only_at_the_expected_revision() {
         "edit_conflict",
     );
 
-    let args = node.assert_fails(
-        &put(&first),
+    // An invalid rule is reported with its kind, index and field.
+    let error_details = node.assert_fails(
+        &put(&first_revision),
         json!({ "local": flow_rules(-1) }),
         400,
         "invalid_rule",
     );
     assert_eq!(
-        [&args["kind"], &args["index"], &args["field"]],
+        [
+            &error_details["kind"],
+            &error_details["index"],
+            &error_details["field"]
+        ],
         ["flow", "0", "count"]
     );
 
-    node.send_ok(&put(&first), json!({ "local": flow_rules(2), "flow": [] }));
+    // A successful update keeps the previous rules as history.
+    node.send_ok(
+        &put(&first_revision),
+        json!({ "local": flow_rules(2), "flow": [] }),
+    );
     let rules = node.get("/quota/v1/rules/shop");
     assert_eq!(
         rules["earlier"],
-        json!([[first, { "local": [flow_rules(1)] }]])
+        json!([[first_revision, { "local": [flow_rules(1)] }]])
     );
-    assert!(rules["earlier_ms"][first.to_string()].is_u64(), "{rules}");
+    assert!(
+        rules["earlier_ms"][first_revision.to_string()].is_u64(),
+        "{rules}"
+    );
 
+    // A missing field is an error, while a misspelt one is a warning.
     let check = node.send_ok(
         "POST /quota/v1/check",
         json!({ "flow": [{ "resource": "a", "cuont": 1 }, { "count": 1 }] }),
@@ -57,6 +71,7 @@ fn rules_are_checked_and_stored_only_at_the_expected_revision() {
     );
     assert_eq!(field_values(&check["warnings"], "index"), json!([0]));
 
+    // Replaying five simultaneous calls against a limit of two blocks three of them.
     let replay = |rules: Value, call: Value| json!({ "resource": "pay", "rules": rules, "recordings": [{ "app": "shop", "calls": vec![call; 5] }] });
     let call = json!({ "at": 1_000, "resource": "pay" });
     assert_eq!(
@@ -83,6 +98,7 @@ fn reports_of_rust_processes_reach_the_metrics_store() {
     let query = |query: &str| format!("/metrics/v1/query?query={query}");
     node.get(&query("1"));
 
+    // An application sends the same report twice.
     for _ in 0..2 {
         let resources = json!([
             { "resource": "pay", "pass": 7, "refused": 2, "p99_us": 1_500, "breakers": ["open"] },
@@ -104,6 +120,7 @@ fn reports_of_rust_processes_reach_the_metrics_store() {
         std::thread::sleep(std::time::Duration::from_millis(5));
     }
 
+    // The counters add up over both reports and all resources. The quantile is a gauge.
     for (name, value) in [
         ("passed_total", "16"),
         ("blocked_total", "4"),
@@ -114,6 +131,7 @@ fn reports_of_rust_processes_reach_the_metrics_store() {
         });
     }
 
+    // The resources can be filtered by the state of their breakers, and sorted and paged.
     for (query, expected) in [
         ("open=true", json!(["pay"])),
         ("resource=view", json!(["view"])),

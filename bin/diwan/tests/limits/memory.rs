@@ -84,28 +84,29 @@ fn remoting_request(header: &[u8], body: &[u8]) -> Request {
     Request::Raw([&length, &(header.len() as u32).to_be_bytes(), header, body].concat())
 }
 
+/// Returns requests that would need a multiple of their size in memory if a node decoded them
+/// without limits, each with the default port that accepts it.
 fn expensive_requests() -> Vec<(u16, Request)> {
-    use Request::{Grpc, Http, Raw};
     let bomb = gzip_bomb();
+    let mut requests = expensive_service_requests();
+    requests.extend(expensive_telemetry_requests(&bomb));
+    requests.extend(expensive_binary_requests(&bomb));
+    requests
+}
+
+/// Returns a JSON object that starts with `head`, and ends with an array of about `bytes` bytes.
+fn nested_json(head: &str, bytes: usize) -> Vec<u8> {
+    [head.as_bytes(), &json_objects(bytes), b"}"].concat()
+}
+
+/// HTTP requests for the scheduler, the configuration store, sagas, the registry, the transaction
+/// coordinator and the token server.
+fn expensive_service_requests() -> Vec<(u16, Request)> {
+    use Request::Http;
+
+    // A form with a huge number of empty fields.
     let names = (0..1_500_000).map(|number| format!("{number}=&"));
     let names = Vec::from(names.collect::<String>());
-
-    let publisher = "com.alipay.sofa.registry.common.model.client.pb.PublisherRegisterPb";
-    let append = "com.alipay.sofa.jraft.rpc.RpcRequests$AppendEntriesRequest";
-    let merged = "org.apache.seata.protocol.protobuf.MergedWarpMessageProto";
-    let merged = [
-        &(merged.len() as u32).to_be_bytes(),
-        merged.as_bytes(),
-        &empty_messages(2, 8 * MIB),
-    ]
-    .concat();
-
-    let listen = repeat_to_size(r#"{"configListenContexts":["#, "{},", "{}]}", 10 * MIB);
-    let listen = [
-        protobuf_field(2, &protobuf_field(3, b"ConfigBatchListenRequest")),
-        protobuf_field(3, &protobuf_field(2, &listen)),
-    ];
-    let nested = |head: &str, bytes| [head.as_bytes(), &json_objects(bytes), b"}"].concat();
     let publish = |kind: &str, head: &str| {
         repeat_to_size(
             &format!("dataId=a&group=g&type={kind}&content={head}"),
@@ -114,11 +115,7 @@ fn expensive_requests() -> Vec<(u16, Request)> {
             4 * MIB,
         )
     };
-
-    let batch = br#"{"code":320,"extFields":{"b":"topic","e":"0"}}"#;
     let rule = r#"{"resource":"r","count":1,"clusterMode":true,"clusterConfig":{"flowId":1}},"#;
-    let send = "/apache.rocketmq.v2.MessagingService/SendMessage";
-    let export = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
     let callback = "/xxl-job-admin/api/callback";
 
     vec![
@@ -128,7 +125,7 @@ fn expensive_requests() -> Vec<(u16, Request)> {
             Http(
                 callback,
                 JSON,
-                [b"[", &*nested(r#"{"handleMsg":"#, 16 * MIB), b"]"].concat(),
+                [b"[", &*nested_json(r#"{"handleMsg":"#, 16 * MIB), b"]"].concat(),
             ),
         ),
         (
@@ -140,12 +137,16 @@ fn expensive_requests() -> Vec<(u16, Request)> {
             Http(
                 "/config/v1/items/public/g/a/rollback",
                 JSON,
-                nested(r#"{"a":"#, 32 * MIB),
+                nested_json(r#"{"a":"#, 32 * MIB),
             ),
         ),
         (
             8792,
-            Http("/saga/v1/sagas", JSON, nested(r#"{"params":"#, 2 * MIB)),
+            Http(
+                "/saga/v1/sagas",
+                JSON,
+                nested_json(r#"{"params":"#, 2 * MIB),
+            ),
         ),
         (8792, Http("/saga/v1/machines", JSON, json_objects(2 * MIB))),
         (9603, Http("/api/clients/off", JSON, json_objects(2 * MIB))),
@@ -201,11 +202,19 @@ fn expensive_requests() -> Vec<(u16, Request)> {
             ),
         ),
         (8719, Http("/guard/report", JSON, json_objects(32 * MIB))),
+    ]
+}
+
+/// HTTP requests for the ports that receive traces and metrics.
+fn expensive_telemetry_requests(bomb: &[u8]) -> Vec<(u16, Request)> {
+    use Request::Http;
+
+    vec![
         (
             4318,
             Http("/v1/traces", PROTOBUF, empty_messages(1, 16 * MIB)),
         ),
-        (4318, Http("/v1/traces", GZIP, bomb.clone())),
+        (4318, Http("/v1/traces", GZIP, bomb.to_vec())),
         (
             4318,
             Http("/v1/metrics", PROTOBUF, empty_messages(1, 16 * MIB)),
@@ -214,11 +223,14 @@ fn expensive_requests() -> Vec<(u16, Request)> {
             9090,
             Http("/api/v1/otlp/v1/metrics", JSON, json_objects(16 * MIB)),
         ),
-        (9090, Http("/api/v1/write", GZIP, bomb.clone())),
+        (9090, Http("/api/v1/write", GZIP, bomb.to_vec())),
         (4318, Http("/diwan/v1/kept", JSON, json_objects(16 * MIB))),
         (9411, Http("/api/v2/spans", JSON, json_objects(16 * MIB))),
         (16686, Http("/api/traces", JSON, json_objects(2 * MIB))),
-        (7200, Http("/datas", JSON, nested(r#"{"a":"#, 16 * MIB))),
+        (
+            7200,
+            Http("/datas", JSON, nested_json(r#"{"a":"#, 16 * MIB)),
+        ),
         (
             7200,
             Http(
@@ -227,7 +239,35 @@ fn expensive_requests() -> Vec<(u16, Request)> {
                 repeat_to_size("", "{\"a\":{\"b\":[1]}}\t", "", 8 * MIB),
             ),
         ),
-        (7200, Http("/datas", GZIP, bomb.clone())),
+        (7200, Http("/datas", GZIP, bomb.to_vec())),
+    ]
+}
+
+/// Requests in gRPC, Bolt and the protocols of Seata, RocketMQ and Sentinel.
+fn expensive_binary_requests(bomb: &[u8]) -> Vec<(u16, Request)> {
+    use Request::{Grpc, Raw};
+
+    let publisher = "com.alipay.sofa.registry.common.model.client.pb.PublisherRegisterPb";
+    let append = "com.alipay.sofa.jraft.rpc.RpcRequests$AppendEntriesRequest";
+    let merged = "org.apache.seata.protocol.protobuf.MergedWarpMessageProto";
+    let merged = [
+        &(merged.len() as u32).to_be_bytes(),
+        merged.as_bytes(),
+        &empty_messages(2, 8 * MIB),
+    ]
+    .concat();
+
+    let listen = repeat_to_size(r#"{"configListenContexts":["#, "{},", "{}]}", 10 * MIB);
+    let listen = [
+        protobuf_field(2, &protobuf_field(3, b"ConfigBatchListenRequest")),
+        protobuf_field(3, &protobuf_field(2, &listen)),
+    ];
+
+    let batch = br#"{"code":320,"extFields":{"b":"topic","e":"0"}}"#;
+    let send = "/apache.rocketmq.v2.MessagingService/SendMessage";
+    let export = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
+
+    vec![
         (9848, Grpc("/Request/request", listen.concat())),
         (4317, Grpc(export, empty_messages(1, 16 * MIB))),
         (8081, Grpc(send, empty_messages(1, 16 * MIB))),
@@ -237,11 +277,11 @@ fn expensive_requests() -> Vec<(u16, Request)> {
         ),
         (8701, bolt_request(append, 11, &empty_messages(7, 32 * MIB))),
         (8091, seata_request(2, 0, &merged)),
-        (8091, seata_request(1, 1, &bomb)),
+        (8091, seata_request(1, 1, bomb)),
         (
             9876,
             remoting_request(
-                &[&nested(r#"{"extFields":{"a":"#, 15 * MIB), &b"}"[..]].concat(),
+                &[&nested_json(r#"{"extFields":{"a":"#, 15 * MIB), &b"}"[..]].concat(),
                 &[],
             ),
         ),

@@ -99,6 +99,7 @@ async fn every_node_lists_current_transactions_or_warns_of_stale_data() {
     let client = cluster.client("shop");
     let mut xids = Vec::new();
 
+    // Each node lists a transaction as soon as it has begun.
     for _ in 0..20 {
         let xid = client.begin("a", Duration::from_secs(60)).await;
         xids.push(xid.unwrap());
@@ -127,6 +128,7 @@ async fn every_node_lists_current_transactions_or_warns_of_stale_data() {
         // With an external log store, a single remaining node keeps working.
         return;
     }
+    // Without a majority, the node still lists what it has, with a warning.
     for other in &mut cluster.others {
         other.kill();
     }
@@ -218,29 +220,8 @@ async fn transfers_stay_atomic_while_the_leader_is_repeatedly_killed() {
             let second_participant = second_participant.clone();
             let should_stop = should_stop.clone();
             tokio::spawn(async move {
-                let mut results: Vec<(String, i64, Result<(), WorkError>)> = Vec::new();
-                for number in 0.. {
-                    // A slow host needs longer to complete enough transfers for the checks below.
-                    let done = results.iter().filter(|(.., result)| result.is_ok());
-                    if should_stop.load(SeqCst) && (done.count() >= 15 || number >= 5_000) {
-                        break;
-                    }
-                    let key = format!("{caller}-{number}");
-                    // Every fifth transfer fails at the second account.
-                    let cents = if number % 5 == 4 { -1 } else { 1 };
-                    results.push((
-                        key.clone(),
-                        cents,
-                        transfer_of(
-                            &client,
-                            [&first_participant, &second_participant],
-                            &key,
-                            cents,
-                        )
-                        .await,
-                    ));
-                }
-                results
+                let participants = [&*first_participant, &*second_participant];
+                transfer_until_stopped(&client, participants, caller, &should_stop).await
             })
         })
         .collect();
@@ -261,15 +242,42 @@ async fn transfers_stay_atomic_while_the_leader_is_repeatedly_killed() {
     }
     cluster.wait_for_no_transactions().await;
 
+    check_transfer_results([&first_participant, &second_participant], results);
+}
+
+/// The key of a transfer, the amount for the second account, and what the caller received.
+type TransferResult = (String, i64, Result<(), WorkError>);
+
+async fn transfer_until_stopped(
+    client: &TxClient,
+    participants: [&RunningParticipant; 2],
+    caller: u32,
+    should_stop: &AtomicBool,
+) -> Vec<TransferResult> {
+    let mut results: Vec<TransferResult> = Vec::new();
+    for number in 0.. {
+        // A slow host needs longer to complete enough transfers for the checks below.
+        let done = results.iter().filter(|(.., result)| result.is_ok());
+        if should_stop.load(SeqCst) && (done.count() >= 15 || number >= 5_000) {
+            break;
+        }
+        let key = format!("{caller}-{number}");
+        // Every fifth transfer fails at the second account.
+        let cents = if number % 5 == 4 { -1 } else { 1 };
+        let result = transfer_of(client, participants, &key, cents).await;
+        results.push((key, cents, result));
+    }
+    results
+}
+
+/// Compares the result of each transfer with the steps that the participants have executed.
+fn check_transfer_results(participants: [&RunningParticipant; 2], results: Vec<TransferResult>) {
     let mut done = 0;
     let mut undone = 0;
     let mut unknown = 0;
-    let steps = |part: &RunningParticipant| -> HashSet<String> {
-        part.account.steps().into_iter().collect()
-    };
-    let first = steps(&first_participant);
-    let second = steps(&second_participant);
-    for (key, cents, results) in results {
+    let [first, second] =
+        participants.map(|participant| HashSet::<String>::from_iter(participant.account.steps()));
+    for (key, cents, result) in results {
         let has = |step: &str| {
             let second_step = format!("{step} {key} {cents}");
             [
@@ -280,8 +288,9 @@ async fn transfers_stay_atomic_while_the_leader_is_repeatedly_killed() {
         let tried = has("try");
         let committed = has("commit");
         let rolled_back = has("rollback");
-        let context = format!("{key}: {results:?} {tried:?} {committed:?} {rolled_back:?}");
+        let context = format!("{key}: {result:?} {tried:?} {committed:?} {rolled_back:?}");
 
+        // Either both commit, or every try is rolled back.
         match committed {
             [true, true] => assert!(rolled_back == [false, false] && cents > 0, "{context}"),
             [false, false] => assert!(
@@ -291,7 +300,8 @@ async fn transfers_stay_atomic_while_the_leader_is_repeatedly_killed() {
             _ => panic!("half done: {context}"),
         }
 
-        match results {
+        // The outcome must match what the caller was told, unless it was reported as unknown.
+        match result {
             Ok(()) => {
                 done += 1;
                 assert_eq!(committed, [true, true], "{context}");

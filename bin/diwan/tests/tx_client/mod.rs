@@ -382,6 +382,7 @@ async fn timed_out_panicking_or_dropped_work_is_rolled_back() {
         Ok(GlobalStatus::Finished)
     );
 
+    // A panic in the work rolls the transaction back.
     let long = Transactional::new("long");
     let panics = tokio::spawn({
         let client = client.clone();
@@ -399,6 +400,7 @@ async fn timed_out_panicking_or_dropped_work_is_rolled_back() {
     assert!(panics.await.unwrap_err().is_panic());
     assert_eq!(first.account.steps()[2..], ["try p 2", "rollback p 2"]);
 
+    // So does dropping the future after its try.
     let has_tried = tokio::sync::Notify::new();
     let work = long.run(&client, async {
         first.change("d", 3).await?;
@@ -458,6 +460,7 @@ async fn nested_work_follows_its_propagation_mode() {
             (Propagation::NotSupported, false),
             (Propagation::Never, false),
         ] {
+            // These are the XIDs before, inside and after the nested work.
             let [before, inside, after] = outer(&client, propagation, fail).await.unwrap();
             assert_eq!(before, after);
             assert_eq!(inside == before, joins, "{propagation:?}: {inside}");

@@ -87,13 +87,15 @@ fn main() -> ExitCode {
     diwan_kills::report_outcome(seed, run_scenario(&arguments, seed))
 }
 
+/// Repeatedly kills the scheduler's leader while periodic jobs run. Then checks that no due time
+/// was lost or scheduled twice, and returns a summary.
 fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
     let mut random = Random::new(seed);
     let location = (&*arguments.place, arguments.port);
     let config = |port| format!("[job]\nlisten = \"{}\"\n", loopback_address(port + 2));
     let mut nodes = configure_cluster("job", location, None, config)?;
     let ports = (arguments.port..).step_by(10).take(nodes.len());
-    let admins = SchedulerNodes {
+    let scheduler_nodes = SchedulerNodes {
         addresses: ports.map(|port| loopback_address(port + 2)).collect(),
         token: String::new(),
     };
@@ -102,7 +104,8 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
         node.start(&arguments.diwan)?;
     }
 
-    let executor = Executor::start("load", Arc::new(admins)).map_err(|error| error.to_string())?;
+    let executor =
+        Executor::start("load", Arc::new(scheduler_nodes)).map_err(|error| error.to_string())?;
     let mut received = ReceivedRuns::default();
     let jobs: BTreeSet<u64> = (0..arguments.jobs).collect();
     let body = format!(
@@ -151,6 +154,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
         request_any_node(&nodes, &format!("POST /job/v1/jobs/load-{job}/pause"), "")?;
     }
 
+    // Collect the remaining runs, until none has arrived for three seconds.
     let is_quiet = |received: &mut ReceivedRuns| {
         let count_before = received.count;
         thread::sleep(Duration::from_secs(3));

@@ -141,29 +141,11 @@ fn wait_until_consumed(
     ))
 }
 
+/// Kills nodes while messages are sent and consumed. Then checks that every acknowledged message was
+/// consumed and can be read again, and returns a summary.
 fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
     let mut random = Random::new(seed);
-    let location = (&*arguments.place, arguments.port);
-    let tier = arguments.tier.as_ref();
-    let tier = tier.map_or_else(String::new, |url| {
-        format!("tier = {url:?}\ntier_local_mb = 0\n")
-    });
-    let config = |port| {
-        format!(
-            "[mq]\nname_server = \"{}\"\nbroker = \"{}\"\ngrpc = \"{}\"\n{tier}[wal]\nsegment_bytes = {}\n",
-            loopback_address(port + 2),
-            loopback_address(port + 3),
-            loopback_address(port + 4),
-            16 << 20,
-        )
-    };
-
-    let mut nodes = configure_cluster("mq", location, arguments.disk.as_deref(), config)?;
-    let ports = (arguments.port..).step_by(10).take(nodes.len());
-    let name_servers: Vec<String> = ports.map(|port| loopback_address(port + 2)).collect();
-    for node in &mut nodes {
-        node.start(&arguments.diwan)?;
-    }
+    let (mut nodes, name_servers) = start_cluster(arguments)?;
 
     let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
     let record = Arc::new(MessageRecord::default());
@@ -187,37 +169,11 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
     let consumer = consumer.map_err(|error| error.to_string())?;
     wait_until_accepted(&nodes, &record)?;
 
-    let mut failover_times = Vec::new();
-    let mut losses = Losses::default();
-    let mut killed = 0;
-    while killed < arguments.kills {
-        thread::sleep(Duration::from_millis(random.between(100, 1_500)));
-        let Some(leader) = nodes.iter().position(|node| node.is_leader_of("mq")) else {
-            continue;
-        };
-
-        killed += 1;
-        let is_power_failure = killed % POWER_FAILS_EVERY == 0;
-        let started = Instant::now();
-        for (location, node) in nodes.iter_mut().enumerate() {
-            if is_power_failure || location == leader {
-                node.kill();
-                losses.add(node.discard_unsynced_writes(&mut random)?);
-                if is_power_failure {
-                    node.start(&arguments.diwan)?;
-                }
-            }
-        }
-
-        // Acknowledgements that were in flight during the kill do not show that a new leader is
-        // working.
-        thread::sleep(Duration::from_millis(20));
-        wait_until_accepted(&nodes, &record)?;
-        if !is_power_failure {
-            failover_times.push(started.elapsed());
-            nodes[leader].start(&arguments.diwan)?;
-        }
-    }
+    let KillResults {
+        killed,
+        mut failover_times,
+        losses,
+    } = kill_leaders(arguments, &mut nodes, &record, &mut random)?;
 
     record.should_stop.store(true, Relaxed);
     // The set of acknowledged messages must be final before the consumer is compared with it.
@@ -234,6 +190,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
     let counts = std::mem::take(&mut *record.consumed.lock());
     let duplicates: u32 = counts.values().map(|count| count - 1).sum();
 
+    // A second group reads everything again, which includes the sealed segments.
     let replay = runtime.block_on(start_consumer("replay", options, record.clone()));
     let replay = replay.map_err(|error| error.to_string())?;
     wait_until_consumed(&nodes, &record, "a consumer that starts at the beginning")?;
@@ -267,6 +224,85 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
         losses.sectors,
         losses.sectors_lost,
     ))
+}
+
+/// Starts the nodes. Returns them and the addresses of their name servers.
+fn start_cluster(arguments: &Arguments) -> Result<(Vec<Node>, Vec<String>), String> {
+    let location = (&*arguments.place, arguments.port);
+    let tier = arguments.tier.as_ref();
+    let tier = tier.map_or_else(String::new, |url| {
+        format!("tier = {url:?}\ntier_local_mb = 0\n")
+    });
+    let config = |port| {
+        format!(
+            "[mq]\nname_server = \"{}\"\nbroker = \"{}\"\ngrpc = \"{}\"\n{tier}[wal]\nsegment_bytes = {}\n",
+            loopback_address(port + 2),
+            loopback_address(port + 3),
+            loopback_address(port + 4),
+            16 << 20,
+        )
+    };
+
+    let mut nodes = configure_cluster("mq", location, arguments.disk.as_deref(), config)?;
+    let ports = (arguments.port..).step_by(10).take(nodes.len());
+    let name_servers: Vec<String> = ports.map(|port| loopback_address(port + 2)).collect();
+    for node in &mut nodes {
+        node.start(&arguments.diwan)?;
+    }
+    Ok((nodes, name_servers))
+}
+
+struct KillResults {
+    killed: u32,
+    /// For each kill of a leader alone, the time until a message was acknowledged again.
+    failover_times: Vec<Duration>,
+    losses: Losses,
+}
+
+/// Repeatedly kills the leader, or sometimes all nodes, and discards their unsynced writes.
+fn kill_leaders(
+    arguments: &Arguments,
+    nodes: &mut [Node],
+    record: &MessageRecord,
+    random: &mut Random,
+) -> Result<KillResults, String> {
+    let mut failover_times = Vec::new();
+    let mut losses = Losses::default();
+    let mut killed = 0;
+    while killed < arguments.kills {
+        thread::sleep(Duration::from_millis(random.between(100, 1_500)));
+        let Some(leader) = nodes.iter().position(|node| node.is_leader_of("mq")) else {
+            continue;
+        };
+
+        killed += 1;
+        let is_power_failure = killed % POWER_FAILS_EVERY == 0;
+        let started = Instant::now();
+        for (index, node) in nodes.iter_mut().enumerate() {
+            if is_power_failure || index == leader {
+                node.kill();
+                losses.add(node.discard_unsynced_writes(random)?);
+                if is_power_failure {
+                    node.start(&arguments.diwan)?;
+                }
+            }
+        }
+
+        // Acknowledgements that were in flight during the kill do not show that a new leader is
+        // working.
+        thread::sleep(Duration::from_millis(20));
+        wait_until_accepted(nodes, record)?;
+        if !is_power_failure {
+            failover_times.push(started.elapsed());
+            nodes[leader].start(&arguments.diwan)?;
+        }
+    }
+
+    Ok(KillResults {
+        killed,
+        failover_times,
+        losses,
+    })
 }
 
 /// Waits until one more message is acknowledged.

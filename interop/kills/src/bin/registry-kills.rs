@@ -158,6 +158,7 @@ fn configure_nodes(arguments: &Arguments, network: &Network) -> Result<Vec<Node>
     Ok(nodes)
 }
 
+/// Starts the nodes and the clients, injects the faults, and returns a summary.
 fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
     let started = Instant::now();
     let mut random = Random::new(seed);
@@ -192,70 +193,82 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
         })
         .collect();
 
-    let outcome = (|| {
-        if network.can_cut() {
-            thread::sleep(Duration::from_secs(1));
-            network.verify_cuts()?;
-        }
-        wait_until(&shared, Duration::from_secs(30), |expected| {
-            expected.live.len() >= arguments.clients
-        })?;
-
-        let mut fault_counts = BTreeMap::<&str, u32>::new();
-        for number in 0..arguments.faults {
-            mark_established_instances(&shared)?;
-            // The first fault is always a kill, so that even a short run has one.
-            let kinds = if network.can_cut() { 6 } else { 4 };
-            let kind = if number == 0 { 0 } else { random.below(kinds) };
-            let fault_name = inject_fault(
-                kind,
-                &mut nodes,
-                &mut network,
-                &arguments.diwan,
-                &mut random,
-            )?;
-            *fault_counts.entry(fault_name).or_default() += 1;
-            println!("{:.1} s {fault_name}", started.elapsed().as_secs_f64());
-
-            for node in &mut nodes {
-                let exit_status = node.process.exit_status();
-                if let Some(status) = exit_status {
-                    return Err(format!(
-                        "node {} exited ({status}): {}",
-                        node.address,
-                        node.process.log_tail()
-                    ));
-                }
-            }
-        }
-
-        mark_established_instances(&shared)?;
-        shared.churn.store(false, Ordering::Relaxed);
-        // A lost node's instances are kept for 30 s, and then the shrink guard may hold them.
-        wait_until(
-            &shared,
-            Duration::from_millis(45_000 + GUARD_MS),
-            |expected| all_clients_converged(expected, arguments.clients),
-        )?;
-
-        let expected = shared.lock_expected();
-        let live = expected.live.len();
-        let established = expected.established.len();
-        Ok(format!(
-            "{fault_counts:?}: {} pushes, {} connections, {} live instances, {} of them reported by \
-             all nodes: none was missing",
-            shared.pushes.load(Ordering::Relaxed),
-            shared.reconnections.load(Ordering::Relaxed),
-            live,
-            established
-        ))
-    })();
+    let outcome = inject_faults_and_check(
+        arguments,
+        &mut nodes,
+        &mut network,
+        &shared,
+        &mut random,
+        started,
+    );
 
     shared.stop.store(true, Ordering::Relaxed);
     for client in clients {
         let _ = client.join();
     }
     outcome
+}
+
+/// Injects faults while the clients run, and then waits until all of them have exactly the live
+/// instances. Progress is printed relative to `started`.
+fn inject_faults_and_check(
+    arguments: &Arguments,
+    nodes: &mut [Node],
+    network: &mut Network,
+    shared: &TestState,
+    random: &mut Random,
+    started: Instant,
+) -> Result<String, String> {
+    if network.can_cut() {
+        thread::sleep(Duration::from_secs(1));
+        network.verify_cuts()?;
+    }
+    wait_until(shared, Duration::from_secs(30), |expected| {
+        expected.live.len() >= arguments.clients
+    })?;
+
+    let mut fault_counts = BTreeMap::<&str, u32>::new();
+    for number in 0..arguments.faults {
+        mark_established_instances(shared)?;
+        // The first fault is always a kill, so that even a short run has one.
+        let kinds = if network.can_cut() { 6 } else { 4 };
+        let kind = if number == 0 { 0 } else { random.below(kinds) };
+        let fault_name = inject_fault(kind, nodes, network, &arguments.diwan, random)?;
+        *fault_counts.entry(fault_name).or_default() += 1;
+        println!("{:.1} s {fault_name}", started.elapsed().as_secs_f64());
+
+        for node in nodes.iter_mut() {
+            let exit_status = node.process.exit_status();
+            if let Some(status) = exit_status {
+                return Err(format!(
+                    "node {} exited ({status}): {}",
+                    node.address,
+                    node.process.log_tail()
+                ));
+            }
+        }
+    }
+
+    mark_established_instances(shared)?;
+    shared.churn.store(false, Ordering::Relaxed);
+    // A lost node's instances are kept for 30 s, and then the shrink guard may hold them.
+    wait_until(
+        shared,
+        Duration::from_millis(45_000 + GUARD_MS),
+        |expected| all_clients_converged(expected, arguments.clients),
+    )?;
+
+    let expected = shared.lock_expected();
+    let live = expected.live.len();
+    let established = expected.established.len();
+    Ok(format!(
+        "{fault_counts:?}: {} pushes, {} connections, {} live instances, {} of them reported by \
+             all nodes: none was missing",
+        shared.pushes.load(Ordering::Relaxed),
+        shared.reconnections.load(Ordering::Relaxed),
+        live,
+        established
+    ))
 }
 
 fn all_clients_converged(expected: &ExpectedState, clients: usize) -> bool {
@@ -344,7 +357,8 @@ fn mark_established_instances(shared: &TestState) -> Result<(), String> {
     Ok(())
 }
 
-/// Injects one fault, repairs it, and returns its name.
+/// Injects one fault, repairs it, and returns its name. `kind` selects a kill (0), a kill of all
+/// nodes (1), a pause (2), a rolling restart (3) or a partition (any other value).
 fn inject_fault(
     kind: u64,
     nodes: &mut [Node],
@@ -460,6 +474,9 @@ impl Client {
         self.instances.push((service, format!("instance-{number}")));
     }
 
+    /// Registers this client's instances and subscriptions on a new connection. Then it sends
+    /// heartbeats, reads pushes and changes its instances, until the run ends or the connection
+    /// fails.
     fn run_session(&mut self, mut connection: Connection) -> std::io::Result<()> {
         for key in self.instances.clone() {
             self.publish(&mut connection, &key, true)?;
@@ -493,6 +510,7 @@ impl Client {
                 && Instant::now() >= next_change
             {
                 next_change = Instant::now() + Duration::from_secs(2);
+                // Alternate between adding an instance and removing the oldest one.
                 if self.instances.len() > 2 {
                     let key = self.instances.remove(0);
                     {
@@ -560,6 +578,7 @@ impl Client {
                 connection.input.extend_from_slice(&buffer[..count]);
             }
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+                // A node that has sent nothing for 3 s, despite the heartbeats, counts as failed.
                 if connection.last_received.elapsed() > Duration::from_secs(3) {
                     return Err(error);
                 }
@@ -591,6 +610,7 @@ impl Client {
         Ok(has_response)
     }
 
+    /// Records a pushed list, and reports a violation if it lacks an established instance.
     fn on_push(&mut self, frame: &Frame<'_>) {
         let Ok((Push::ReceivedData(data), _)) =
             Push::decode(frame.class, frame.head.codec, frame.content)

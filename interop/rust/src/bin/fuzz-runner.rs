@@ -359,6 +359,20 @@ fn main() -> ExitCode {
         None => vec![FIXED_SEED, fresh_seed],
     };
 
+    let result = fuzz_selected_targets(&arguments, &frames, &seeds);
+
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(message) => report_failure(&message),
+    }
+}
+
+/// Runs the targets that `arguments` select, on all cores.
+fn fuzz_selected_targets(
+    arguments: &Arguments,
+    frames: &[Vec<u8>],
+    seeds: &[u64],
+) -> Result<(), String> {
     let is_selected = |target: &&FuzzTarget| {
         let only = arguments.target.as_deref();
         only.is_none_or(|name| name == target.name)
@@ -373,15 +387,15 @@ fn main() -> ExitCode {
             };
             fuzz_with_seeds(
                 target,
-                &load_corpus(target.corpus_kind, &frames),
-                &seeds,
-                &arguments,
+                &load_corpus(target.corpus_kind, frames),
+                seeds,
+                arguments,
             )?;
         }
     };
 
     let cores = thread::available_parallelism().map_or(1, usize::from);
-    let result = thread::scope(|scope| {
+    thread::scope(|scope| {
         // Use the main thread's stack size, because debug builds need much stack.
         let start = |_| {
             thread::Builder::new()
@@ -394,12 +408,7 @@ fn main() -> ExitCode {
             let result = worker.join();
             result.unwrap_or_else(|_| Err("the runner itself panicked".to_owned()))
         })
-    });
-
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(message) => report_failure(&message),
-    }
+    })
 }
 
 /// Runs one target, and divides its time evenly among the seeds.
@@ -469,6 +478,7 @@ fn generate_input(corpus: &[Vec<u8>], seed: u64, number: u64) -> Vec<u8> {
     bytes
 }
 
+/// Returns the initial inputs of a kind of corpus. `frames` are the recorded Bolt frames.
 fn load_corpus(kind: CorpusKind, frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
     match kind {
         CorpusKind::Frames => return frames.to_vec(),

@@ -147,16 +147,16 @@ async fn follow_providers(
     };
     let echo = EchoClient::discovered(registry, options)?;
 
-    let listed = list.wait_for(|providers| !providers.is_empty());
-    timeout(WAIT_TIMEOUT, listed).await??;
+    let first_providers = list.wait_for(|providers| !providers.is_empty());
+    timeout(WAIT_TIMEOUT, first_providers).await??;
 
     let mut terminated = signal(SignalKind::terminate())?;
     let mut calls = 0;
     let mut failed = 0;
-    let mut listed = 0;
+    let mut printed_count = 0;
     loop {
         let provider_count = list.borrow().len();
-        if std::mem::replace(&mut listed, provider_count) != provider_count {
+        if std::mem::replace(&mut printed_count, provider_count) != provider_count {
             println!("providers {provider_count}");
         }
 
@@ -172,6 +172,7 @@ async fn follow_providers(
 
         calls += 1;
         let pause = sleep(Duration::from_millis(1));
+        // Check for SIGTERM without waiting.
         if timeout(Duration::ZERO, terminated.recv()).await.is_ok() {
             println!("ok {calls} calls, {failed} failed");
             return Ok(());

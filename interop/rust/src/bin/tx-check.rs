@@ -426,6 +426,8 @@ impl Scenarios {
     }
 }
 
+/// Runs every scenario against the comma-separated `coordinator` addresses, and prints its result.
+/// Returns whether all passed.
 async fn run_scenarios(coordinator: &str) -> Result<bool, Error> {
     let scenarios = Scenarios {
         client: TxClient::start(TxOptions::new("tx-check", coordinator.split(',')))?,

@@ -68,6 +68,8 @@ async fn expect_not_found(
     expect_error_kind(outcome, ErrorKind::NotFound, expected_text)
 }
 
+/// Runs the cases in which a call fails: exceptions, unknown services and methods, timeouts and
+/// overload.
 pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
     let kitchen = &remote.kitchen;
     run.case("exception", async {

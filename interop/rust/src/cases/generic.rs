@@ -22,6 +22,7 @@ async fn call_generic(
         .await?)
 }
 
+/// Runs the cases that call the service with untyped values instead of a generated client.
 pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
     run.case("generic-plain", async {
         let eight = call_generic(remote, "nextInt", &["int"], &[Value::int(7)]).await?;

@@ -81,6 +81,8 @@ pub async fn run_greeting_cases(run: &mut CaseRunner, addr: SocketAddr) {
     }
 }
 
+/// Runs the plain Bolt cases with one protocol version. The text of a greeting selects what the
+/// server does, and `prefix` starts the name of each case.
 async fn run_cases_for_version(run: &mut CaseRunner, prefix: &str, caller: &GreetingCaller) {
     run.case(&format!("{prefix}-sync"), async {
         check_equal(
@@ -117,6 +119,7 @@ async fn run_cases_for_version(run: &mut CaseRunner, prefix: &str, caller: &Gree
             .err()
             .unwrap_or_else(|| "the call succeeded unexpectedly".into());
         check_true(&text, text.contains("no response within"))?;
+        // The late response must not be mistaken for that of the next call.
         sleep(Duration::from_millis(500)).await;
         check_equal(&Greeting::new("x", 1), &caller.greet("x", 0).await?)
     })

@@ -23,13 +23,24 @@ fn some_text(text: &str) -> Option<String> {
     Some(text.into())
 }
 
+/// Runs the cases for the ways of making a call, and for the options of a call.
 pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
+    run_asynchronous_cases(run, remote).await;
+    run_option_cases(run, remote).await;
+    run.case("heartbeat", check_heartbeats(remote)).await;
+    run.case("echo-service", check_echo_service(remote)).await;
+    run_protobuf_cases(run, remote).await;
+}
+
+/// Runs the cases in which the caller does not wait for each response in turn.
+async fn run_asynchronous_cases(run: &mut CaseRunner, remote: &Remote) {
     let kitchen = &remote.kitchen;
     run.case("oneway", async {
         let before = kitchen.counter().await?;
         for by in 1..=5 {
             kitchen.tick(by)?;
         }
+        // One-way calls have no response, so poll until the counter has grown by 1 + 2 + ... + 5.
         let started = Instant::now();
         while kitchen.counter().await? != before + 15 && started.elapsed() < Duration::from_secs(3)
         {
@@ -84,7 +95,11 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         check_equal(&vec![Ok(some_text("quick")), Ok(some_text("slow"))], &order)
     })
     .await;
+}
 
+/// Runs the cases for unique IDs and baggage.
+async fn run_option_cases(run: &mut CaseRunner, remote: &Remote) {
+    let kitchen = &remote.kitchen;
     run.case("unique-id", async {
         let annex = remote.kitchen_with(ConsumerOptions {
             unique_id: "annex".into(),
@@ -121,12 +136,9 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         )
     })
     .await;
-
-    run.case("heartbeat", check_heartbeats(remote)).await;
-    run.case("echo-service", check_echo_service(remote)).await;
-    run_protobuf_cases(run, remote).await;
 }
 
+/// Checks that the server responds to heartbeats, so that an idle connection to it stays open.
 async fn check_heartbeats(remote: &Remote) -> Outcome {
     let closed = Arc::new(Mutex::new(Vec::new()));
     let options = ClientOptions {

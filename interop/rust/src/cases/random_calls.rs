@@ -32,6 +32,8 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote, calls: u32,
         .await;
 }
 
+/// Calls a random method with random arguments, and compares the response with that of the `local`
+/// implementation.
 async fn check_random_call(
     kitchen: &KitchenClient,
     local: &KitchenService,
@@ -49,6 +51,7 @@ async fn check_random_call(
 
         1 => check_random_string(kitchen, local, random).await,
         2 => {
+            // The random shift spreads the values over all lengths of Hessian's integer encodings.
             let shift = random.below(31);
             let sent = random.next_u64() as i32 >> shift;
             check_equal(&local.next_int(sent).await, &kitchen.next_int(sent).await?)

@@ -25,8 +25,16 @@ fn debug_text<T: std::fmt::Debug>(value: T) -> String {
     format!("{value:?}")
 }
 
-#[expect(clippy::too_many_lines, reason = "a flat list of cases")]
+/// Runs the cases for collections, arrays, objects and object graphs.
 pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
+    run_collection_cases(run, remote).await;
+    run_array_cases(run, remote).await;
+    run_object_cases(run, remote).await;
+    run_graph_cases(run, remote).await;
+    run_signature_cases(run, remote).await;
+}
+
+async fn run_collection_cases(run: &mut CaseRunner, remote: &Remote) {
     let salt = Some(Spice::Salt);
     let chili = Some(Spice::Chili);
     each!(run, remote, "enum", next_spice, [salt, chili, None]);
@@ -86,7 +94,9 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
     let names = [(1, "one"), (-70_000, "low"), (3, "three")];
     let names: HashMap<i32, String> = names.map(|(number, name)| (number, name.into())).into();
     each!(run, remote, "map-int-keys", invert, [Some(names.clone())]);
+}
 
+async fn run_array_cases(run: &mut CaseRunner, remote: &Remote) {
     let letters = "0123456789".repeat(4);
     let arrays = [
         Some(JavaArray(vec![])),
@@ -141,7 +151,9 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         transpose,
         [Some(JavaArray(rows.clone())), Some(JavaArray(vec![])), None]
     );
+}
 
+async fn run_object_cases(run: &mut CaseRunner, remote: &Remote) {
     each!(
         run,
         remote,
@@ -178,7 +190,10 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         transform,
         [Some(Everything::default())]
     );
+}
 
+/// Runs the cases with cycles and shared objects, which Hessian encodes as references.
+async fn run_graph_cases(run: &mut CaseRunner, remote: &Remote) {
     run.case("cycle", async {
         let start = sample_cycle();
         let response = remote.kitchen.swap_peers(Some(start.clone())).await?;
@@ -235,7 +250,10 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         check_equal(&false, &other)
     })
     .await;
+}
 
+/// Runs the cases for untyped parameters, many parameters and a method without a result.
+async fn run_signature_cases(run: &mut CaseRunner, remote: &Remote) {
     run.case("object", check_untyped_objects(remote)).await;
     run.case("arguments", async {
         let response = remote.kitchen.join(

@@ -21,8 +21,16 @@ fn some_texts(values: &[&str]) -> Vec<Option<String>> {
     values.iter().map(|text| Some((*text).into())).collect()
 }
 
-#[expect(clippy::too_many_lines, reason = "a flat list of cases")]
+/// Runs the cases for scalar values. Many values and lengths lie at the boundaries between
+/// Hessian's encodings.
 pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
+    run_primitive_cases(run, remote).await;
+    run_boxed_cases(run, remote).await;
+    run_string_and_bytes_cases(run, remote).await;
+    run_library_type_cases(run, remote).await;
+}
+
+async fn run_primitive_cases(run: &mut CaseRunner, remote: &Remote) {
     each!(run, remote, "boolean", not, [true, false]);
     each!(run, remote, "byte", next_byte, [0, -128, 127, 47, -16]);
     each!(
@@ -111,7 +119,9 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
 
     let chars = ['a', '\u{e9}', '\u{4e2d}', '\0', '\u{d7fe}'];
     each!(run, remote, "char", next_char, chars);
+}
 
+async fn run_boxed_cases(run: &mut CaseRunner, remote: &Remote) {
     run.case("boxed", async {
         let kitchen = &remote.kitchen;
         check_equal(&kitchen.not_boxed(Some(true)).await?, &Some(false))?;
@@ -139,7 +149,9 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         check_equal(&kitchen.next_boxed_char(None).await?, &None)
     })
     .await;
+}
 
+async fn run_string_and_bytes_cases(run: &mut CaseRunner, remote: &Remote) {
     let digits = |length: usize| "0123456789abcdef".repeat(length / 16 + 1)[..length].to_owned();
     let short = ["", "a", UNICODE, &digits(31), &digits(32), &digits(1023)];
     each!(run, remote, "string", reverse, some_texts(&short));
@@ -184,7 +196,10 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
         flip,
         [Some(patterned_bytes(10 << 20))]
     );
+}
 
+/// Runs the cases for the value types of Java's standard library.
+async fn run_library_type_cases(run: &mut CaseRunner, remote: &Remote) {
     let dates = [
         0,
         -1,

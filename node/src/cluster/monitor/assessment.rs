@@ -116,6 +116,8 @@ impl Assessment {
             }
         }
 
+        // The disk is hung if a log's entries stay unsynced. A full disk is a different failure, so
+        // it gets a target that is always reached.
         for (name, log) in &own_report.logs {
             let tracker = self.trackers.entry(name.clone());
             let tracker = tracker.or_insert_with(|| LogTracker {
@@ -172,6 +174,7 @@ impl Assessment {
             .cloned()
     }
 
+    /// Updates the log's tracker, and returns the log's health with its availability on this node.
     fn assess_log(&mut self, view: &LogView<'_>) -> LogHealth {
         let LogView {
             now,
@@ -183,6 +186,8 @@ impl Assessment {
         let tracker = self.trackers.entry(name.to_owned()).or_default();
         let removed_from = &mut self.fences.removed_from;
 
+        // Track whether this node has been removed. Its own log may not show that, so the leaders'
+        // reports count too.
         let is_member = log.members.contains(&own_report.name);
         tracker.has_been_member |= is_member;
         tracker.is_unreachable = view.is_unreachable_for_a_majority();
@@ -196,6 +201,8 @@ impl Assessment {
         }
         let is_removed = removed_from.contains(name) || tracker.has_been_member && !is_member;
 
+        // The node is idle for as long as it has not applied committed entries, or has not reached
+        // the leader.
         let contact_at = view.leader_contact_at().unwrap_or_default();
         tracker.leader_contact_at = tracker.leader_contact_at.max(contact_at);
         let target = if is_member { view.committed_index() } else { 0 };

@@ -111,6 +111,7 @@ impl Monitor {
             enforcement,
             exchanges: BTreeMap::new(),
         };
+        // The first tick contacts the members, and the second one assesses their reports.
         ticker.tick().await;
         monitor.serve_reports();
 
@@ -232,16 +233,20 @@ impl Monitor {
         self.refresh().await;
     }
 
+    /// Adds the gauges for this node's health and for that of the other members.
     pub(crate) fn read_metrics(&self, readings: &Readings) {
-        let own = self.own_report();
-        let worst = own.logs.values().map(|log| log.availability).max();
-        let is_cut_off = matches!(worst, Some(Availability::NoMajority | Availability::CutOff));
+        let own_report = self.own_report();
+        let worst_availability = own_report.logs.values().map(|log| log.availability).max();
+        let is_cut_off = matches!(
+            worst_availability,
+            Some(Availability::NoMajority | Availability::CutOff)
+        );
 
         for (name, help, value) in [
             (
                 "diwan_node_fenced",
                 "1 if the node was removed, or a forced recovery left it out",
-                f64::from(worst == Some(Availability::Fenced)),
+                f64::from(worst_availability == Some(Availability::Fenced)),
             ),
             (
                 "diwan_node_cut_off",
@@ -251,12 +256,12 @@ impl Monitor {
             (
                 "diwan_node_disk_hung",
                 "1 if a write to the data directory has not finished for 15 s",
-                f64::from(own.is_disk_hung),
+                f64::from(own_report.is_disk_hung),
             ),
             (
                 "diwan_cluster_epoch",
                 "Forced recoveries in the history of the node's data",
-                own.epoch.number as f64,
+                own_report.epoch.number as f64,
             ),
             (
                 "diwan_cluster_settings_differences",
@@ -268,7 +273,7 @@ impl Monitor {
         }
 
         // A node with a hung disk cannot store its own samples, so the others report it.
-        let members = own.other_members();
+        let members = own_report.other_members();
         let reports = self.reports();
         let members = reports
             .values()

@@ -55,6 +55,7 @@ impl LogStoreModel {
         Ok(self.apply(request))
     }
 
+    /// Executes a request atomically, as a correct store would, unless a bug is seeded.
     fn apply(&mut self, request: Request) -> Reply {
         match request {
             Request::Look => Reply::Head(Head {
@@ -63,6 +64,7 @@ impl LogStoreModel {
                 snapshot: self.snapshot.clone(),
             }),
 
+            // Ownership changes only if nothing has happened since the caller read the head.
             Request::Take { seen, owner } => {
                 if seen == self.current_version() {
                     self.term += 1;
@@ -105,6 +107,7 @@ impl LogStoreModel {
                 let mut bytes = 0;
                 let blocks = (from..u64::MAX).map_while(|number| self.blocks.get(&number));
                 let blocks = blocks.take_while(|block| {
+                    // The first block is returned even if it exceeds the limit.
                     let first = bytes == 0;
                     bytes += block.len();
                     first || bytes <= bytes_max

@@ -137,7 +137,9 @@ pub fn run_simulation(options: &Options) -> Report {
 impl Simulation {
     fn new(options: Options) -> Self {
         let mut random = Random::new(options.seed);
-        let drift = if options.seeded_bug == Some(SeededBug::ShortLeases) {
+        // Clocks normally drift by up to 2%. With 60%, a follower can see a lease expire while its
+        // owner still relies on it.
+        let drift_ppm = if options.seeded_bug == Some(SeededBug::ShortLeases) {
             600_000
         } else {
             20_000
@@ -150,7 +152,7 @@ impl Simulation {
             process: None,
             paused_until: 0,
             cut_until: 0,
-            clock_rate_ppm: random.between(1_000_000 - drift, 1_000_000 + drift),
+            clock_rate_ppm: random.between(1_000_000 - drift_ppm, 1_000_000 + drift_ppm),
         });
         let nodes = nodes.collect();
 
@@ -382,6 +384,8 @@ impl Simulation {
             return self.kill_node(node);
         }
 
+        // Keep one wake-up scheduled for the log's next deadline, converted from the node's clock
+        // to simulated time, and at most a second away.
         if process.pending_wakes == 0 {
             process.pending_wakes += 1;
             let deadline = process.log.next_deadline();
@@ -392,6 +396,7 @@ impl Simulation {
         }
     }
 
+    /// Performs one step that the log of `node` has requested, as the real host would.
     fn handle_step(&mut self, node: usize, step: Step) {
         match step {
             Step::Apply { block, tickets } => {
@@ -412,6 +417,7 @@ impl Simulation {
                     return;
                 };
                 process.machine = RegisterMachine::default();
+                // A snapshot is a sequence of 16-byte puts.
                 for pair in bytes.chunks(16) {
                     process.machine.apply(pair);
                 }
@@ -446,34 +452,39 @@ impl Simulation {
             }
             Step::Leadership(_) => {}
 
-            Step::Snapshot(position) => {
-                self.counts.add("snapshots frozen");
-                let Some(process) = &self.nodes[node].process else {
-                    return;
-                };
-                let mut pairs = BytesMut::new();
-                for (key, value) in &process.machine.registers {
-                    pairs.extend_from_slice(&machine::encode_put(*key, *value, 0));
-                }
-                let pairs = pairs.freeze();
-                let pieces = pairs.chunks(CHUNK_BYTES / 16 * 16);
-                let pieces = pieces.map(Bytes::copy_from_slice).collect();
-
-                let incarnation = self.nodes[node].incarnation;
-                let micros = self.random.between(1_000, 200_000);
-                self.schedule_after(
-                    micros,
-                    Event::Frozen {
-                        node,
-                        incarnation,
-                        position,
-                        pieces,
-                    },
-                );
-            }
+            Step::Snapshot(position) => self.freeze_snapshot(node, position),
 
             Step::Failed(error) => self.record_violation(format!("node {node} failed: {error}")),
         }
+    }
+
+    /// Encodes the registers of `node` as a snapshot at `position`, and reports it as written after
+    /// a random delay.
+    fn freeze_snapshot(&mut self, node: usize, position: Position) {
+        self.counts.add("snapshots frozen");
+        let Some(process) = &self.nodes[node].process else {
+            return;
+        };
+        let mut pairs = BytesMut::new();
+        for (key, value) in &process.machine.registers {
+            pairs.extend_from_slice(&machine::encode_put(*key, *value, 0));
+        }
+        let pairs = pairs.freeze();
+        // Each chunk holds whole 16-byte puts.
+        let pieces = pairs.chunks(CHUNK_BYTES / 16 * 16);
+        let pieces = pieces.map(Bytes::copy_from_slice).collect();
+
+        let incarnation = self.nodes[node].incarnation;
+        let micros = self.random.between(1_000, 200_000);
+        self.schedule_after(
+            micros,
+            Event::Frozen {
+                node,
+                incarnation,
+                position,
+                pieces,
+            },
+        );
     }
 
     fn apply_command(&mut self, node: usize, index: u64, command: &Bytes) {
@@ -505,6 +516,7 @@ impl Simulation {
 
     // Network between the nodes and the store.
 
+    /// Sends a request to the store over a network that may lose, delay or duplicate it.
     fn send_request(&mut self, node: usize, incarnation: u64, id: u64, request: Request) {
         let timeout_error = Err(Failure::Unknown("request timed out".into()));
 
@@ -560,6 +572,7 @@ impl Simulation {
         !self.is_fault_free_phase() && self.random.permille(permille)
     }
 
+    /// Executes a request in the store, and sends the reply back over the faulty network.
     fn on_request_arrival(
         &mut self,
         node: usize,
@@ -573,8 +586,10 @@ impl Simulation {
             return;
         }
 
+        // The seeded bug `OldLooks` reads from this copy, which is up to 400 ms old.
         if self.now >= self.stale_model_at + 400_000 {
-            (self.stale_model, self.stale_model_at) = (self.model.clone(), self.now);
+            self.stale_model = self.model.clone();
+            self.stale_model_at = self.now;
         }
         self.model.is_full = self.full_until > self.now;
 
@@ -597,6 +612,7 @@ impl Simulation {
             _ => {}
         }
 
+        // The store's change notifications are unreliable: one in five is lost.
         if notifies_nodes && reply == Ok(Reply::Done) {
             for node in 0..NODES {
                 if self.random.permille(800) {
@@ -606,6 +622,7 @@ impl Simulation {
             }
         }
 
+        // This seeded bug hides the blocks that the owner has not applied yet.
         if self.options.seeded_bug == Some(SeededBug::ReadsWithoutBarrier)
             && let Ok(Reply::Head(head)) = &mut reply
             && let Some(process) = &self.nodes[node].process
@@ -619,6 +636,18 @@ impl Simulation {
             return;
         }
 
+        self.send_reply(node, incarnation, id, reply, is_append);
+    }
+
+    /// Delivers the store's reply after a delay, unless the network loses it.
+    fn send_reply(
+        &mut self,
+        node: usize,
+        incarnation: u64,
+        id: u64,
+        reply: Result<Reply, Failure>,
+        is_append: bool,
+    ) {
         let fault_permille = self.message_fault_permille();
         if self.roll_fault(fault_permille) || self.nodes[node].cut_until > self.now {
             self.counts.add("replies lost");
@@ -653,6 +682,7 @@ impl Simulation {
 
     // Fault injection.
 
+    /// Injects one random fault and schedules the next.
     fn inject_fault(&mut self) {
         if self.is_fault_free_phase() {
             return;

@@ -203,20 +203,7 @@ impl<P: Script> Simulation<P> {
                 if self.is_fault_phase() {
                     let pause_us = self.random.below(SECOND_US);
                     self.schedule_after(pause_us, Event::Ask);
-                    if self.random.permille(20) {
-                        self.counts.add("clocks set");
-                        let node = self.random.below(NODES as u64) as usize;
-                        let error_us = self.random.below(2 * CLOCK_ERROR_US_MAX) as i64;
-                        let years = if node == 0 {
-                            self.random.below(2) as i64
-                        } else {
-                            0
-                        };
-                        self.group.set_clock(
-                            node,
-                            error_us - CLOCK_ERROR_US_MAX as i64 + years * YEAR_US,
-                        );
-                    }
+                    self.maybe_set_a_clock();
 
                     let command = script.next_command(&mut self.random);
                     self.submit(script, command);
@@ -254,6 +241,23 @@ impl<P: Script> Simulation<P> {
             }
         }
         Ok(())
+    }
+
+    /// Occasionally makes the wall clock of a random node wrong by up to an hour. That of the first
+    /// node may also be a year ahead.
+    fn maybe_set_a_clock(&mut self) {
+        if self.random.permille(20) {
+            self.counts.add("clocks set");
+            let node = self.random.below(NODES as u64) as usize;
+            let error_us = self.random.below(2 * CLOCK_ERROR_US_MAX) as i64;
+            let years = if node == 0 {
+                self.random.below(2) as i64
+            } else {
+                0
+            };
+            self.group
+                .set_clock(node, error_us - CLOCK_ERROR_US_MAX as i64 + years * YEAR_US);
+        }
     }
 
     fn correct_clocks(&mut self) {

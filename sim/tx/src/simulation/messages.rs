@@ -49,6 +49,8 @@ impl Simulation {
         self.down_until_us[account / ACCOUNTS_PER_BANK] = self.now_us + downtime_us;
     }
 
+    /// Executes an order at its bank. The bank may crash before or after the write, and its
+    /// response may be lost.
     pub(super) fn on_order_arrival(&mut self, token: u64, order: &BankOrder) {
         if self.is_down(order.account) {
             return self.counts.add("orders to a bank that is down");
@@ -68,6 +70,7 @@ impl Simulation {
         });
         self.mix_into_digest(format!("{order:?} {response:?}").as_bytes());
 
+        // The payee may spend a credit at once, so that it can never be taken back.
         if Banks::has_credited(order, response) && self.random.chance(1, 2) {
             self.counts.add("credits spent immediately");
             self.banks.accounts[order.account].balance -= order.cents;

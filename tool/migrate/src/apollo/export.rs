@@ -164,19 +164,21 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
     }
 
     let mut export = Export::default();
-    let mut invalid = Vec::new();
-    let mut public = BTreeSet::new();
+    let mut problems = Vec::new();
+    let mut public_namespaces = BTreeSet::new();
     let mut files = Vec::new();
+    // Sort the entries into the files of namespaces and the metadata that marks some as public. A
+    // name with `._` is a resource fork that macOS has added.
     for entry in &entries {
         if let Some(file) = NamespaceFile::parse(&entry.name) {
             files.push((file, entry));
         } else if entry.name.ends_with(".appnamespace.metadata") && !entry.name.contains("._") {
             match parse_json_entry::<Option<AppNamespace>>(entry) {
                 Ok(Some(parsed)) if parsed.is_public => {
-                    _ = public.insert((parsed.app_id, parsed.name))
+                    _ = public_namespaces.insert((parsed.app_id, parsed.name))
                 }
                 Ok(_) => {}
-                Err(reason) => invalid.push(reason),
+                Err(reason) => problems.push(reason),
             }
         } else if !entry.name.ends_with(".metadata") && !entry.name.ends_with('/') {
             export
@@ -194,7 +196,7 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
         .iter()
         .filter(|(parsed, _)| parsed.environment == environment)
     {
-        let items = parse_json_entry(entry).map_err(|reason| invalid.push(reason));
+        let items = parse_json_entry(entry).map_err(|reason| problems.push(reason));
         // Apollo falls back to the default cluster if a cluster's namespace was never released.
         let Some(content) = items
             .ok()
@@ -204,7 +206,10 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
             continue;
         };
 
-        let is_public = public.contains(&(file.application.to_owned(), file.namespace.to_owned()));
+        // A private namespace belongs to its application. All public ones share the namespace
+        // `public`.
+        let is_public =
+            public_namespaces.contains(&(file.application.to_owned(), file.namespace.to_owned()));
         let name = ConfigName {
             namespace: if is_public {
                 "public"
@@ -223,19 +228,19 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
         };
 
         if file.application == "public" && !is_public {
-            invalid.push(format!(
+            problems.push(format!(
                 "{}: all applications could read a private namespace of the application `public`",
                 entry.name
             ));
         } else if export.configs.insert(name.clone(), config).is_some() {
-            invalid.push(format!("{}: another entry is also {name}", entry.name));
+            problems.push(format!("{}: another entry is also {name}", entry.name));
         }
     }
 
-    if invalid.is_empty() {
+    if problems.is_empty() {
         Ok(export)
     } else {
-        Err(ExportError::Entries(invalid))
+        Err(ExportError::Entries(problems))
     }
 }
 

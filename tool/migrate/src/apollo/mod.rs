@@ -21,6 +21,8 @@ pub(crate) use export::{ExportError, read_access_keys, read_export};
 
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Imports an Apollo export and its access keys. Returns whether the target matches them
+/// afterwards, or true for a dry run.
 pub(crate) async fn migrate_apollo(arguments: &ApolloArguments) -> Result<bool, Error> {
     let path = &arguments.file;
     let options = &arguments.target;
@@ -72,6 +74,7 @@ pub(crate) async fn migrate_apollo(arguments: &ApolloArguments) -> Result<bool, 
     }
 
     copier.apply(steps, &mut report).await?;
+    // Compare again, to report what still differs.
     let differences = copier.plan(releases).await?.into_iter();
     Ok(report.conclude(differences.map(|step| step.finding).collect()))
 }

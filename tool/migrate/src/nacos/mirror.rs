@@ -95,11 +95,11 @@ impl<'a> Mirror<'a> {
         may_remove: bool,
         report: &mut Report,
     ) -> Result<(), Error> {
-        let wanted = wanted_mirrors(remote_instances, local_registry);
-        let previous = self.registered.borrow().clone();
+        let desired_mirrors = wanted_mirrors(remote_instances, local_registry);
+        let current_mirrors = self.registered.borrow().clone();
 
-        for (name, instance) in &wanted {
-            let state = match previous.get(name) {
+        for (name, instance) in &desired_mirrors {
+            let state = match current_mirrors.get(name) {
                 None => State::Missing,
                 Some(registered) if registered != instance => State::Outdated,
                 Some(_) => continue,
@@ -113,9 +113,10 @@ impl<'a> Mirror<'a> {
             report.print(Finding::new(self.kind, name, state).with_write_result(result)?);
         }
 
-        for name in previous
+        // Remove the mirrors whose original is gone.
+        for name in current_mirrors
             .keys()
-            .filter(|entry| may_remove && !wanted.contains_key(entry))
+            .filter(|entry| may_remove && !desired_mirrors.contains_key(entry))
         {
             self.registered.borrow_mut().remove(name);
             // An application that has moved here over HTTP has replaced the mirror at its address.

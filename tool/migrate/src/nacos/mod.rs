@@ -76,6 +76,8 @@ fn findings_and_write_count(
     )
 }
 
+/// Copies namespaces, configurations and persistent instances. Returns whether the target matches
+/// the source afterwards, or true for a dry run. With `--follow`, it continues indefinitely.
 pub(crate) async fn migrate_nacos(arguments: &NacosArguments) -> Result<bool, Error> {
     let source = &arguments.source()?;
     let target = &arguments.target.server()?;
@@ -112,6 +114,7 @@ pub(crate) async fn migrate_nacos(arguments: &NacosArguments) -> Result<bool, Er
     migration.apply(plan, &mut configs, &mut report).await?;
     instances.apply(instance_plan, &mut report).await?;
 
+    // Compare again, to report what still differs.
     let (plan, instance_plan) = migration.plan(&mut configs, &mut instances).await?;
     let is_complete = report.conclude(findings_and_write_count(plan, instance_plan).0);
     if !arguments.follow {
@@ -176,29 +179,31 @@ impl Migration<'_> {
         Ok(listed)
     }
 
+    /// Compares the namespaces and configurations of both servers. Unless `depth` is `Full`, only
+    /// configurations whose listed MD5s differ are read.
     async fn plan_configs(
         &self,
         copier: &mut ConfigCopier<'_>,
         depth: ComparisonDepth,
     ) -> Result<ConfigPlan, Error> {
         let namespaces = self.plan_namespaces().await?;
-        let ids = self.namespaces.borrow().clone();
+        let namespace_ids = self.namespaces.borrow().clone();
 
         let mut names = Vec::new();
-        let mut configs = Vec::new();
-        for id in ids {
-            let source = self.source.list_configs(&id).await?;
-            let target = self.target.list_configs(&id).await?.md5s;
-            for config in BTreeSet::from_iter(source.md5s.keys().chain(target.keys())) {
-                if source.ambiguous.contains(config) {
+        let mut config_steps = Vec::new();
+        for id in namespace_ids {
+            let source_list = self.source.list_configs(&id).await?;
+            let target_md5s = self.target.list_configs(&id).await?.md5s;
+            for config in BTreeSet::from_iter(source_list.md5s.keys().chain(target_md5s.keys())) {
+                if source_list.ambiguous.contains(config) {
                     let finding =
                         Finding::new("config", config, State::Failed(AMBIGUOUS.to_owned()));
-                    configs.push(Step {
+                    config_steps.push(Step {
                         finding,
                         write: None,
                     });
                 } else if depth == ComparisonDepth::Full
-                    || source.md5s.get(config) != target.get(config)
+                    || source_list.md5s.get(config) != target_md5s.get(config)
                 {
                     names.extend([false, true].map(|is_beta| ReleaseName {
                         config: config.clone(),
@@ -213,11 +218,11 @@ impl Migration<'_> {
             let release = name.read(self.source).await?;
             Ok((name, release))
         });
-        configs.extend(copier.plan(releases.await?).await?);
+        config_steps.extend(copier.plan(releases.await?).await?);
 
         Ok(ConfigPlan {
             namespaces,
-            configs,
+            configs: config_steps,
         })
     }
 
@@ -277,6 +282,8 @@ impl Migration<'_> {
         }
     }
 
+    /// Periodically copies persistent instances to the target, and mirrors instances in both
+    /// directions.
     async fn follow_instances(
         &self,
         mut copier: InstanceCopier<'_>,
@@ -285,6 +292,8 @@ impl Migration<'_> {
     ) -> Infallible {
         let mut last_failure: Option<Instant> = None;
         loop {
+            // After a failure, a server may have restarted and still lack registrations, so nothing
+            // is removed for a while.
             let may_remove =
                 last_failure.is_none_or(|failed_at| failed_at.elapsed() >= RECOVERY_TIME);
             let round = async {

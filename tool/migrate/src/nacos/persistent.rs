@@ -56,6 +56,8 @@ impl InstanceCopier<'_> {
             .collect()
     }
 
+    /// Compares the persistent instances of both servers. Returns a step for each difference, with
+    /// a write if the instance may be copied or removed.
     pub(super) fn plan(
         &mut self,
         source: &Registry,
@@ -77,6 +79,8 @@ impl InstanceCopier<'_> {
             let copy = copies.get(&name).copied();
             let source_digest = original.map(instance_digest);
             let target_digest = copy.map(instance_digest);
+            // A copy carries the digest that it was written with. It no longer matches after an
+            // edit.
             let mark = copy.and_then(|entry| entry.metadata.get(COPIED_KEY));
             let is_copy = mark == target_digest.as_ref();
             let on_target = target_digest
@@ -102,6 +106,7 @@ impl InstanceCopier<'_> {
                     name,
                     instance: original.cloned(),
                     is_update: copy.is_some(),
+                    // The cluster's settings are copied only if the target lacks the cluster.
                     cluster: cluster
                         .filter(|_| !target.clusters.contains_key(&key))
                         .cloned(),

@@ -164,6 +164,7 @@ impl Server {
         Ok(merged)
     }
 
+    /// Reads the clusters of a service and their instances. A missing service has none.
     async fn read_service(&self, service: &ServiceName) -> Result<Registry, Error> {
         #[derive(Default, Deserialize)]
         struct Details {

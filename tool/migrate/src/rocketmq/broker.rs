@@ -122,6 +122,7 @@ pub(super) async fn discover_brokers(
     access: Option<Access>,
     selected: &[String],
 ) -> Result<Vec<Broker>, Error> {
+    // Use the first name server that accepts a connection.
     let mut addresses = name_servers.split([';', ',']).map(str::trim);
     let mut name_server = Broker::connect(addresses.next().unwrap_or(""), access.clone()).await;
     while let (Err(_), Some(address)) = (&name_server, addresses.next()) {
@@ -133,26 +134,30 @@ pub(super) async fn discover_brokers(
     let body = name_server
         .request_body(request::GET_BROKER_CLUSTER_INFO, &[])
         .await?;
-    let listed = read_brokers(&body).map_err(|error| name_server.invalid_response_error(error))?;
+    let listed_brokers =
+        read_brokers(&body).map_err(|error| name_server.invalid_response_error(error))?;
 
-    let wanted = if selected.is_empty() {
+    let selected_names = if selected.is_empty() {
         name_server.own_brokers().await?
     } else {
         Some(selected.to_vec())
     };
-    let mut names = wanted.iter().flatten();
-    if let Some(name) = names.find(|name| listed.iter().all(|listing| listing.name != **name)) {
+    let mut names = selected_names.iter().flatten();
+    if let Some(name) =
+        names.find(|name| listed_brokers.iter().all(|listing| listing.name != **name))
+    {
         return Err(Error::NoMaster(name.clone(), name_server.address));
     }
 
     let mut brokers = Vec::new();
-    for mut entry in listed {
-        if wanted
+    for mut entry in listed_brokers {
+        if selected_names
             .as_ref()
-            .is_some_and(|wanted| !wanted.contains(&entry.name))
+            .is_some_and(|selected_names| !selected_names.contains(&entry.name))
         {
             continue;
         }
+        // The master has the broker ID 0.
         let Some(address) = entry.addresses.remove(&0) else {
             return Err(Error::NoMaster(entry.name, name_server.address));
         };
@@ -160,7 +165,7 @@ pub(super) async fn discover_brokers(
         let mut broker = Broker::connect(&address, access.clone()).await?;
         (broker.name, broker.cluster) = (entry.name, entry.cluster);
         broker.product = broker.identify_product().await?;
-        if wanted.is_some() || !broker.is_diwan() {
+        if selected_names.is_some() || !broker.is_diwan() {
             broker.order_layouts.clone_from(&order_layouts);
             brokers.push(broker);
         }

@@ -73,6 +73,8 @@ pub(super) struct Metadata {
 }
 
 impl Metadata {
+    /// Reads and merges the topics, groups, subscriptions and settings of `brokers`, and notes what
+    /// cannot be copied.
     pub(super) async fn read(
         brokers: &[Broker],
         abandoned: AbandonedSubscriptions<'_>,
@@ -116,6 +118,7 @@ impl Metadata {
             metadata.settings.insert(broker.name.clone(), settings);
         }
 
+        // Offsets can outlive their group or topic, and those of system groups are not copied.
         metadata.subscriptions.retain(|(group, topic)| {
             metadata.groups.contains_key(group)
                 && metadata.topics.contains_key(topic)

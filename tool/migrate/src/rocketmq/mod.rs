@@ -84,6 +84,8 @@ fn read_credentials(
     }))
 }
 
+/// Copies the metadata and access keys of RocketMQ, or with `--status` reports whether the source
+/// is drained. Returns whether nothing remains to be done, or true for a dry run.
 pub(crate) async fn migrate_rocketmq(arguments: &RocketMqArguments) -> Result<bool, Error> {
     let key = &arguments.from_key;
     let file = &arguments.from_secret_file;
@@ -99,6 +101,7 @@ pub(crate) async fn migrate_rocketmq(arguments: &RocketMqArguments) -> Result<bo
     let file = &arguments.to_secret_file;
     let to_access = read_credentials(key.as_deref(), file.as_deref())?;
     let targets = broker::discover_brokers(&arguments.to, to_access, &[]).await?;
+    // Routes identify a broker by its name, so the two sides must not share one.
     for target in &targets {
         if sources.iter().any(|item| item.address == target.address) {
             return Err(Error::SameServer);
@@ -126,6 +129,7 @@ pub(crate) async fn migrate_rocketmq(arguments: &RocketMqArguments) -> Result<bo
 
     let mut differences = keys.apply(&mut report)?;
     plan::apply_steps(steps, &mut report).await?;
+    // Compare again, to report what still differs.
     let remaining = plan::compare_with_targets(&source, &targets, abandoned, false).await?;
     differences.extend(remaining.into_iter().map(|step| step.finding));
 

@@ -55,44 +55,40 @@ pub(super) async fn compare_with_targets<'a>(
         let target_settings = target.settings().await?;
         let default_hours = retention_hours(&target_settings);
         let topics = target.topics().await?.configs;
-        for (name, wanted) in &source.topics {
+        for name in source.topics.keys() {
             let existing = topics.get(name);
-            let mut wanted = wanted.clone();
+            let mut desired = topic_with_retention(source, name, existing, default_hours);
 
-            let hours = source.retention_hours.get(name).copied().unwrap_or(0);
-            if hours > existing.and_then(reserve_hours).unwrap_or(default_hours) {
-                wanted
-                    .attributes
-                    .insert(RESERVE_TIME.to_owned(), hours.to_string());
-            }
-            for (key, value) in &wanted.attributes {
+            // Report and drop the attributes that the target does not support.
+            for (key, value) in &desired.attributes {
                 if !supports_attribute(target, key) {
                     let state = State::Omitted(format!("the attribute {key}={value}"));
                     add("topic", name, state, None);
                 }
             }
-            wanted
+            desired
                 .attributes
                 .retain(|key, _| supports_attribute(target, key));
 
-            if let Some(state) = compare_topic(existing, &wanted) {
+            if let Some(state) = compare_topic(existing, &desired) {
                 // Fewer read queues would hide the messages of the others.
                 let read_queues = existing.map_or(0, |existing| existing.read_queue_nums);
-                wanted.read_queue_nums = wanted.read_queue_nums.max(read_queues);
-                add("topic", name, state, Some(Change::Topic(name, wanted)));
+                desired.read_queue_nums = desired.read_queue_nums.max(read_queues);
+                add("topic", name, state, Some(Change::Topic(name, desired)));
             }
         }
 
         let groups = target.groups().await?.configs;
-        for (name, wanted) in &source.groups {
+        for (name, desired) in &source.groups {
             let state = match groups.get(name) {
                 None => State::Missing,
-                Some(existing) if is_same_group(existing, wanted) => continue,
+                Some(existing) if is_same_group(existing, desired) => continue,
                 Some(_) => State::ChangedOnTarget,
             };
-            add("group", name, state, Some(Change::Group(wanted)));
+            add("group", name, state, Some(Change::Group(desired)));
         }
 
+        // A subscription is missing if the group has no offset in some queue of the topic.
         let offsets = target.offsets().await?;
         for subscription @ (group, topic) in &source.subscriptions {
             let config = topics.get(topic).or(source.topics.get(topic));
@@ -136,6 +132,24 @@ pub(super) async fn compare_with_targets<'a>(
         }
     }
     Ok(steps)
+}
+
+/// Returns the source's topic `name`. It gets its own retention time if the source keeps messages
+/// longer than the target would, by its `existing` topic or else by `default_hours`.
+fn topic_with_retention(
+    source: &Metadata,
+    name: &str,
+    existing: Option<&Topic>,
+    default_hours: u64,
+) -> Topic {
+    let mut desired = source.topics[name].clone();
+    let hours = source.retention_hours.get(name).copied().unwrap_or(0);
+    if hours > existing.and_then(reserve_hours).unwrap_or(default_hours) {
+        desired
+            .attributes
+            .insert(RESERVE_TIME.to_owned(), hours.to_string());
+    }
+    desired
 }
 
 fn supports_attribute(target: &Broker, key: &str) -> bool {
@@ -185,6 +199,7 @@ pub(super) async fn apply_steps(
 }
 
 impl Change<'_> {
+    /// Sends the change to `target`, with the requests of RocketMQ's admin tools.
     async fn apply(self, target: &Broker) -> Result<(), Error> {
         match self {
             Self::Topic(name, topic) => {
@@ -217,6 +232,7 @@ impl Change<'_> {
                 topic,
                 queues,
             } => {
+                // The group starts at the first message of each queue, so that it misses none.
                 for queue in queues {
                     let (first, _) = target.queue_bounds(topic, queue).await?;
                     let fields = [

@@ -76,8 +76,10 @@ impl TargetSettings<'_> {
         findings.collect()
     }
 
-    fn compare_setting(&self, name: &str, wanted: &str) -> Option<State> {
-        let reported = self.settings.get(name).map(String::as_str);
+    /// Compares one setting of the source with the target. Returns `None` if the difference, if
+    /// any, does not matter.
+    fn compare_setting(&self, name: &str, source_value: &str) -> Option<State> {
+        let target_value = self.settings.get(name).map(String::as_str);
         let key_on_target = |diwan_key| if self.is_diwan { diwan_key } else { name };
         let find_in = |table: &[(&str, &'static str)]| {
             let entry = table.iter().find(|(setting, _)| *setting == name);
@@ -87,34 +89,39 @@ impl TargetSettings<'_> {
         // Other delays would deliver messages early or late, so this difference is an error.
         if name == DELAY_LEVELS {
             let key = key_on_target("mq.delay_levels");
-            let differs = delays_s(wanted) != delays_s(reported.unwrap_or_default());
-            return differs.then(|| State::Failed(format!("set {key} = {wanted:?} on the target")));
+            let differs = delays_s(source_value) != delays_s(target_value.unwrap_or_default());
+            return differs
+                .then(|| State::Failed(format!("set {key} = {source_value:?} on the target")));
         }
 
         let description = if let Some(diwan_key) = find_in(&CONFIGURABLE_SETTINGS) {
-            let actual = reported.filter(|actual| *actual != wanted)?;
+            let actual = target_value.filter(|actual| *actual != source_value)?;
             let key = key_on_target(diwan_key);
             let is_set_on_topics = self.is_diwan
                 && name == RETENTION_HOURS
-                && permissiveness(wanted) > permissiveness(actual);
+                && permissiveness(source_value) > permissiveness(actual);
             let scope = if is_set_on_topics {
                 " for dead letters and new topics"
             } else {
                 ""
             };
-            format!("{wanted}{scope}; the target has {actual}; set {key} = {wanted}")
+            format!("{source_value}{scope}; the target has {actual}; set {key} = {source_value}")
+        // The target cannot change these settings.
         } else if let Some(default) = find_in(&FIXED_SETTINGS) {
-            match reported.unwrap_or(default) {
-                actual if actual == wanted => return None,
-                "" => wanted.to_owned(),
-                actual => format!("{wanted}; the target has {actual}"),
+            match target_value.unwrap_or(default) {
+                actual if actual == source_value => return None,
+                "" => source_value.to_owned(),
+                actual => format!("{source_value}; the target has {actual}"),
             }
         } else {
-            let actual = reported.unwrap_or("false");
-            if !CAPABILITIES.contains(&name) || permissiveness(wanted) <= permissiveness(actual) {
+            // Any other setting matters only if it is a capability that the target has less of.
+            let actual = target_value.unwrap_or("false");
+            if !CAPABILITIES.contains(&name)
+                || permissiveness(source_value) <= permissiveness(actual)
+            {
                 return None;
             }
-            format!("{wanted}; the target has {actual}")
+            format!("{source_value}; the target has {actual}")
         };
 
         Some(State::Omitted(description))

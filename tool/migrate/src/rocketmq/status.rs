@@ -144,6 +144,8 @@ impl DrainStatus {
     }
 }
 
+/// Counts what remains on a broker. It is drained if nothing remains, it is read-only, and nothing
+/// was written during the check.
 async fn read_broker_status(
     broker: &Broker,
     abandoned: AbandonedSubscriptions<'_>,
@@ -154,19 +156,24 @@ async fn read_broker_status(
     };
 
     // The figures come from many requests. They are consistent if nothing is stored meanwhile.
-    let before = write_position(broker).await?;
+    let position_before = write_position(broker).await?;
     let topics = broker.topics().await?;
     let offsets = broker.offsets().await?;
 
+    // Diwan reports these figures directly. For RocketMQ, they come from its internal topics and
+    // its settings.
     if let Some(summary) = diwan_summary(broker).await? {
         (status.timers, status.half_messages) = (summary.timers, summary.half_messages);
         status.writable = has_writable_route(broker, &topics).await?;
     } else {
         let settings = broker.settings().await?;
         status.timers = count_timers(broker, &settings).await?;
-        let checked = offsets.get(&(HALF_GROUP.to_owned(), HALF_TOPIC.to_owned()));
-        status.half_messages =
-            messages_remaining(broker.queue_bounds(HALF_TOPIC, 0).await?, checked, 0);
+        let checked_offsets = offsets.get(&(HALF_GROUP.to_owned(), HALF_TOPIC.to_owned()));
+        status.half_messages = messages_remaining(
+            broker.queue_bounds(HALF_TOPIC, 0).await?,
+            checked_offsets,
+            0,
+        );
 
         let permission = settings
             .get("brokerPermission")
@@ -183,7 +190,7 @@ async fn read_broker_status(
     count_unconsumed(broker, &topics, &offsets, abandoned, &mut status).await?;
 
     tokio::time::sleep(IDLE_CHECK_DURATION).await;
-    status.active = write_position(broker).await? != before;
+    status.active = write_position(broker).await? != position_before;
 
     let is_empty = status.figures() == [0; 4] && status.uncounted.is_empty();
     status.drained = is_empty && !status.writable && !status.active;
@@ -266,6 +273,8 @@ fn messages_remaining(
     next.saturating_sub(first.max(offset.copied().unwrap_or(0)))
 }
 
+/// Adds the unconsumed messages of each topic and group to `status`. Dead letters without a
+/// consumer, and the messages of abandoned or deleted groups, are listed but not counted.
 async fn count_unconsumed(
     broker: &Broker,
     topics: &Topics,
@@ -294,17 +303,18 @@ async fn count_unconsumed(
         if !is_retry && !is_dead && !is_user_topic(topic, broker) {
             continue;
         }
+        // A topic without offsets gets one anonymous reader, so that its messages are listed.
         let readers = readers.remove(&**topic).unwrap_or(vec![(None, None)]);
 
         // A queue beyond the configured number may remain from an earlier configuration.
-        let used = readers
+        let last_queues = readers
             .iter()
             .filter_map(|(_, queues)| queues.as_ref()?.keys().last());
-        let count = used.fold(config.queue_count(), |count, last| {
-            count.max(last.saturating_add(1))
+        let queue_count = last_queues.fold(config.queue_count(), |queue_count, last| {
+            queue_count.max(last.saturating_add(1))
         });
         let mut bounds = Vec::new();
-        for queue in 0..count {
+        for queue in 0..queue_count {
             bounds.push(broker.queue_bounds(topic, queue).await?);
         }
 

@@ -200,6 +200,7 @@ impl RunCommand for Config {
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/config/v1");
+        // Posts `action` for a configuration, and reports the change with `verb`.
         let run_action = |name: &Name, action, body: ReleaseAction, verb: &str| {
             let name = name.qualified()?;
             let request = api.post(&action_path(&name, action)).json(&body);
@@ -281,6 +282,8 @@ impl RunCommand for Config {
 }
 
 impl Put {
+    /// Publishes the file, as a gray release if an audience is given. A dry run only lists the
+    /// clients that would receive it.
     fn run(self, api: Api<'_>) -> Result {
         let name = self.name.qualified()?;
         let audience = self.audience.parse()?;
@@ -318,16 +321,18 @@ impl Put {
             eprintln!("note: {} is empty", self.file.display());
         }
 
-        let others = api
+        // A new namespace may be a typing error, so the user gets a note about it below.
+        let first_item = api
             .get(&["items"])
             .query(&ListQuery::new(&format!("{namespace}/"), Some(1)));
-        let is_new = namespace != "public" && others.fetch::<ConfigItemList>()?.items.is_empty();
+        let is_new_namespace =
+            namespace != "public" && first_item.fetch::<ConfigItemList>()?.items.is_empty();
 
         api.put(&path(&name))
             .json(&release)
             .print(|change| describe_change(api, verb, &name, change))
             .map_err(|error| format!("publishing {}: {error}", self.file.display()))?;
-        if is_new {
+        if is_new_namespace {
             eprintln!("note: this is the first configuration in namespace {namespace}");
         }
         Ok(())

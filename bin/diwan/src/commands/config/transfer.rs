@@ -33,7 +33,62 @@ pub(super) enum Existing {
 }
 
 impl Archive {
+    /// Publishes the configurations of the zip file. Nothing is published if one of them is
+    /// invalid, or if one already exists and `policy` is [`Existing::Abort`].
     pub(super) fn import(&self, api: Api<'_>, policy: Existing) -> Result {
+        let namespace = &self.namespace;
+        let mut entries = self.read_valid_entries(api)?;
+
+        let name = |item: &export_format::ExportEntry| {
+            format!("{namespace}/{}/{}", item.group, item.data_id)
+        };
+        let stored_names = BTreeSet::from_iter(
+            namespace_items(api, namespace)?
+                .into_iter()
+                .map(|item| item.name),
+        );
+        let existing = Vec::from_iter(
+            entries
+                .iter()
+                .map(name)
+                .filter(|item| stored_names.contains(item)),
+        );
+        if policy == Existing::Abort && !existing.is_empty() {
+            return Err(format!(
+                "nothing was imported, because these configurations already exist: {}; use \
+                 --existing skip or --existing overwrite",
+                existing.join(", ")
+            )
+            .into());
+        }
+
+        entries.retain(|entry| policy != Existing::Skip || !stored_names.contains(&name(entry)));
+        let published = entries.len();
+        let bar = progress::start_item_bar("Importing", published);
+        for (done, entry) in entries.into_iter().enumerate() {
+            let name = name(&entry);
+            let release = entry.publish_request(None);
+            let result = api.put(&path(&name)).json(&release).fetch::<Revision>();
+            result.map_err(|error| format!("{name}: {error} (imported {done} of {published})"))?;
+            bar.inc(1);
+        }
+        drop(bar);
+
+        api.node.print(
+            &json!({ "published": published, "existing": existing }),
+            || {
+                let published = format_count(published, "configuration");
+                let existing = existing.len();
+                format!(
+                    "Imported {published} into namespace {namespace}; {existing} already existed.\n"
+                )
+            },
+        );
+        Ok(())
+    }
+
+    /// Reads the entries of the zip file. Fails if the node would reject any of them.
+    fn read_valid_entries(&self, api: Api<'_>) -> Result<Vec<export_format::ExportEntry>> {
         let file = self.file.display();
         let namespace = &self.namespace;
         let bytes = std::fs::read(&self.file).map_err(|error| format!("{file}: {error}"))?;
@@ -60,53 +115,7 @@ impl Archive {
             .into());
         }
 
-        let mut entries = export.entries;
-        let name = |item: &export_format::ExportEntry| {
-            format!("{namespace}/{}/{}", item.group, item.data_id)
-        };
-        let stored = BTreeSet::from_iter(
-            namespace_items(api, namespace)?
-                .into_iter()
-                .map(|item| item.name),
-        );
-        let existing = Vec::from_iter(
-            entries
-                .iter()
-                .map(name)
-                .filter(|item| stored.contains(item)),
-        );
-        if policy == Existing::Abort && !existing.is_empty() {
-            return Err(format!(
-                "nothing was imported, because these configurations already exist: {}; use \
-                 --existing skip or --existing overwrite",
-                existing.join(", ")
-            )
-            .into());
-        }
-
-        entries.retain(|entry| policy != Existing::Skip || !stored.contains(&name(entry)));
-        let published = entries.len();
-        let bar = progress::start_item_bar("Importing", published);
-        for (done, entry) in entries.into_iter().enumerate() {
-            let name = name(&entry);
-            let release = entry.publish_request(None);
-            let result = api.put(&path(&name)).json(&release).fetch::<Revision>();
-            result.map_err(|error| format!("{name}: {error} (imported {done} of {published})"))?;
-            bar.inc(1);
-        }
-        drop(bar);
-
-        api.node.print(
-            &json!({ "published": published, "existing": existing }),
-            || {
-                let published = format_count(published, "configuration");
-                let existing = existing.len();
-                format!(
-                    "Imported {published} into namespace {namespace}; {existing} already existed.\n"
-                )
-            },
-        );
-        Ok(())
+        Ok(export.entries)
     }
 
     pub(super) fn export(&self, api: Api<'_>) -> Result {

@@ -165,6 +165,8 @@ async fn reload_on_hangup(proxy: Proxy, config: PathBuf, is_pooled: bool, mut ha
     }
 }
 
+/// Starts the proxy and serves clients until SIGTERM, Ctrl-C or a failure of the decision log.
+/// After a signal, connected clients get ten seconds to finish.
 async fn serve_proxy(arguments: &Db, settings: Settings) -> Result<(), Error> {
     let with_address = |addr: SocketAddr| move |error: std::io::Error| format!("{addr}: {error}");
     let listener = diwan_core_net::listen(arguments.listen, false).and_then(TcpListener::from_std);
@@ -180,19 +182,10 @@ async fn serve_proxy(arguments: &Db, settings: Settings) -> Result<(), Error> {
         _ => None,
     };
 
+    // Both startup steps can wait indefinitely for other servers, so a signal must interrupt them.
     let mut terminate = signal(SignalKind::terminate())?;
-    let logs = async {
-        Ok::<_, Error>(match (&arguments.log, &arguments.cluster[..]) {
-            (Some(address), _) => Some(shared_logs::connect_external_store(address).await?),
-            (None, []) => None,
-            (None, nodes) => Some(shared_logs::connect_cluster(
-                nodes,
-                arguments.cluster_config.as_deref(),
-            )?),
-        })
-    };
     let logs = tokio::select! {
-        logs = logs => logs?,
+        logs = connect_shared_logs(arguments) => logs?,
         _ = terminate.recv() => return Ok(()),
         _ = tokio::signal::ctrl_c() => return Ok(()),
     };
@@ -249,6 +242,18 @@ async fn serve_proxy(arguments: &Db, settings: Settings) -> Result<(), Error> {
         );
     }
     Ok(())
+}
+
+/// Connects to the external store or the cluster that holds the decision logs, if one is given.
+async fn connect_shared_logs(arguments: &Db) -> Result<Option<diwan_proxy_db::SharedLogs>, Error> {
+    Ok(match (&arguments.log, &arguments.cluster[..]) {
+        (Some(address), _) => Some(shared_logs::connect_external_store(address).await?),
+        (None, []) => None,
+        (None, nodes) => Some(shared_logs::connect_cluster(
+            nodes,
+            arguments.cluster_config.as_deref(),
+        )?),
+    })
 }
 
 fn host_name() -> String {

@@ -195,6 +195,7 @@ fn explain_resource(reports: Vec<Value>, resource: &str) -> String {
     text
 }
 
+/// Runs a `diwan guard rules` command, which manages the local rules of applications.
 fn run_rules_command(api: Api<'_>, command: RulesCommand) -> Result<ExitCode> {
     match command {
         RulesCommand::List(filter) => {
@@ -221,34 +222,10 @@ fn run_rules_command(api: Api<'_>, command: RulesCommand) -> Result<ExitCode> {
         }
         RulesCommand::Import {
             app,
-            mut from,
+            from,
             dry_run,
             overwrite,
-        } => {
-            if from.is_empty() {
-                let applications: Vec<SentinelApplication> = api.get(&["applications"]).fetch()?;
-                let matching = applications.into_iter().filter(|entry| entry.app == app);
-                from.extend(
-                    matching.map(|entry| SocketAddr::new(entry.ip, entry.port).to_string()),
-                );
-            }
-
-            let import =
-                crate::block_on(RuleImport::read(&from, &fetch_stored_rules(api, &app)?))??;
-            let request = if dry_run {
-                None
-            } else {
-                import.write_request(overwrite)?
-            };
-            let written = request.map(|rules| api.put(&["rules", &app]).json(rules).fetch());
-            let written = written
-                .transpose()?
-                .map(cluster::format_written_rules("Imported the rules", &app));
-
-            let text = || format!("{import}{}", written.unwrap_or_default());
-            api.node.print(&json!(import), text);
-            Ok(())
-        }
+        } => import_rules(api, &app, from, dry_run, overwrite),
         RulesCommand::Rollback(rollback) => rollback.run(api),
         RulesCommand::Check { files, options } => {
             return check_rule_files(&files, &options, api.node.json);
@@ -256,6 +233,37 @@ fn run_rules_command(api: Api<'_>, command: RulesCommand) -> Result<ExitCode> {
     }?;
 
     Ok(ExitCode::SUCCESS)
+}
+
+/// Reads the rules of running Sentinel instances, and stores them for `app` unless `dry_run` is
+/// set. If `from` is empty, it reads from all instances of `app` that the node knows.
+fn import_rules(
+    api: Api<'_>,
+    app: &str,
+    mut from: Vec<String>,
+    dry_run: bool,
+    overwrite: bool,
+) -> Result {
+    if from.is_empty() {
+        let applications: Vec<SentinelApplication> = api.get(&["applications"]).fetch()?;
+        let matching = applications.into_iter().filter(|entry| entry.app == app);
+        from.extend(matching.map(|entry| SocketAddr::new(entry.ip, entry.port).to_string()));
+    }
+
+    let import = crate::block_on(RuleImport::read(&from, &fetch_stored_rules(api, app)?))??;
+    let new_rules = if dry_run {
+        None
+    } else {
+        import.write_request(overwrite)?
+    };
+    let confirmation = new_rules
+        .map(|rules| api.put(&["rules", app]).json(rules).fetch())
+        .transpose()?
+        .map(cluster::format_written_rules("Imported the rules", app));
+
+    let text = || format!("{import}{}", confirmation.unwrap_or_default());
+    api.node.print(&json!(import), text);
+    Ok(())
 }
 
 fn fetch_stored_rules(api: Api<'_>, app: &str) -> Result<RuleSet> {

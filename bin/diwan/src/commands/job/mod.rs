@@ -155,6 +155,7 @@ impl RunCommand for Job {
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/job/v1");
+        // Stores the job that results from applying the command line's fields to `base`.
         let store =
             |base: JobSpec, fields: spec::JobFields, unset: &[spec::OptionalField]| -> Result {
                 let name = fields.name.clone();

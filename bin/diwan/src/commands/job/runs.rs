@@ -36,6 +36,8 @@ pub(super) struct Trigger {
 }
 
 impl Trigger {
+    /// Triggers the job. With `--wait`, it polls until the run has finished, and fails unless it
+    /// succeeded.
     pub(super) fn run(self, api: Api<'_>) -> Result<ExitCode> {
         let Self {
             name,
@@ -51,16 +53,16 @@ impl Trigger {
             ..job::Trigger::default()
         };
         let request = api.post(&["jobs", &name, "trigger"]).json(&trigger);
-        let id = |triggered| match triggered {
+        let run_id = |triggered| match triggered {
             Triggered::Id { id } | Triggered::Run(Run { id, .. }) => id,
         };
 
         if wait == 0 {
-            request.print(|triggered| format!("run {}\n", id(triggered)))?;
+            request.print(|triggered| format!("run {}\n", run_id(triggered)))?;
             return Ok(ExitCode::SUCCESS);
         }
 
-        let id = id(request.fetch()?);
+        let id = run_id(request.fetch()?);
         let started = Instant::now();
         let spinner = progress::start_elapsed_timer(&format!("Run {id}:"));
         let runs = loop {
@@ -69,15 +71,18 @@ impl Trigger {
             if !is_open || started.elapsed() >= Duration::from_millis(wait) {
                 break runs;
             }
+            // Poll quickly at first, and less often the longer the run takes.
             std::thread::sleep((started.elapsed() / 10).min(Duration::from_millis(500)));
         };
         drop(spinner);
 
+        // One trigger can cause several runs. The JSON output is the first one that did not
+        // succeed.
         let failed = runs.iter().find(|run| run.state != RunState::Succeeded);
-        let shown = failed
+        let reported_run = failed
             .or(runs.first())
             .map_or(json!({ "id": id }), |run| json!(run));
-        api.node.print(&shown, || format_runs(&runs));
+        api.node.print(&reported_run, || format_runs(&runs));
 
         match failed {
             None if !runs.is_empty() => Ok(ExitCode::SUCCESS),

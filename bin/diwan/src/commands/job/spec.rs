@@ -121,6 +121,7 @@ impl JobFields {
             }
         }
 
+        // A new schedule replaces the old one. The time zone carries over only to a cron schedule.
         let zone = self.zone.or(spec.schedule.zone.take());
         if self.cron.is_some() {
             spec.schedule = JobSchedule {

@@ -10,9 +10,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use diwan::config::NacosOptions;
-use diwan_proxy_mesh::{Diagnostic, Manager, Origin, RouteQuery, check_config_with_notes, why};
+use diwan_proxy_mesh::{
+    Diagnostic, LogLevel, Manager, Origin, RouteQuery, check_config_with_notes, why,
+};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -179,6 +181,8 @@ async fn lifeline_closed(lifeline: &mut Option<oneshot::Receiver<()>>) {
     }
 }
 
+/// Runs the proxy until a signal stops it or a new process replaces it. SIGHUP reloads the
+/// configuration. With `lifeline`, the proxy also stops when standard input is closed.
 async fn serve_proxy(mut source: ConfigSource, lifeline: bool) -> ExitCode {
     if let Err(error) = diwan::trace::Tracer::global().connect_by_environment("mesh") {
         tracing::error!(%error, "cannot set up the export of traces");
@@ -214,17 +218,7 @@ async fn serve_proxy(mut source: ConfigSource, lifeline: bool) -> ExitCode {
     if let Some(applications) = mesh.applications() {
         tokio::spawn(applications::serve_local_api(applications));
     }
-    let mut level = mesh.log_level();
-    tokio::spawn(async move {
-        while level.changed().await.is_ok() {
-            let wanted = *level.borrow_and_update();
-            diwan_node::logging::change(match wanted.level {
-                _ if wanted.is_off => "off",
-                "FATAL" => "error",
-                other => other,
-            });
-        }
-    });
+    tokio::spawn(follow_log_level(mesh.log_level()));
 
     loop {
         tokio::select! {
@@ -248,4 +242,16 @@ async fn serve_proxy(mut source: ConfigSource, lifeline: bool) -> ExitCode {
     }
     mesh.stop().await;
     ExitCode::SUCCESS
+}
+
+/// Applies each log level that is set through the proxy's admin API to this process.
+async fn follow_log_level(mut levels: watch::Receiver<LogLevel>) {
+    while levels.changed().await.is_ok() {
+        let requested = *levels.borrow_and_update();
+        diwan_node::logging::change(match requested.level {
+            _ if requested.is_off => "off",
+            "FATAL" => "error",
+            other => other,
+        });
+    }
 }

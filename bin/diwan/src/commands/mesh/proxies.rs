@@ -55,7 +55,9 @@ impl Proxies {
     }
 }
 
+/// Returns a table of the proxies, with the configuration versions that each accepted and rejected.
 fn format_overview(node: &Node, proxies: &[ProxyStatus]) -> String {
+    // Fetch the release history once for each group of proxies.
     let mut histories: BTreeMap<_, ReleaseList> = BTreeMap::new();
     for proxy in proxies {
         let path = [

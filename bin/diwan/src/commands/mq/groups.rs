@@ -57,6 +57,7 @@ impl Group {
                     "DEAD LETTERS" => row.dead)
                     })
             }
+
             Self::Put {
                 group,
                 enabled,
@@ -71,9 +72,11 @@ impl Group {
                 let request = api.put(&["groups", &group]).json(&body);
                 request.print_confirmation(format!("Saved group {group}."))
             }
+
             Self::Delete(GroupName { group }) => api
                 .delete(&["groups", &group])
                 .print_confirmation(format!("Deleted group {group}.")),
+
             Self::Get(name) => {
                 api.get(&["groups", &name.group])
                     .print(|details: ConsumerGroupDetails| {
@@ -105,6 +108,7 @@ pub(super) struct Reset {
 }
 
 impl Reset {
+    /// Resets the group's offsets. On a terminal, it asks first if messages would be skipped.
     pub(super) fn run(self, api: Api<'_>) -> Result {
         let Self {
             group,
@@ -129,16 +133,17 @@ impl Reset {
             )
         };
 
-        let text = |verb: &str, list: NewOffsets| {
+        let format_offsets = |verb: &str, list: NewOffsets| {
             let table = columns!(for row in &list.offsets;
                 "BROKER" => row.broker, "QUEUE" => row.queue,
                 "OLD OFFSET" => row.previous, "NEW OFFSET" => row.offset);
             format!("{table}{}\n", summary(verb, &list))
         };
 
+        // A GET of the same route returns the new offsets without applying them.
         let preview = api.get(&path).query(&reset);
         if dry_run {
-            return preview.print(|list| text("Would reset", list));
+            return preview.print(|list| format_offsets("Would reset", list));
         }
 
         if !yes && std::io::IsTerminal::is_terminal(&std::io::stdin()) {
@@ -151,7 +156,7 @@ impl Reset {
 
         api.post(&path)
             .json(&reset)
-            .print(|list| text("Reset", list))
+            .print(|list| format_offsets("Reset", list))
     }
 }
 
@@ -185,7 +190,9 @@ pub(super) struct Selection {
 }
 
 impl DeadLetters {
+    /// Lists, resends or deletes the dead letters of a group. Fails if the group does not exist.
     pub(super) fn run(self, api: Api<'_>) -> Result {
+        // Both resending and deleting remove messages from the dead-letter queue.
         let remove = |Selection { group, ids }: &Selection, action, verb| {
             let mut request = api.post(&["groups", group, "dead", action]);
             if !ids.is_empty() {

@@ -64,9 +64,9 @@ impl Topic {
                     "PERM" => row.perm, "MESSAGES" => row.messages)
                     })
             }
-            Self::Get { topic } => api.get(&["topics", &topic]).print(|it: TopicDetails| {
-                format!("{topic}: {}\n\n", describe_topic(&it.config))
-                    + &columns!(for row in it.queues;
+            Self::Get { topic } => api.get(&["topics", &topic]).print(|details: TopicDetails| {
+                format!("{topic}: {}\n\n", describe_topic(&details.config))
+                    + &columns!(for row in details.queues;
                         "BROKER" => row.broker, "QUEUE" => row.queue,
                         "MIN OFFSET" => row.first, "MAX OFFSET" => row.next)
             }),
@@ -79,7 +79,7 @@ impl Topic {
                 keep_hours,
             }) => {
                 let path = ["topics", &topic];
-                let kind = r#type.map(|it| it.to_ascii_uppercase());
+                let kind = r#type.map(|kind| kind.to_ascii_uppercase());
                 let old: Option<TopicDetails> = api.get(&path).fetch_if_exists()?;
 
                 let request = api.put(&path).json(&PutTopic {
@@ -91,6 +91,8 @@ impl Topic {
                 });
 
                 request.print(|_: Value| {
+                    // Read the topic again to show its effective settings. The write has succeeded,
+                    // so a failed read only shortens the message.
                     let new = api.get(&path).fetch::<TopicDetails>();
                     let new = new.map_or(String::new(), |new| {
                         format!(": {}", describe_topic(&new.config))

@@ -169,6 +169,7 @@ impl RunCommand for Raft {
     }
 }
 
+/// Connects to the group and runs one `diwan raft` command.
 async fn execute_command(arguments: Raft) -> Result<CommandOutput> {
     let Raft { target, command } = arguments;
     let security = target.config.as_deref().map(diwan_node::security);
@@ -184,6 +185,7 @@ async fn execute_command(arguments: Raft) -> Result<CommandOutput> {
         timeout,
     );
 
+    // Membership changes share the request to the leader at the end. Other commands return early.
     let change = match command {
         RaftCommand::Status => return list_members(&mut client, &group, false).await,
         RaftCommand::Peers { alive } => return list_members(&mut client, &group, alive).await,

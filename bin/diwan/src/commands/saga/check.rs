@@ -26,6 +26,8 @@ pub(crate) struct CheckArguments {
     json: bool,
 }
 
+/// Checks the definition files and prints the findings. Exits with 1 if there is an error among
+/// them, and with 2 if a file cannot be read.
 pub(super) fn check_definitions(arguments: &CheckArguments) -> crate::Result<ExitCode> {
     let mut contents = Vec::new();
     for file in &arguments.files {

@@ -262,9 +262,9 @@ fn draw_waterfall(trace: &observe::Trace, with_attributes: bool) -> String {
     };
 
     for span in &trace.spans {
-        let from = span.start_ns.saturating_sub(trace.start_ns);
-        let start = (column(from) as usize).min(WIDTH - 1);
-        let end = column(from.saturating_add(span.duration_ns)) as usize;
+        let offset_ns = span.start_ns.saturating_sub(trace.start_ns);
+        let start = (column(offset_ns) as usize).min(WIDTH - 1);
+        let end = column(offset_ns.saturating_add(span.duration_ns)) as usize;
         let bar = " ".repeat(start) + &"█".repeat(end.saturating_sub(start).max(1));
 
         let duration_text = format_duration(span.duration_ns);
@@ -282,6 +282,7 @@ fn draw_waterfall(trace: &observe::Trace, with_attributes: bool) -> String {
         );
         for (key, value) in span.attributes.iter().filter(|_| with_attributes) {
             let attribute = replace_control_chars(&format!("{key} = {}", value.cell()));
+            // Attributes are aligned with the label: after the bar, the separator and the duration.
             text += &format!("{}{indent}{attribute}\n", " ".repeat(WIDTH + 14));
         }
     }

@@ -3,14 +3,17 @@
 use super::{NODES, Simulation};
 
 impl Simulation {
+    /// Checks safety (no lost put, a linearizable history) and then liveness in the fault-free
+    /// phase.
     pub(super) fn check_final_invariants(&mut self) {
         for operation_id in self.pending_operations.keys().copied().collect::<Vec<_>>() {
             self.finish_unknown(operation_id);
         }
 
         for (index, value) in std::mem::take(&mut self.acknowledged) {
+            // The value is the last 8 bytes of a put.
             let applied = self.applied.get(&index).and_then(|put| put.last_chunk());
-            if applied.map(|last| u64::from_be_bytes(*last)) != Some(value) {
+            if applied.map(|last_index| u64::from_be_bytes(*last_index)) != Some(value) {
                 self.record_violation(format!(
                     "the acknowledged put of {value} at index {index} is lost"
                 ));
@@ -29,6 +32,7 @@ impl Simulation {
             return;
         }
 
+        // Liveness: clients made progress, every node kept up, and old data was deleted.
         if self.acknowledged_in_calm < 500 {
             let states: Vec<_> = self
                 .nodes
@@ -42,14 +46,14 @@ impl Simulation {
             ));
         }
 
-        let last = self.applied.keys().next_back().copied().unwrap_or(0);
+        let last_index = self.applied.keys().next_back().copied().unwrap_or(0);
         for node in 0..NODES {
-            let alive = self.nodes[node].process.as_ref();
-            let index = alive.map_or(0, |state| state.log.status().position.index);
-            if index + 200 < last {
+            let process = self.nodes[node].process.as_ref();
+            let index = process.map_or(0, |state| state.log.status().position.index);
+            if index + 200 < last_index {
                 self.record_violation(format!(
                     "node {node} has applied only up to index {index} after the fault-free \
-                     phase, but the log ends at {last}"
+                     phase, but the log ends at {last_index}"
                 ));
             }
         }

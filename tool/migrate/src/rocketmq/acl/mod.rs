@@ -57,6 +57,7 @@ pub(super) async fn plan_access_keys(
         accounts.extend(file.accounts);
     }
 
+    // ACL 1.0 is only in files. The accounts of ACL 2.0 are read from each broker that uses it.
     for broker in brokers {
         if source.is_enabled(broker, "aclEnable") && arguments.acl_files.is_empty() {
             let reason = "the broker uses ACL 1.0; pass its plain_acl.yml with --acl-file";

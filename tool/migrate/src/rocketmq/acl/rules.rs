@@ -84,6 +84,9 @@ impl Account {
         Ok(format!("{} {permissions}", self.secret))
     }
 
+    /// Converts the ordered allow and deny rules into Diwan's permissions, which can only allow.
+    ///
+    /// A pattern with exceptions is expanded to the existing `names`, and noted as an omission.
     pub(super) fn permissions(&mut self, names: &ExistingNames<'_>) -> BTreeSet<String> {
         if self.is_admin {
             return ["admin".to_owned()].into();
@@ -93,21 +96,30 @@ impl Account {
         for (index, rule) in self.rules.iter().enumerate() {
             let keyword = rule.right.keyword();
             let pattern = &*rule.pattern;
+            // The first matching rule wins, so only earlier denials can restrict this one.
             let earlier = self.rules[..index].iter();
-            let denied = earlier.filter(|denial| denial.right == rule.right && !denial.allows);
-            let mut denied = denied.map(|denial| &*denial.pattern);
+            let denied_patterns =
+                earlier.filter(|denial| denial.right == rule.right && !denial.allows);
+            let mut denied_patterns = denied_patterns.map(|denial| &*denial.pattern);
             if !rule.allows
                 || !is_word(pattern)
-                || denied.clone().any(|denial| pattern_covers(denial, pattern))
+                || denied_patterns
+                    .clone()
+                    .any(|denial| pattern_covers(denial, pattern))
             {
                 continue;
             }
 
             let is_denied = {
-                let denied = denied.clone();
-                move |name: &str| denied.clone().any(|denial| pattern_covers(denial, name))
+                let denied_patterns = denied_patterns.clone();
+                move |name: &str| {
+                    denied_patterns
+                        .clone()
+                        .any(|denial| pattern_covers(denial, name))
+                }
             };
-            if !denied.any(|denial| pattern_covers(pattern, denial)) {
+            // A pattern without exceptions carries over unchanged.
+            if !denied_patterns.any(|denial| pattern_covers(pattern, denial)) {
                 permissions.insert(format!("{keyword}:{pattern}"));
                 continue;
             }

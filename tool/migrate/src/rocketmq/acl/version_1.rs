@@ -53,6 +53,7 @@ fn scalar_text(node: &Node) -> Option<&str> {
     }
 }
 
+/// Converts one account of `plain_acl.yml` into rules, of which the first match wins.
 fn parse_account(node: &Node) -> Result<Account, AclFileError> {
     let field = |key: &str| node.get(key).and_then(scalar_text);
     let required = |key| field(key).ok_or(AclFileError::Content(node.line, key));
@@ -105,6 +106,7 @@ fn parse_account(node: &Node) -> Result<Account, AclFileError> {
         account.omissions.push(omission.to_owned());
     }
 
+    // An account that may do anything may also send message traces.
     if account.rules.iter().any(|rule| rule.allows) {
         let traces = Rule {
             right: Right::Send,
