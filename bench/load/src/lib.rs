@@ -5,3 +5,6 @@ pub mod histogram;
 pub mod http;
 pub mod process;
 pub mod spans;
+
+/// An error that is only printed.
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

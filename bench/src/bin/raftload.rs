@@ -11,6 +11,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use diwan_load::BoxError;
 use diwan_load::process;
 use diwan_wire_bolt::{Decoded, FrameWriter, Head, Kind, decode};
 use diwan_wire_hash::fnv1a;
@@ -48,7 +49,7 @@ const KEYS: u64 = 10_000;
 
 /// Runs a warm-up and a measurement for each value of `--in-flight`, and prints a JSON line for
 /// each.
-fn main() -> Result<(), Box<dyn std::error::Error>> {
+fn main() -> Result<(), BoxError> {
     let arguments = Arguments::parse();
     let mut lanes = connect_to_leaders(&arguments)?;
 
@@ -80,7 +81,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let seconds = started.elapsed().as_secs_f64();
         let cpu_us = total_cpu_us(&arguments.pids)? - cpu_before_us;
         let rss_mib = arguments.pids.iter().map(|pid| process::rss_mb(*pid));
-        let rss_mib = rss_mib.collect::<Result<Vec<f64>, String>>()?;
+        let rss_mib = rss_mib.collect::<Result<Vec<f64>, BoxError>>()?;
 
         latencies.sort_unstable();
         let latency_at =
@@ -104,7 +105,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 /// Returns the total CPU time of the members, in microseconds.
-fn total_cpu_us(pids: &[u32]) -> Result<u64, String> {
+fn total_cpu_us(pids: &[u32]) -> Result<u64, BoxError> {
     pids.iter().map(|pid| process::cpu_us(*pid)).sum()
 }
 
@@ -114,9 +115,7 @@ struct LeaderConnection {
     keys: Vec<String>,
 }
 
-fn connect_to_leaders(
-    arguments: &Arguments,
-) -> Result<Vec<LeaderConnection>, Box<dyn std::error::Error>> {
+fn connect_to_leaders(arguments: &Arguments) -> Result<Vec<LeaderConnection>, BoxError> {
     let groups = arguments.groups;
     let mut keys = vec![Vec::new(); groups];
     for key in (0..KEYS).map(|key| format!("key-{key:012}")) {
@@ -154,7 +153,7 @@ fn run_on_all_leaders(
     in_flight: usize,
     reads: bool,
     stop_condition: StopCondition,
-) -> Result<Vec<u32>, Box<dyn std::error::Error>> {
+) -> Result<Vec<u32>, BoxError> {
     let in_flight_per_leader = in_flight.div_ceil(lanes.len());
     let mut latencies = Vec::new();
     std::thread::scope(|scope| {
@@ -182,7 +181,7 @@ fn run_on_all_leaders(
     })
 }
 
-fn find_leader(arguments: &Arguments, group: &str) -> Result<String, Box<dyn std::error::Error>> {
+fn find_leader(arguments: &Arguments, group: &str) -> Result<String, BoxError> {
     for _ in 0..100 {
         for peer in &arguments.peers {
             let Ok(mut client) = BoltClient::connect(peer) else {

@@ -10,6 +10,7 @@ use clap::Parser;
 use diwan::rpc::Server;
 use diwan::rpc::client::{Discovery, Provider};
 use diwan::rpc::registry::{Announcement, RegistryClient, RegistryEvent, RegistryOptions, Servers};
+use diwan_load::BoxError;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -63,7 +64,7 @@ fn start_client(
     arguments: &Arguments,
     histories: &ClientHistories,
     number: usize,
-) -> Result<RegistryClient, String> {
+) -> Result<RegistryClient, BoxError> {
     let mut endpoints = arguments.endpoints.clone();
     endpoints.rotate_left(number % arguments.endpoints.len());
     let mut options = RegistryOptions::new(Servers::Ask(endpoints));
@@ -79,13 +80,13 @@ fn start_client(
         }
     }));
 
-    RegistryClient::start(options).map_err(|error| error.to_string())
+    Ok(RegistryClient::start(options)?)
 }
 
-fn start_provider(registry: &RegistryClient) -> Result<Server, String> {
+fn start_provider(registry: &RegistryClient) -> Result<Server, BoxError> {
     let server = Server::builder("127.0.0.1:0").publish(KilledServer::new(PingService));
     let server = server.register(registry, Announcement::default()).start();
-    server.map_err(|error| error.to_string())
+    Ok(server?)
 }
 
 type ProviderList = watch::Receiver<Arc<[Provider]>>;
@@ -95,7 +96,7 @@ type ProviderList = watch::Receiver<Arc<[Provider]>>;
 async fn wait_for_instance_count(
     list: &mut ProviderList,
     count: usize,
-) -> Result<(Instant, usize), String> {
+) -> Result<(Instant, usize), BoxError> {
     let mut fewest = usize::MAX;
     let wait = list.wait_for(|providers| {
         fewest = fewest.min(providers.len());
@@ -104,13 +105,13 @@ async fn wait_for_instance_count(
     let result = timeout(WAIT_TIMEOUT, wait).await;
     let result = result
         .map_err(|_| format!("the list did not reach {count} instances within {WAIT_TIMEOUT:?}"))?;
-    drop(result.map_err(|error| error.to_string())?);
+    drop(result?);
     Ok((Instant::now(), fewest))
 }
 
 /// Kills one registry node under connected publishers and subscribers. Returns a JSON line with the
 /// time that its clients needed to reconnect, to register again and to receive updates.
-async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
+async fn measure_failover(arguments: &Arguments) -> Result<String, BoxError> {
     let histories = ClientHistories::default();
     let client_count = arguments.instances + arguments.clients;
     let clients: Vec<RegistryClient> = (0..client_count)
@@ -137,7 +138,7 @@ async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
         .args(["-9", &arguments.pid.to_string()])
         .status();
     if !status.is_ok_and(|status| status.success()) {
-        return Err(format!("cannot kill process {}", arguments.pid));
+        return Err(format!("cannot kill process {}", arguments.pid).into());
     }
 
     // Publish a new instance on a surviving node. A subscriber has recovered when it receives that
@@ -172,7 +173,7 @@ async fn measure_failover(arguments: &Arguments) -> Result<String, String> {
             registered: Some(registered_at),
         }) = histories.get(number)
         else {
-            return Err(format!("client {number} did not reconnect"));
+            return Err(format!("client {number} did not reconnect").into());
         };
         reconnect_times.push(connected_at.duration_since(killed_at));
         registration_times.push(registered_at.duration_since(*connected_at));

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use diwan_load::BoxError;
 use diwan_load::histogram::Histogram;
 use diwan_load::process::{cpu_us, rss_mb};
 use diwan_wire_seata::frame::{Decoded, EncodingCodes, FRAME_BYTES_MAX, Kind, decode, write};
@@ -261,7 +262,7 @@ impl LoadGenerator {
 }
 
 /// Runs a warm-up and one round for each value of `--in-flight`, and prints a JSON line per round.
-fn run_benchmark(arguments: &Arguments) -> Result<(), Box<dyn std::error::Error>> {
+fn run_benchmark(arguments: &Arguments) -> Result<(), BoxError> {
     let in_flight_max = arguments.in_flight.iter().copied().max().unwrap_or(1);
     let mut load = LoadGenerator::connect(
         arguments.tc,
@@ -309,7 +310,7 @@ fn leave_transactions_open(
     open: u64,
     in_flight_max: usize,
     pid: Option<u32>,
-) -> Result<(), Box<dyn std::error::Error>> {
+) -> Result<(), BoxError> {
     let mut remaining = open.saturating_sub(in_flight_max as u64);
     for number in 0..in_flight_max {
         let links = load.links.len();

@@ -43,7 +43,7 @@ fn wait_for_owner(nodes: &[Node], excluded: Option<usize>) -> usize {
 }
 
 /// Requests a snapshot from a node, and checks that its status and its metrics show it as the owner.
-fn inspect_owner(node: &Node) -> Result<(), String> {
+fn inspect_owner(node: &Node) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let run = |arguments: &[&str]| {
         let output = diwan()
             .args(arguments)
@@ -59,7 +59,7 @@ fn inspect_owner(node: &Node) -> Result<(), String> {
     if status.contains(&node.id) && metrics.contains("diwan_log_leading{log=\"system\"} 1") {
         Ok(())
     } else {
-        Err(status + &metrics)
+        Err((status + &metrics).into())
     }
 }
 

@@ -8,6 +8,8 @@ pub mod rewind;
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+pub use diwan_load::BoxError;
+
 /// Returns the given seed, or one derived from the clock.
 pub fn seed_or_random(explicit: Option<u64>) -> u64 {
     explicit.unwrap_or_else(|| {
@@ -17,7 +19,7 @@ pub fn seed_or_random(explicit: Option<u64>) -> u64 {
 }
 
 /// Prints the summary of a run or the violation that it found, and returns the exit code.
-pub fn report_outcome(seed: u64, outcome: Result<String, String>) -> ExitCode {
+pub fn report_outcome(seed: u64, outcome: Result<String, BoxError>) -> ExitCode {
     match outcome {
         Ok(summary) => {
             println!("seed {seed}: {summary}");

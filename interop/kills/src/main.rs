@@ -23,6 +23,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use diwan_kills::BoxError;
 use diwan_kills::network::Network;
 use diwan_kills::rewind::{LossShare, Losses};
 use diwan_sim_cluster::{Action, Random};
@@ -122,7 +123,7 @@ fn main() -> ExitCode {
 
     // A linearizability violation takes precedence over any other error.
     let outcome = match (outcome, group.shared.history.first_violation()) {
-        (_, Some(violation)) => Err(violation),
+        (_, Some(violation)) => Err(violation.into()),
         (Ok(()), None) => group.check_final_history(),
         (Err(reason), None) => Err(reason),
     };
@@ -155,7 +156,7 @@ fn main() -> ExitCode {
             println!(
                 "{reason}\nseed {seed}: BROKEN after {} kills: {}",
                 faults.kills,
-                reason.lines().next().unwrap_or_default()
+                reason.to_string().lines().next().unwrap_or_default()
             );
             ExitCode::FAILURE
         }
@@ -272,7 +273,7 @@ struct RaftGroup {
 
 impl RaftGroup {
     /// Sets up the network and starts all members.
-    fn start(arguments: &Arguments, seed: u64) -> Result<RaftGroup, String> {
+    fn start(arguments: &Arguments, seed: u64) -> Result<RaftGroup, BoxError> {
         let absolute = |path: &PathBuf| {
             path.canonicalize()
                 .map_err(|error| format!("{}: {error}", path.display()))
@@ -297,7 +298,7 @@ impl RaftGroup {
         let members: Result<Vec<Member>, _> = addresses.iter().enumerate().map(member).collect();
 
         let mut group = RaftGroup {
-            members: members.map_err(|error| error.to_string())?,
+            members: members?,
             program: LaunchSettings {
                 path: absolute(&arguments.store)?,
                 disk: absolute(&arguments.disk)?,
@@ -333,14 +334,13 @@ impl RaftGroup {
 
     /// Injects random faults until `kills` processes have been killed, and checks after each that
     /// the group accepts a put again. With `fakes_syncs`, the members' syncs do nothing.
-    fn inject_faults(&mut self, kills: u32, fakes_syncs: bool) -> Result<(), String> {
+    fn inject_faults(&mut self, kills: u32, fakes_syncs: bool) -> Result<(), BoxError> {
         self.wait_for_put()?;
         if fakes_syncs {
             // Let the log create its spare segments first. A node would report a segment with an
             // unsynced header as corrupt.
             thread::sleep(Duration::from_secs(4));
-            std::fs::write(&self.program.fake_sync_marker, "")
-                .map_err(|error| error.to_string())?;
+            std::fs::write(&self.program.fake_sync_marker, "")?;
         }
 
         let mut reported_kills = 0;
@@ -389,7 +389,8 @@ impl RaftGroup {
                         "the member on {} exited unexpectedly ({status}): {}",
                         member.address,
                         member.log_tail()
-                    ));
+                    )
+                    .into());
                 }
             }
             self.wait_for_put()?;
@@ -414,7 +415,7 @@ impl RaftGroup {
         thread::sleep(Duration::from_millis(self.random.between(low_ms, high_ms)));
     }
 
-    fn kill_members(&mut self, victims: &[usize]) -> Result<(), String> {
+    fn kill_members(&mut self, victims: &[usize]) -> Result<(), BoxError> {
         for victim in victims {
             self.members[*victim].kill();
         }
@@ -425,7 +426,7 @@ impl RaftGroup {
         Ok(())
     }
 
-    fn discard_unsynced_writes(&mut self, victim: usize) -> Result<(), String> {
+    fn discard_unsynced_writes(&mut self, victim: usize) -> Result<(), BoxError> {
         let share = if self.lose_all {
             LossShare::Everything
         } else {
@@ -436,7 +437,7 @@ impl RaftGroup {
         Ok(())
     }
 
-    fn kill_and_restart(&mut self, victims: &[usize]) -> Result<(), String> {
+    fn kill_and_restart(&mut self, victims: &[usize]) -> Result<(), BoxError> {
         self.kill_members(victims)?;
         self.sleep_between(0, 1000);
         for victim in victims {
@@ -445,7 +446,7 @@ impl RaftGroup {
         Ok(())
     }
 
-    fn fail_power(&mut self) -> Result<(), String> {
+    fn fail_power(&mut self) -> Result<(), BoxError> {
         self.faults.power_failures += 1;
         let all_members: Vec<usize> = (0..self.members.len()).collect();
         self.kill_and_restart(&all_members)
@@ -461,7 +462,7 @@ impl RaftGroup {
 
     /// Kills and restarts one member while another is paused. A group of three has no majority in
     /// the meantime.
-    fn kill_while_another_is_paused(&mut self) -> Result<(), String> {
+    fn kill_while_another_is_paused(&mut self) -> Result<(), BoxError> {
         self.faults.freezes += 1;
         let frozen = self.random_member();
         let killed = (frozen + 1) % self.members.len();
@@ -474,7 +475,7 @@ impl RaftGroup {
     }
 
     /// Cuts some links for a while, and sometimes kills a member during the partition.
-    fn inject_partition(&mut self) -> Result<(), String> {
+    fn inject_partition(&mut self) -> Result<(), BoxError> {
         let count = self.members.len();
         let victim_index = if self.random.chance(1, 2) {
             self.leader_index()
@@ -513,21 +514,21 @@ impl RaftGroup {
         self.network.heal()
     }
 
-    fn kill_external_store(&mut self) -> Result<(), String> {
+    fn kill_external_store(&mut self) -> Result<(), BoxError> {
         let Some(engine) = &self.engine else {
             return Ok(());
         };
         self.faults.engine_kills += 1;
         let status = std::process::Command::new(engine).status();
-        if status.map_err(|error| error.to_string())?.success() {
+        if status?.success() {
             Ok(())
         } else {
-            Err(format!("{} failed", engine.display()))
+            Err(format!("{} failed", engine.display()).into())
         }
     }
 
     /// Fills one disk or all disks for a while.
-    fn fill_disks(&mut self) -> Result<(), String> {
+    fn fill_disks(&mut self) -> Result<(), BoxError> {
         let victims: Vec<usize> = match self.random.below(3) {
             0 => (0..self.members.len()).collect(),
             1 => vec![self.leader_index()],
@@ -564,7 +565,7 @@ impl RaftGroup {
     }
 
     /// Waits until all members in `victims` serve reads again. Fails if any member has exited.
-    fn wait_until_serving(&mut self, mut victims: Vec<usize>) -> Result<(), String> {
+    fn wait_until_serving(&mut self, mut victims: Vec<usize>) -> Result<(), BoxError> {
         let key = key_name(u64::MAX >> 32);
         let started = Instant::now();
         let mut client = Client::new(&self.shared.addresses);
@@ -583,7 +584,7 @@ impl RaftGroup {
                     "the member on port {port} did not respond within {RECOVERY_TIMEOUT:?} after its \
                      disk was freed\n{}",
                     self.log_tails()
-                ));
+                ).into());
             }
             thread::sleep(Duration::from_millis(20));
         }
@@ -591,7 +592,7 @@ impl RaftGroup {
     }
 
     /// Fails if the member has exited, because a full disk must not stop it.
-    fn check_running(&mut self, victim: usize) -> Result<(), String> {
+    fn check_running(&mut self, victim: usize) -> Result<(), BoxError> {
         let member = &mut self.members[victim];
         match member.exit_status() {
             None => Ok(()),
@@ -599,7 +600,8 @@ impl RaftGroup {
                 "the member on {} exited while its disk was full ({status}): {}",
                 member.address,
                 member.log_tail()
-            )),
+            )
+            .into()),
         }
     }
 
@@ -610,7 +612,7 @@ impl RaftGroup {
         tails.join("\n")
     }
 
-    fn restart_all_in_turn(&mut self) -> Result<(), String> {
+    fn restart_all_in_turn(&mut self) -> Result<(), BoxError> {
         self.faults.rolling_restarts += 1;
         for index in 0..self.members.len() {
             self.members[index].stop()?;
@@ -622,7 +624,7 @@ impl RaftGroup {
     }
 
     /// Waits until one more put is acknowledged.
-    fn wait_for_put(&self) -> Result<(), String> {
+    fn wait_for_put(&self) -> Result<(), BoxError> {
         let puts_before = self.shared.history.counts().puts;
         let started = Instant::now();
         while self.shared.history.counts().puts == puts_before {
@@ -630,7 +632,8 @@ impl RaftGroup {
                 return Err(format!(
                     "no put was acknowledged within {RECOVERY_TIMEOUT:?}\n{}",
                     self.log_tails()
-                ));
+                )
+                .into());
             }
             thread::sleep(Duration::from_millis(5));
         }
@@ -638,26 +641,29 @@ impl RaftGroup {
     }
 
     /// Reads every key once more, and then checks that the history is linearizable.
-    fn check_final_history(&self) -> Result<(), String> {
+    fn check_final_history(&self) -> Result<(), BoxError> {
         let keys = self.shared.history.keys();
-        let results: Vec<Result<(), String>> = thread::scope(|scope| {
+        let results: Vec<Result<(), BoxError>> = thread::scope(|scope| {
             let readers: Vec<_> = keys
                 .chunks(keys.len().div_ceil(CLIENTS as usize).max(1))
                 .map(|keys| scope.spawn(|| read_all_keys(&self.shared, keys)))
                 .collect();
-            let panicked = |_| Err("a reader panicked".to_owned());
+            let panicked = |_| Err("a reader panicked".into());
             readers
                 .into_iter()
                 .map(|reader| reader.join().unwrap_or_else(panicked))
                 .collect()
         });
 
-        results.into_iter().collect::<Result<(), String>>()?;
-        self.shared.history.first_violation().map_or(Ok(()), Err)
+        results.into_iter().collect::<Result<(), BoxError>>()?;
+        self.shared
+            .history
+            .first_violation()
+            .map_or(Ok(()), |violation| Err(violation.into()))
     }
 }
 
-fn read_all_keys(shared: &TestState, keys: &[u64]) -> Result<(), String> {
+fn read_all_keys(shared: &TestState, keys: &[u64]) -> Result<(), BoxError> {
     let mut client = Client::new(&shared.addresses);
     for (index, key) in keys.iter().enumerate() {
         let started = Instant::now();
@@ -671,9 +677,7 @@ fn read_all_keys(shared: &TestState, keys: &[u64]) -> Result<(), String> {
         ) {
             attempt += 1;
             if started.elapsed() > RECOVERY_TIMEOUT {
-                return Err(format!(
-                    "key {key} cannot be read within {RECOVERY_TIMEOUT:?}"
-                ));
+                return Err(format!("key {key} cannot be read within {RECOVERY_TIMEOUT:?}").into());
             }
         }
     }

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
+use diwan_kills::BoxError;
 use diwan_kills::process::{Process, command_in_namespace};
 use diwan_kills::rewind::{LossShare, Losses, undo_unsynced_changes};
 use diwan_sim_cluster::Random;
@@ -64,10 +65,9 @@ impl Member {
     /// # Errors
     ///
     /// Fails if the member exits or is not ready within 20 s.
-    pub fn start(&mut self, program: &LaunchSettings) -> Result<(), String> {
-        let describe_error = |error: io::Error| error.to_string();
+    pub fn start(&mut self, program: &LaunchSettings) -> Result<(), BoxError> {
         // Empty the log, so that no line of an earlier run is taken for the start of this one.
-        File::create(self.process.log_path()).map_err(describe_error)?;
+        File::create(self.process.log_path())?;
 
         // Use `env`, so that the library is preloaded into the member but not into `nsenter`.
         let mut command = command_in_namespace(self.namespace.as_deref(), "env");
@@ -98,7 +98,7 @@ impl Member {
             command.args(["--log", log, "--lease-ms", "500"]);
         }
 
-        self.process.start(&mut command).map_err(describe_error)?;
+        self.process.start(&mut command)?;
         let deadline = Instant::now() + Duration::from_secs(20);
         while Instant::now() < deadline {
             if let Some(status) = self.exit_status() {
@@ -106,12 +106,10 @@ impl Member {
                     "the member on {} failed to start ({status}): {}",
                     self.address,
                     self.log_tail()
-                ));
+                )
+                .into());
             }
-            if fs::read_to_string(self.process.log_path())
-                .map_err(describe_error)?
-                .contains("READY")
-            {
+            if fs::read_to_string(self.process.log_path())?.contains("READY") {
                 return Ok(());
             }
             std::thread::sleep(Duration::from_millis(5));
@@ -120,7 +118,8 @@ impl Member {
             "the member on {} is not ready after 20 s: {}",
             self.address,
             self.log_tail()
-        ))
+        )
+        .into())
     }
 
     /// Returns the member's exit status if it has exited.
@@ -160,7 +159,7 @@ impl Member {
     }
 
     /// Sends SIGTERM and waits for a clean exit.
-    pub fn stop(&mut self) -> Result<(), String> {
+    pub fn stop(&mut self) -> Result<(), BoxError> {
         self.process.signal(Signal::TERM);
         let deadline = Instant::now() + Duration::from_secs(10);
         while self.process.is_started() {
@@ -171,7 +170,8 @@ impl Member {
                         "the member on {} exited with {status} after SIGTERM: {}",
                         self.address,
                         self.log_tail()
-                    ));
+                    )
+                    .into());
                 }
                 None => {}
             }
@@ -181,7 +181,8 @@ impl Member {
                     "the member on {} did not stop within 10 s: {}",
                     self.address,
                     self.log_tail()
-                ));
+                )
+                .into());
             }
             std::thread::sleep(Duration::from_millis(5));
         }
@@ -193,9 +194,9 @@ impl Member {
         &mut self,
         loss: LossShare,
         random: &mut Random,
-    ) -> Result<Losses, String> {
+    ) -> Result<Losses, BoxError> {
         self.process.wait();
         undo_unsynced_changes(&self.root, &self.journal_directory, loss, random)
-            .map_err(|error| format!("{}: {error}", self.root.display()))
+            .map_err(|error| format!("{}: {error}", self.root.display()).into())
     }
 }

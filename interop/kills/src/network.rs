@@ -10,6 +10,8 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use crate::BoxError;
+
 /// The members' addresses and the links that are currently cut.
 pub struct Network {
     addresses: Vec<SocketAddrV4>,
@@ -36,7 +38,7 @@ impl Network {
     /// # Errors
     ///
     /// Fails if the process lacks the privileges or a tool is missing.
-    pub fn with_namespaces(ports: &[u16]) -> Result<Network, String> {
+    pub fn with_namespaces(ports: &[u16]) -> Result<Network, BoxError> {
         let subnet_address = |index: usize, host: u8| Ipv4Addr::new(10, 77, index as u8, host);
         let mut network = Network::loopback(ports);
         run_ip("link set lo up")?;
@@ -60,7 +62,7 @@ impl Network {
             let id = holder.id();
             network.namespace_holders.push(holder);
             if !matches!(output, Some(Ok(()))) {
-                return Err("unshare could not create a network namespace for a member".to_owned());
+                return Err("unshare could not create a network namespace for a member".into());
             }
 
             // Connect the namespace to this one, which routes between the members' subnets.
@@ -103,7 +105,7 @@ impl Network {
 
     /// Verifies that cutting and healing a link works in each direction. The first two members must
     /// be running.
-    pub fn verify_cuts(&mut self) -> Result<(), String> {
+    pub fn verify_cuts(&mut self) -> Result<(), BoxError> {
         let reaches = |network: &Network| {
             let (Some(namespace), target) = (network.namespace(0), network.addresses[1]) else {
                 return false;
@@ -139,12 +141,12 @@ impl Network {
             (true, false, false, true) => Ok(()),
             observed => Err(format!(
                 "partitions do not work; reachable (before, cut outbound, cut inbound, healed): {observed:?}"
-            )),
+            ).into()),
         }
     }
 
     /// Drops all packets from `from` to `to`.
-    pub fn cut(&mut self, from: usize, to: usize) -> Result<(), String> {
+    pub fn cut(&mut self, from: usize, to: usize) -> Result<(), BoxError> {
         if from != to && !self.cut_links.contains(&(from, to)) {
             self.change_blackhole_rule("add", from, to)?;
             self.cut_links.push((from, to));
@@ -153,14 +155,14 @@ impl Network {
     }
 
     /// Restores all links.
-    pub fn heal(&mut self) -> Result<(), String> {
+    pub fn heal(&mut self) -> Result<(), BoxError> {
         for (from, to) in std::mem::take(&mut self.cut_links) {
             self.change_blackhole_rule("del", from, to)?;
         }
         Ok(())
     }
 
-    fn change_blackhole_rule(&self, action: &str, from: usize, to: usize) -> Result<(), String> {
+    fn change_blackhole_rule(&self, action: &str, from: usize, to: usize) -> Result<(), BoxError> {
         let from = self.addresses[from].ip();
         let to = self.addresses[to].ip();
         run_ip(&format!("rule {action} from {from} to {to} blackhole"))
@@ -176,11 +178,11 @@ impl Drop for Network {
     }
 }
 
-fn run_ip(command: &str) -> Result<(), String> {
+fn run_ip(command: &str) -> Result<(), BoxError> {
     run_checked(Command::new("ip").args(command.split(' ')))
 }
 
-fn run_checked(command: &mut Command) -> Result<(), String> {
+fn run_checked(command: &mut Command) -> Result<(), BoxError> {
     let output = command
         .output()
         .map_err(|error| format!("{command:?}: {error}"))?;
@@ -188,6 +190,6 @@ fn run_checked(command: &mut Command) -> Result<(), String> {
         Ok(())
     } else {
         let stderr = String::from_utf8_lossy(&output.stderr);
-        Err(format!("{command:?}: {}", stderr.trim()))
+        Err(format!("{command:?}: {}", stderr.trim()).into())
     }
 }

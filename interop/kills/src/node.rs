@@ -8,6 +8,7 @@ use diwan_load::http::Connection;
 use diwan_sim_cluster::Random;
 use rustix::process::Signal;
 
+use crate::BoxError;
 use crate::process::Process;
 use crate::rewind::{LossShare, Losses, undo_unsynced_changes};
 
@@ -55,7 +56,7 @@ pub fn configure_cluster(
     (root, first_port): (&Path, u16),
     library: Option<&Path>,
     config: impl Fn(u16) -> String,
-) -> Result<Vec<Node>, String> {
+) -> Result<Vec<Node>, BoxError> {
     let ports: Vec<u16> = (0..NODES).map(|node| first_port + 10 * node).collect();
     let peers: Vec<String> = ports.iter().copied().map(loopback_address).collect();
     let disabled_roles = ROLES.iter().filter(|other| **other != role);
@@ -110,7 +111,7 @@ impl Node {
     /// # Errors
     ///
     /// Fails if the process cannot be started.
-    pub fn start(&mut self, program: &Path) -> Result<(), String> {
+    pub fn start(&mut self, program: &Path) -> Result<(), BoxError> {
         let describe_error = |error: std::io::Error| format!("{}: {error}", program.display());
         let mut command = Command::new(program);
         command.arg("server").args(&self.arguments);
@@ -121,7 +122,7 @@ impl Node {
                 .env("DISK_ROOT", &disk.data)
                 .env("DISK_JOURNAL", &disk.journal_directory);
         }
-        self.process.start(&mut command).map_err(describe_error)
+        Ok(self.process.start(&mut command).map_err(describe_error)?)
     }
 
     /// Returns true if the node is the leader of `group`.
@@ -154,7 +155,7 @@ impl Node {
     /// # Errors
     ///
     /// Fails if the node's files cannot be read or written.
-    pub fn discard_unsynced_writes(&self, random: &mut Random) -> Result<Losses, String> {
+    pub fn discard_unsynced_writes(&self, random: &mut Random) -> Result<Losses, BoxError> {
         let Some(disk) = &self.disk else {
             return Ok(Losses::default());
         };
@@ -164,6 +165,6 @@ impl Node {
             LossShare::random(random),
             random,
         );
-        lost.map_err(|error| format!("{}: {error}", disk.data.display()))
+        lost.map_err(|error| format!("{}: {error}", disk.data.display()).into())
     }
 }

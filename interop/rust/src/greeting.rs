@@ -11,6 +11,8 @@ use diwan::hessian::{Decode, Decoder, Dialect, Encode, Encoder, Throwable};
 use diwan::net::bolt::{CallError, Handler, Incoming, OwnedFrame, Peer, Responder};
 use diwan_wire_bolt::{Frame, FrameWriter, Head, Kind, Status};
 
+use crate::BoxError;
+
 /// The request and response type of the Bolt cases.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.diwan.interop.Greeting")]
@@ -38,15 +40,15 @@ impl Greeting {
     /// # Errors
     ///
     /// Fails if the frame is an error response or does not contain a greeting.
-    pub fn read(frame: &Frame<'_>) -> Result<Self, String> {
+    pub fn read(frame: &Frame<'_>) -> Result<Self, BoxError> {
         let mut decoder = Decoder::new(frame.content);
         match frame.head.kind {
             Kind::Response { status } if status != Status::Success.code() => {
-                let thrown = Throwable::decode(&mut decoder).map_err(|error| error.to_string())?;
+                let thrown = Throwable::decode(&mut decoder)?;
                 let message = thrown.message.unwrap_or_default();
-                Err(format!("status {status}: {message}"))
+                Err(format!("status {status}: {message}").into())
             }
-            _ => Self::decode(&mut decoder).map_err(|error| error.to_string()),
+            _ => Ok(Self::decode(&mut decoder)?),
         }
     }
 
@@ -72,7 +74,7 @@ pub trait GreetingCalls {
         class: &[u8],
         greeting: &Greeting,
         timeout: Duration,
-    ) -> impl Future<Output = Result<Greeting, String>>;
+    ) -> impl Future<Output = Result<Greeting, BoxError>>;
 }
 
 impl GreetingCalls for Peer {
@@ -82,7 +84,7 @@ impl GreetingCalls for Peer {
         class: &[u8],
         greeting: &Greeting,
         timeout: Duration,
-    ) -> Result<Greeting, String> {
+    ) -> Result<Greeting, BoxError> {
         let call = self.call(timeout, |out, id| {
             let mut writer = FrameWriter::begin(out, Head { id, ..head }, class);
             greeting.write(&mut writer);
@@ -91,7 +93,7 @@ impl GreetingCalls for Peer {
                 .map_err(|error| CallError::Unsendable(error.to_string()))
         });
 
-        let response: OwnedFrame = call.await.map_err(|error| error.to_string())?;
+        let response: OwnedFrame = call.await?;
         Greeting::read(&response.frame())
     }
 }
@@ -148,7 +150,7 @@ impl Handler for Greeter {
                 let message = format!("No user processor found for request: {class}");
                 return send_exception(&mut responder, &message);
             }
-            Some(Err(error)) => return send_exception(&mut responder, &error),
+            Some(Err(error)) => return send_exception(&mut responder, &error.to_string()),
             Some(Ok(greeting)) => greeting,
         };
 
@@ -194,7 +196,7 @@ impl Handler for Greeter {
                     };
                     match peer.greet(head, CLASS, &request, CALL_BACK_TIMEOUT).await {
                         Ok(response) => send_greeting(&mut responder, &response),
-                        Err(error) => send_exception(&mut responder, &error),
+                        Err(error) => send_exception(&mut responder, &error.to_string()),
                     }
                 });
             }

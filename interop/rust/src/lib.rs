@@ -30,3 +30,6 @@ pub use node::{Node, build_ring, count_reachable, graph_text, swap_peers};
 pub use protobuf::{Cook, Heat, NotCooked, PbKitchen, PbKitchenClient, PbKitchenServer, PbService};
 pub use server::{serve_until_terminated, server_builder};
 pub use service::KitchenService;
+
+/// An error that is only printed.
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

@@ -10,7 +10,7 @@ use diwan_wire_admin::cluster::{GroupChange, MembershipQuery, MembershipResult};
 use super::monitor::Monitor;
 use super::{
     GroupReport, LeaderRequest, NO_LEADER, NO_MEMBER, NodeReport, PROBE_TIMEOUT, REQUEST_TIMEOUT,
-    probe_nodes, send_to_leader_with_retries, tolerated_failures, voters_by_group,
+    RequestError, probe_nodes, send_to_leader_with_retries, tolerated_failures, voters_by_group,
 };
 use crate::raft_operation::Operation;
 
@@ -37,6 +37,30 @@ pub(crate) enum ParseChangeError {
     ReplacesItself,
     #[error("unknown operation {0}; expected add, remove, replace or recover")]
     UnknownOperation(String),
+}
+
+/// The reason why the members of one group were not changed.
+#[derive(Debug, thiserror::Error)]
+enum GroupChangeError {
+    #[error("{0} is not a member of the cluster")]
+    NotAMember(PeerId),
+    #[error(
+        "the working members would not form a majority after this change; first remove or \
+         replace those that are unreachable or cannot write"
+    )]
+    NoMajority,
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error(
+        "{error} (the role that uses this group is disabled on {new}; run `diwan status` on that \
+         node)"
+    )]
+    RoleDisabled { error: RequestError, new: PeerId },
+    #[error("{error} ({probe_error})")]
+    NewMemberUnreachable {
+        error: RequestError,
+        probe_error: RequestError,
+    },
 }
 
 const ONLY_GOOD_COPY: &str = "all other reachable members have damaged files, so this node may have \
@@ -168,7 +192,7 @@ pub(crate) async fn apply_membership_change(
         let result = match change {
             // A mistyped name would add the new node without removing the lost one.
             MembershipChange::Replace(old, _) if replaces_non_member => {
-                Err(format!("{old} is not a member of the cluster"))
+                Err(GroupChangeError::NotAMember(old.clone()))
             }
             _ => {
                 let wait = wait.saturating_sub(last_progress.elapsed());
@@ -182,14 +206,13 @@ pub(crate) async fn apply_membership_change(
         }
 
         done &= result.is_ok();
-        let (changed, voters) = result
-            .clone()
-            .unwrap_or_else(|_| (false, current_voters.clone()));
+        let error = result.as_ref().err().map(ToString::to_string);
+        let (changed, voters) = result.unwrap_or_else(|_| (false, current_voters.clone()));
         rows.push(GroupChange {
             group: group.clone(),
             changed,
             voters,
-            error: result.err(),
+            error,
         });
     }
 
@@ -216,7 +239,7 @@ pub(crate) async fn apply_membership_change(
 
 /// Returns the members that did not respond to the probe, or whose disk is hung or full.
 fn failed_members(
-    reports: BTreeMap<String, Result<NodeReport, String>>,
+    reports: BTreeMap<String, Result<NodeReport, RequestError>>,
     monitor: &Monitor,
 ) -> Vec<String> {
     let health = monitor.reports();
@@ -266,7 +289,7 @@ async fn warnings_after_change(
 /// on `member`. An unreachable member may only be stopped.
 fn may_have_the_only_good_copy(
     member: &PeerId,
-    reports: &BTreeMap<String, Result<NodeReport, String>>,
+    reports: &BTreeMap<String, Result<NodeReport, RequestError>>,
 ) -> bool {
     let name = member.to_string();
     let Some(leaving) = reports.get(&name) else {
@@ -298,7 +321,7 @@ async fn change_group(
     change: &MembershipChange,
     failed_members: &[String],
     wait: Duration,
-) -> Result<(bool, Vec<String>), String> {
+) -> Result<(bool, Vec<String>), GroupChangeError> {
     let status_report =
         send_to_leader_with_retries(node, &LeaderRequest::status(group), BUSY_TIMEOUT).await?;
     let voters = status_report.status.unwrap_or_default().peers;
@@ -322,11 +345,7 @@ async fn change_group(
     staying.extend(added.map(|_| true));
     let working_count = staying.iter().filter(|is_working| **is_working).count();
     if !staying.is_empty() && tolerated_failures(staying.len(), working_count).is_none() {
-        return Err(
-            "the working members would not form a majority after this change; first remove or \
-             replace those that are unreachable or cannot write"
-                .to_owned(),
-        );
+        return Err(GroupChangeError::NoMajority);
     }
 
     let request = LeaderRequest::for_operation(group, &operation);
@@ -348,7 +367,7 @@ async fn add_member(
     request: &LeaderRequest,
     new: &PeerId,
     wait: Duration,
-) -> Result<GroupReport, String> {
+) -> Result<GroupReport, GroupChangeError> {
     let started = Instant::now();
     let transient_errors = [
         ChangeError::CatchUp(new.clone()).to_string(),
@@ -368,20 +387,26 @@ async fn add_member(
         // A node that is not running rejects the connection immediately. The connection to a node
         // that pauses fails only after several heartbeats, and that node may still continue.
         let may_continue = probe_started.elapsed() >= PROBE_TIMEOUT && started.elapsed() < wait;
-        // Nodes that run an earlier release do not report their groups.
-        let reason = reports.into_values().find_map(|report| match report {
-            Ok(node_report) if node_report.histories.is_empty() || node_report.histories.contains_key(&request.group) => None,
-            Ok(_) => Some(format!(
-                "the role that uses this group is disabled on {new}; run `diwan status` on that node"
-            )),
-            Err(error) => (!may_continue).then_some(error),
-        });
 
-        if let Some(reason) = reason {
-            return Err(format!("{error} ({reason})"));
+        match reports.into_values().next() {
+            // Nodes that run an earlier release do not report their groups.
+            Some(Ok(report))
+                if !report.histories.is_empty()
+                    && !report.histories.contains_key(&request.group) =>
+            {
+                return Err(GroupChangeError::RoleDisabled {
+                    error,
+                    new: new.clone(),
+                });
+            }
+            Some(Err(probe_error)) if !may_continue => {
+                return Err(GroupChangeError::NewMemberUnreachable { error, probe_error });
+            }
+            _ => {}
         }
-        if !transient_errors.contains(&error) || remaining.is_zero() {
-            return Err(error);
+
+        if !transient_errors.contains(&error.to_string()) || remaining.is_zero() {
+            return Err(error.into());
         }
     }
 }

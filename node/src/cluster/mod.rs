@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use diwan_service_role::Epoch;
 use diwan_storage_raft::{ErrorCode, PeerId};
-use diwan_storage_runtime::{CliClient, NAME_CLASS, NodeHandle, ServiceReply};
+use diwan_storage_runtime::{CliClient, NAME_CLASS, NodeHandle, ServiceError, ServiceReply};
 use diwan_wire_admin::logs::{RaftGroup, RaftResult};
 use diwan_wire_jraft::Message;
 use serde::{Deserialize, Serialize};
@@ -48,6 +48,27 @@ const NO_LEADER: &str = "no leader is known";
 /// Error message for a node that has no working group.
 const NO_MEMBER: &str = "this node is not in a working cluster: it has not been added yet, or a majority of the \
      members is unreachable";
+
+/// The reason why a request to a node has failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RequestError {
+    #[error("{NO_LEADER}")]
+    NoLeader,
+    #[error("leader {leader}: {error}")]
+    AtLeader { leader: PeerId, error: Box<Self> },
+    #[error(transparent)]
+    Call(#[from] ServiceError),
+    /// The request or the envelope of its response is not valid JSON.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("invalid response: {0}")]
+    InvalidResponse(serde_json::Error),
+    /// The node has responded with this error message.
+    #[error("{0}")]
+    Rejected(String),
+    #[error("the node has stopped")]
+    NodeStopped,
+}
 
 /// A request to a group's leader, or to a node about itself.
 #[derive(Default, Serialize, Deserialize)]
@@ -145,15 +166,16 @@ impl NodeReport {
     }
 }
 
-fn parse_response<T: serde::de::DeserializeOwned>(content: Value) -> Result<T, String> {
-    serde_json::from_value(content).map_err(|error| format!("invalid response: {error}"))
+fn parse_response<T: serde::de::DeserializeOwned>(content: Value) -> Result<T, RequestError> {
+    serde_json::from_value(content).map_err(RequestError::InvalidResponse)
 }
 
 impl LeaderResponse {
     fn rejected(code: ErrorCode, reason: impl ToString) -> Self {
-        let code = code.number();
-        let answer = reason.to_string().into();
-        Self { code, answer }
+        Self {
+            code: code.number(),
+            answer: reason.to_string().into(),
+        }
     }
 }
 
@@ -257,8 +279,10 @@ fn handle_request(
         let node = node.clone();
         tokio::spawn(async move {
             if let Some(report) = NodeReport::collect(&node).await {
-                let answer = json!(report);
-                respond(LeaderResponse { code: 0, answer });
+                respond(LeaderResponse {
+                    code: 0,
+                    answer: json!(report),
+                });
             }
         });
         return;
@@ -291,9 +315,15 @@ fn handle_request(
                     }
                 }
                 other => {
-                    let answer = MemberResponse::of(other).map(MemberResponse::into_result);
-                    let answer = json!(GroupReport { answer, status });
-                    LeaderResponse { code: 0, answer }
+                    let result = MemberResponse::of(other).map(MemberResponse::into_result);
+                    let report = GroupReport {
+                        answer: result,
+                        status,
+                    };
+                    LeaderResponse {
+                        code: 0,
+                        answer: json!(report),
+                    }
                 }
             });
         });
@@ -305,7 +335,7 @@ async fn send_to_leader_with_retries(
     node: &NodeHandle,
     request: &LeaderRequest,
     wait_max: Duration,
-) -> Result<GroupReport, String> {
+) -> Result<GroupReport, RequestError> {
     let timeout = match request.operation {
         Some(_) => CHANGE_TIMEOUT,
         None => REQUEST_TIMEOUT,
@@ -317,7 +347,8 @@ async fn send_to_leader_with_retries(
         let reason = match response {
             Ok(LeaderResponse { code: 0, answer }) => return parse_response(answer),
             Ok(LeaderResponse { code, answer }) => {
-                let reason = answer.as_str().unwrap_or("refused").to_owned();
+                let reason =
+                    RequestError::Rejected(answer.as_str().unwrap_or("refused").to_owned());
                 let transient_codes = [ErrorCode::NotPermitted, ErrorCode::Busy, ErrorCode::Again];
                 if !transient_codes.contains(&ErrorCode::of(code)) {
                     return Err(reason);
@@ -338,13 +369,16 @@ async fn send_to_leader(
     node: &NodeHandle,
     request: &LeaderRequest,
     timeout: Duration,
-) -> Result<LeaderResponse, String> {
+) -> Result<LeaderResponse, RequestError> {
     let name = request.group.clone();
     let host = node.of(&name);
     let leader = host.ask(move |node| node.status(&name)?.leader).await;
-    let leader = leader.flatten().ok_or(NO_LEADER)?;
+    let leader = leader.flatten().ok_or(RequestError::NoLeader)?;
     let response = send_request(node, &leader, request, timeout).await;
-    response.map_err(|reason| format!("leader {leader}: {reason}"))
+    response.map_err(|error| RequestError::AtLeader {
+        leader,
+        error: Box::new(error),
+    })
 }
 
 /// Queries the nodes concurrently, and returns each node's report or error.
@@ -352,7 +386,7 @@ pub(crate) async fn probe_nodes<'n>(
     node: &NodeHandle,
     names: impl IntoIterator<Item = &'n String>,
     timeout: Duration,
-) -> BTreeMap<String, Result<NodeReport, String>> {
+) -> BTreeMap<String, Result<NodeReport, RequestError>> {
     let mut requests = JoinSet::new();
 
     for peer in names
@@ -377,11 +411,13 @@ async fn execute_on_member(
     node: &NodeHandle,
     member: &PeerId,
     request: &LeaderRequest,
-) -> Result<(), String> {
+) -> Result<(), RequestError> {
     let response = send_request(node, member, request, monitor::STALLED_AFTER).await?;
     match response.code {
         0 => Ok(()),
-        _ => Err(response.answer.as_str().unwrap_or("rejected").to_owned()),
+        _ => Err(RequestError::Rejected(
+            response.answer.as_str().unwrap_or("rejected").to_owned(),
+        )),
     }
 }
 
@@ -395,11 +431,11 @@ pub(crate) async fn forward_operation(
     let request = LeaderRequest::for_operation(group, operation);
     let response = send_request(node, member, &request, CHANGE_TIMEOUT).await;
     let LeaderResponse { code, answer } =
-        response.map_err(|reason| (ErrorCode::TimedOut, reason))?;
+        response.map_err(|reason| (ErrorCode::TimedOut, reason.to_string()))?;
 
     if code == 0 {
-        let report =
-            parse_response::<GroupReport>(answer).map_err(|reason| (ErrorCode::Invalid, reason))?;
+        let report = parse_response::<GroupReport>(answer)
+            .map_err(|reason| (ErrorCode::Invalid, reason.to_string()))?;
         return Ok(report.answer);
     }
 
@@ -413,22 +449,19 @@ async fn send_request(
     peer: &PeerId,
     request: &LeaderRequest,
     timeout: Duration,
-) -> Result<LeaderResponse, String> {
+) -> Result<LeaderResponse, RequestError> {
     let content = serde_json::to_vec(request).unwrap_or_default();
     if node.ask(|node| node.id().clone()).await.as_ref() != Some(peer) {
         let response_body = node
             .call(peer.clone(), CLUSTER_REQUEST_CLASS, content.into(), timeout)
-            .await;
-        let response_body = response_body.map_err(|error| error.to_string())?;
-        return serde_json::from_slice(&response_body).map_err(|error| error.to_string());
+            .await?;
+        return Ok(serde_json::from_slice(&response_body)?);
     }
 
     let (sender, receiver) = oneshot::channel();
-    let request = serde_json::from_slice(&content).map_err(|error| error.to_string())?;
+    let request = serde_json::from_slice(&content)?;
     handle_request(node, request, |response| drop(sender.send(response)));
-    receiver
-        .await
-        .map_err(|_| "the node has stopped".to_owned())
+    receiver.await.map_err(|_| RequestError::NodeStopped)
 }
 
 /// Returns the groups whose voters this node knows, each with its voters, and the names of the

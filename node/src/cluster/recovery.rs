@@ -15,7 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::conflict::GroupHistory;
 use super::monitor::Monitor;
 use super::{
-    LeaderRequest, NodeReport, REQUEST_TIMEOUT, RETRY_INTERVAL, execute_on_member, probe_nodes,
+    LeaderRequest, NodeReport, REQUEST_TIMEOUT, RETRY_INTERVAL, RequestError, execute_on_member,
+    probe_nodes,
 };
 use crate::raft_operation::Operation;
 
@@ -53,7 +54,7 @@ pub(crate) enum RecoveryError {
     )]
     EarlierRelease(PeerId),
     #[error("the recovery is incomplete, so repeat the command: {node} failed: {reason}")]
-    Interrupted { node: PeerId, reason: String },
+    Interrupted { node: PeerId, reason: RequestError },
     #[error("the recovery is incomplete, so repeat the command: the group {0} has no leader")]
     NoLeader(String),
 }

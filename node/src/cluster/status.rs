@@ -10,14 +10,14 @@ use tokio::task::JoinSet;
 use super::member_health::{self, MemberHealth};
 use super::monitor::Monitor;
 use super::{
-    DAMAGE_LISTED_MAX, GroupReport, LeaderRequest, NO_LEADER, NO_MEMBER, REQUEST_TIMEOUT, conflict,
-    send_to_leader_with_retries, tolerated_failures, voters_by_group,
+    DAMAGE_LISTED_MAX, GroupReport, LeaderRequest, NO_LEADER, NO_MEMBER, REQUEST_TIMEOUT,
+    RequestError, conflict, send_to_leader_with_retries, tolerated_failures, voters_by_group,
 };
 
 /// Queries the leaders of all groups concurrently.
 async fn query_leaders(
     node: &NodeHandle,
-) -> Vec<(String, Vec<String>, Result<GroupReport, String>)> {
+) -> Vec<(String, Vec<String>, Result<GroupReport, RequestError>)> {
     let mut requests = JoinSet::new();
     for (group, known_voters) in voters_by_group(node).await.0 {
         let node = node.clone();
@@ -193,7 +193,7 @@ async fn query_group_rows(
                 rows.push(ClusterGroup {
                     group,
                     voters: known_voters,
-                    error: Some(reason),
+                    error: Some(reason.to_string()),
                     ..ClusterGroup::default()
                 });
             }

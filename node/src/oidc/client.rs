@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_core_http::client::{self, Limits, Origin};
+use diwan_core_http::client::{self, Limits, Origin, UrlError};
 use diwan_core_http::{Request, Response, StatusCode, Uri, header};
 use diwan_core_net::ClientTls;
 use serde::Deserialize;
@@ -15,6 +15,19 @@ const LIMITS: Limits = Limits::new(Duration::from_secs(5), 256 << 10);
 
 #[derive(Debug)]
 pub(crate) struct ProviderClient(pub(crate) ClientTls);
+
+/// The reason why a request got no response.
+#[derive(Debug, thiserror::Error)]
+enum SendError {
+    #[error("not an https:// URL")]
+    NotHttps,
+    #[error("no host")]
+    NoHost,
+    #[error(transparent)]
+    Url(#[from] UrlError),
+    #[error(transparent)]
+    Http(#[from] client::Error),
+}
 
 /// The body of an OAuth error response (RFC 6749, 5.2).
 #[derive(Default, Deserialize)]
@@ -38,7 +51,8 @@ impl ProviderClient {
         form: Option<String>,
     ) -> Result<T, LoginError> {
         let failed = |reason: String| LoginError::Provider(format!("{url}: {reason}"));
-        let response = self.send(url, authorization, form).await.map_err(failed)?;
+        let response = self.send(url, authorization, form).await;
+        let response = response.map_err(|error| failed(error.to_string()))?;
         let status = response.status();
         let body = response.into_body();
         if status == StatusCode::OK {
@@ -59,10 +73,10 @@ impl ProviderClient {
         url: &str,
         authorization: Option<String>,
         form: Option<String>,
-    ) -> Result<Response<Bytes>, String> {
-        let uri = parse_https_url(url).ok_or("not an https:// URL")?;
-        let authority = uri.authority().ok_or("no host")?;
-        let (origin, path) = Origin::parse(url).map_err(|error| error.to_string())?;
+    ) -> Result<Response<Bytes>, SendError> {
+        let uri = parse_https_url(url).ok_or(SendError::NotHttps)?;
+        let authority = uri.authority().ok_or(SendError::NoHost)?;
+        let (origin, path) = Origin::parse(url)?;
 
         let mut request = Request::get(path)
             .header(header::HOST, authority.as_str())
@@ -79,6 +93,6 @@ impl ProviderClient {
 
         let client = client::Client::default().with_trust(self.0.clone());
         let response = client.send(&origin, request, form.unwrap_or_default().into(), LIMITS);
-        response.await.map_err(|error| error.to_string())
+        Ok(response.await?)
     }
 }

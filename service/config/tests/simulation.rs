@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use diwan_service_config::state::{About, Command, CommandResult, Configs, Key, Publish, md5_of};
-use diwan_sim_cluster::Random;
 use diwan_sim_cluster::service::{Script, run_simulation};
+use diwan_sim_cluster::{BoxError, Random};
 
 /// Simulated publishers, with the newest acknowledged revision and value of each configuration.
 #[derive(Clone, Default)]
@@ -54,14 +54,14 @@ impl Script for Publishers {
         Command::Tick
     }
 
-    fn check(&self, state: &Configs) -> Result<(), String> {
+    fn check(&self, state: &Configs) -> Result<(), BoxError> {
         for (key, (revision, md5)) in &self.acknowledged {
             let item = state.item(key).ok_or(format!("{key} is gone"))?;
             let releases = item.live.iter().chain(&item.earlier);
             let newest = releases.map(|release| release.revision).max().unwrap_or(0);
             let live = item.live.as_ref().map(|release| &release.md5);
             if newest < *revision || item.revision == *revision && live != Some(md5) {
-                return Err(format!("{key}: release {revision} is lost"));
+                return Err(format!("{key}: release {revision} is lost").into());
             }
         }
         Ok(())

@@ -11,8 +11,8 @@ use diwan_service_mq::state::{
     IndexRecord, Pop, Position, Postpone, Put, Receipt, RecordLoad, RecordLookup, Release,
     TieredObject, TopicConfig, VERSION,
 };
-use diwan_sim_cluster::Random;
 use diwan_sim_cluster::service::{Script, run_simulation};
+use diwan_sim_cluster::{BoxError, Random};
 use diwan_storage_log::LogTime;
 
 use crate::log::test_message;
@@ -87,7 +87,7 @@ impl QueueScript {
     }
 
     /// Checks that every retained message has bytes, and plans the next storage commands.
-    fn observe_storage(&mut self, state: &Broker) -> Result<(), String> {
+    fn observe_storage(&mut self, state: &Broker) -> Result<(), BoxError> {
         self.newest = state.last_applied_index();
         if !self.storage_commands.is_empty() {
             return Ok(());
@@ -203,7 +203,7 @@ impl QueueScript {
 
     /// Checks that no pop group's offset in queue `number` has gone back, and that the pull group's
     /// offset is one that was committed.
-    fn observe_offsets(&mut self, state: &Broker, number: u32) -> Result<(), String> {
+    fn observe_offsets(&mut self, state: &Broker, number: u32) -> Result<(), BoxError> {
         for (index, name) in POP_GROUPS.iter().enumerate() {
             let progress = state
                 .group(name)
@@ -213,7 +213,8 @@ impl QueueScript {
             if offset < previous_offset {
                 return Err(format!(
                     "{name} was at {previous_offset} in queue {number}, and is at {offset}"
-                ));
+                )
+                .into());
             }
         }
 
@@ -225,7 +226,7 @@ impl QueueScript {
         {
             return Err(format!(
                 "the pull consumers of queue {number} are at offset {offset}, which was never committed"
-            ));
+            ).into());
         }
 
         Ok(())
@@ -233,7 +234,7 @@ impl QueueScript {
 
     /// Checks that a pop group's offset has passed no message that is neither acknowledged nor a
     /// dead letter.
-    fn check_no_message_is_skipped(&self, state: &Broker) -> Result<(), String> {
+    fn check_no_message_is_skipped(&self, state: &Broker) -> Result<(), BoxError> {
         for (index, name) in POP_GROUPS.iter().enumerate() {
             for (_, queue, progress) in state
                 .group(name)
@@ -254,7 +255,7 @@ impl QueueScript {
                 if unacknowledged.len() as u64 > dead {
                     return Err(format!(
                         "{name} has passed over the offsets {unacknowledged:?} of queue {queue}, {dead} are dead letters"
-                    ));
+                    ).into());
                 }
             }
         }
@@ -262,7 +263,7 @@ impl QueueScript {
         Ok(())
     }
 
-    fn check_all_bytes_exist(&self, state: &Broker) -> Result<(), String> {
+    fn check_all_bytes_exist(&self, state: &Broker) -> Result<(), BoxError> {
         let queues = state.topics().flat_map(|(_, topic)| topic.queues());
         let unsealed = queues.flat_map(|(_, queue)| queue.unsealed_from(0).map(|(_, it)| it.place));
         let queued = self.records.values().flatten().map(|record| record.place);
@@ -270,7 +271,7 @@ impl QueueScript {
         let halves = state.half_messages().map(|(position, _)| position);
         let mut positions = unsealed.chain(queued).chain(timed).chain(halves);
         match positions.find(|position| state.locate(*position).is_none()) {
-            Some(position) => Err(format!("the bytes of {position:?} have been deleted")),
+            Some(position) => Err(format!("the bytes of {position:?} have been deleted").into()),
             None => Ok(()),
         }
     }
@@ -430,7 +431,7 @@ impl Script for QueueScript {
         match effect {}
     }
 
-    fn observe(&mut self, now: LogTime, state: &Broker) -> Result<(), String> {
+    fn observe(&mut self, now: LogTime, state: &Broker) -> Result<(), BoxError> {
         let Some(clock) = state.wall_clock(now) else {
             // The node has restarted and has not applied any entry yet.
             return Ok(());
@@ -459,12 +460,12 @@ impl Script for QueueScript {
                 let not_before_ms = self.not_before_ms[&record.id];
                 if self.now_ms < not_before_ms {
                     let early_ms = not_before_ms - self.now_ms;
-                    return Err(format!("message {} is {early_ms} ms too early", record.id));
+                    return Err(format!("message {} is {early_ms} ms too early", record.id).into());
                 }
             }
 
             if queue.next_offset() < *checked_offset {
-                return Err(format!("queue {number} had {checked_offset} messages"));
+                return Err(format!("queue {number} had {checked_offset} messages").into());
             }
             *checked_offset = queue.next_offset();
 
@@ -474,7 +475,7 @@ impl Script for QueueScript {
         self.observe_storage(state)
     }
 
-    fn check(&self, state: &Broker) -> Result<(), String> {
+    fn check(&self, state: &Broker) -> Result<(), BoxError> {
         self.check_all_bytes_exist(state)?;
 
         // Count how often each message has entered a queue. An acknowledged or committed one must
@@ -485,9 +486,7 @@ impl Script for QueueScript {
             let mut records = self.records.get(&number).cloned().unwrap_or_default();
             records.extend(self.new_records(state, number));
             if records.len() as u64 != queue.next_offset() {
-                return Err(format!(
-                    "queue {number} has records that were never readable"
-                ));
+                return Err(format!("queue {number} has records that were never readable").into());
             }
             for record in records {
                 *occurrences.entry(record.id).or_default() += 1;
@@ -495,22 +494,24 @@ impl Script for QueueScript {
         }
 
         if let Some((number, count)) = occurrences.iter().find(|(_, count)| **count > 1) {
-            return Err(format!("message {number} is there {count} times"));
+            return Err(format!("message {number} is there {count} times").into());
         }
         if let Some(lost) = self
             .acknowledged_sends
             .iter()
             .find(|number| !occurrences.contains_key(number))
         {
-            return Err(format!("message {lost} was acknowledged and is lost"));
+            return Err(format!("message {lost} was acknowledged and is lost").into());
         }
 
         for (number, commit) in &self.decided {
             match (commit, occurrences.contains_key(number)) {
                 (false, true) => {
-                    return Err(format!("message {number} was rolled back and is seen"));
+                    return Err(format!("message {number} was rolled back and is seen").into());
                 }
-                (true, false) => return Err(format!("message {number} was committed and is lost")),
+                (true, false) => {
+                    return Err(format!("message {number} was committed and is lost").into());
+                }
                 _ => {}
             }
         }

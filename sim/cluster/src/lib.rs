@@ -39,3 +39,6 @@ pub use random::Random;
 pub use report::{Counts, Report, Violation};
 pub use seeds::{is_long_tier, sample_size, seed_range};
 pub use simulation::run_simulation;
+
+/// The cause of a [`Violation`]. It is only ever printed.
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

@@ -12,6 +12,7 @@ use diwan_storage_replica::identity;
 use diwan_storage_replica::wire::{self, RequestKind};
 use diwan_wire_jraft::Message;
 
+use crate::BoxError;
 use crate::group;
 use crate::simulation::{Event, Simulation};
 
@@ -245,7 +246,7 @@ impl Simulation {
                 request,
                 message,
             } => Message::decode(class.as_bytes(), message)
-                .map_err(|error| error.to_string())
+                .map_err(BoxError::from)
                 .and_then(|message| {
                     let item = BatchItem {
                         is_request: request,
@@ -277,9 +278,9 @@ impl Simulation {
         from: &PeerId,
         batch: &[u8],
         sent_tokens: &Tokens,
-    ) -> Result<Tokens, String> {
-        let items = batch::read_items(batch).map(|item| item.map_err(|error| error.to_string()));
-        let received_tokens: Result<Tokens, String> = items
+    ) -> Result<Tokens, BoxError> {
+        let items = batch::read_items(batch);
+        let received_tokens: Result<Tokens, BoxError> = items
             .map(|item| self.receive_item(node, from, item?))
             .collect();
         let received_tokens = received_tokens?;
@@ -287,9 +288,10 @@ impl Simulation {
         if received_tokens == *sent_tokens {
             Ok(received_tokens)
         } else {
-            Err(format!(
-                "batch mismatch: sent {sent_tokens:?}, received {received_tokens:?}"
-            ))
+            Err(
+                format!("batch mismatch: sent {sent_tokens:?}, received {received_tokens:?}")
+                    .into(),
+            )
         }
     }
 
@@ -299,28 +301,29 @@ impl Simulation {
         node: usize,
         sender: &PeerId,
         mut item: BatchItem,
-    ) -> Result<(usize, Token), String> {
+    ) -> Result<(usize, Token), BoxError> {
         let token = item.token;
         let group = group::index_of_wal_id(item.group);
         let identity = identity::take(&mut item.message);
         let body = if item.is_request {
-            let request = wire::decode_request(item.message).map_err(|value| value.to_string())?;
+            let request = wire::decode_request(item.message)?;
             if request.group != group::group_name(group) {
                 return Err(format!(
                     "the request for group {} is in a batch item of group {group}",
                     request.group
-                ));
+                )
+                .into());
             }
             request.body
         } else {
-            wire::decode_response(item.message).map_err(|error| error.to_string())?
+            wire::decode_response(item.message)?
         };
 
         let host = &mut self.nodes[node];
         let now = host.clock.local_time(self.now);
         let members = host.process.as_mut().map(|process| &mut process.members);
         let Some(member) = members.and_then(|members| members.get_mut(group)) else {
-            return Err(format!("unknown group {group}"));
+            return Err(format!("unknown group {group}").into());
         };
         // Remember the kind of a request, because the encoding of its response depends on it.
         if let Some(kind) = RequestKind::from_body(&body) {

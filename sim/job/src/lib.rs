@@ -8,7 +8,7 @@ mod workflows;
 use std::collections::{BTreeMap, BTreeSet};
 
 use diwan_sim_cluster::service::{Script, run_simulation};
-use diwan_sim_cluster::{Random, Report};
+use diwan_sim_cluster::{BoxError, Random, Report};
 use diwan_storage_service_host::Service as _;
 
 use diwan_service_job::Schedule;
@@ -209,32 +209,30 @@ impl Script for ScheduleWorkload {
         result(run.id, code)
     }
 
-    fn check(&self, state: &Scheduler) -> Result<(), String> {
+    fn check(&self, state: &Scheduler) -> Result<(), BoxError> {
         // Every run was sent, has its own result, and is the only one for its due time and shard.
         let mut decided = BTreeSet::new();
         for run in state.runs(0) {
             if run.state.is_open() {
-                return Err(format!("run {} has no result", run.id));
+                return Err(format!("run {} has no result", run.id).into());
             }
             let was_sent = self.sent_runs.get(&run.id) == Some(&(run.job, run.due_ms, run.attempt));
             if !was_sent && !self.runs_with_spurious_results.contains(&run.id) {
-                return Err(format!("run {} was never sent", run.id));
+                return Err(format!("run {} was never sent", run.id).into());
             }
             let is_scheduled = run.request_id.is_none() && run.attempt == 1;
             if is_scheduled && !decided.insert((run.job, run.due_ms, run.shard)) {
-                return Err(format!(
-                    "job {} ran twice for due time {}",
-                    run.name, run.due_ms
-                ));
+                return Err(
+                    format!("job {} ran twice for due time {}", run.name, run.due_ms).into(),
+                );
             }
             if run.state == RunState::Succeeded && run.id.is_multiple_of(3) {
-                return Err(format!("run {} has the result of another run", run.id));
+                return Err(format!("run {} has the result of another run", run.id).into());
             }
         }
 
         for job in state.jobs().iter() {
-            let timing = job.schedule().timing();
-            let timing = timing.map_err(|error| error.to_string())?;
+            let timing = job.schedule().timing()?;
             let mut due = timing.next(job.since_ms).filter(|_| !job.is_paused);
             while let Some(due_ms) = due {
                 // A due time is accounted for if it ran, or if a recorded gap explains it. A missed
@@ -258,10 +256,9 @@ impl Script for ScheduleWorkload {
                         (_, explanation) => matches!(explanation, Ok(DueTimeHistory::Runs(_))),
                     };
                 if !is_accounted {
-                    return Err(format!(
-                        "job {} did not run for due time {due_ms}",
-                        job.name()
-                    ));
+                    return Err(
+                        format!("job {} did not run for due time {due_ms}", job.name()).into(),
+                    );
                 }
                 due = timing.next(due_ms);
             }

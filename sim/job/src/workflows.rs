@@ -8,7 +8,7 @@ use diwan_service_job::state::{
     StepChange, check_graph,
 };
 use diwan_sim_cluster::service::{Script, run_simulation};
-use diwan_sim_cluster::{Random, Report};
+use diwan_sim_cluster::{BoxError, Random, Report};
 use diwan_storage_log::LogTime;
 use diwan_storage_service_host::Service as _;
 use diwan_wire_admin::job::{StepAction, StepCondition, StepState, WorkflowStep};
@@ -110,17 +110,23 @@ impl WorkflowWorkload {
 
     /// Checks one run of a workflow at the end: each step started once, after its predecessors, and
     /// has finished. Only an operator's retry may start a step again.
-    fn check_steps(&self, state: &Scheduler, run: &Run, progress: &Progress) -> Result<(), String> {
+    fn check_steps(
+        &self,
+        state: &Scheduler,
+        run: &Run,
+        progress: &Progress,
+    ) -> Result<(), BoxError> {
         let awaits_approval = progress
             .states
             .iter()
             .any(|status| status.state == StepState::AwaitingApproval);
         if run.state.is_open() && !awaits_approval {
-            return Err(format!("run {} of a workflow is stuck", run.id));
+            return Err(format!("run {} of a workflow is stuck", run.id).into());
         }
 
         for (index, (step, status)) in progress.steps.iter().zip(&progress.states).enumerate() {
-            let fail = |reason: &str| Err(format!("step {} of run {} {reason}", step.name, run.id));
+            let fail =
+                |reason: &str| Err(format!("step {} of run {} {reason}", step.name, run.id).into());
             let step_runs = state
                 .runs(run.id)
                 .filter_map(|step_run| Some((step_run.step.as_ref()?, step_run)));
@@ -274,7 +280,7 @@ impl Script for WorkflowWorkload {
         }
     }
 
-    fn observe(&mut self, _: LogTime, state: &Scheduler) -> Result<(), String> {
+    fn observe(&mut self, _: LogTime, state: &Scheduler) -> Result<(), BoxError> {
         self.actionable_steps.clear();
 
         let recent = state
@@ -291,10 +297,12 @@ impl Script for WorkflowWorkload {
                 }
             }
         }
-        self.violation.take().map_or(Ok(()), Err)
+        self.violation
+            .take()
+            .map_or(Ok(()), |violation| Err(violation.into()))
     }
 
-    fn check(&self, state: &Scheduler) -> Result<(), String> {
+    fn check(&self, state: &Scheduler) -> Result<(), BoxError> {
         let mut due_times = BTreeSet::new();
         for run in state.runs(0) {
             match &run.progress {
@@ -302,13 +310,18 @@ impl Script for WorkflowWorkload {
                     return Err(format!(
                         "workflow {} ran twice for due time {}",
                         run.name, run.due_ms
-                    ));
+                    )
+                    .into());
                 }
                 Some(progress) => self.check_steps(state, run, progress)?,
-                None if run.state.is_open() => return Err(format!("run {} has no result", run.id)),
+                None if run.state.is_open() => {
+                    return Err(format!("run {} has no result", run.id).into());
+                }
                 None => {}
             }
         }
-        self.violation.clone().map_or(Ok(()), Err)
+        self.violation
+            .clone()
+            .map_or(Ok(()), |violation| Err(violation.into()))
     }
 }

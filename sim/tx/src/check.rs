@@ -2,6 +2,7 @@
 
 use diwan_app_tx::fence::FenceStatus;
 use diwan_service_saga::engine::Status;
+use diwan_sim_cluster::BoxError;
 
 use crate::bank::Side;
 use crate::requests::{branch_key, step_key};
@@ -79,7 +80,7 @@ impl Simulation {
 
     /// Checks that the status of a saga matches the banks. Returns the name of the counter for its
     /// outcome.
-    fn check_saga(&self, transfer: &Transfer, machine: &str) -> Result<&'static str, String> {
+    fn check_saga(&self, transfer: &Transfer, machine: &str) -> Result<&'static str, BoxError> {
         let fence_status = |(side, account): (Side, usize)| {
             let key = step_key(&transfer.id, side, account).ok();
             key.and_then(|key| self.banks.fence_status(&key))
@@ -121,12 +122,13 @@ impl Simulation {
                     "saga status {status:?}/{compensation:?} does not match the banks: \
                      {debited} accounts debited, payee credited: {is_credited}; {}",
                     states.join(", ")
-                ))
+                )
+                .into())
             }
         }
     }
 
-    fn check_transaction(&self, tcc: &TccProgress) -> Result<&'static str, String> {
+    fn check_transaction(&self, tcc: &TccProgress) -> Result<&'static str, BoxError> {
         let rows = tcc.branches.iter().map(|(side, branch)| {
             let key = branch_key(&tcc.xid, *branch, *side).ok();
             key.and_then(|key| self.banks.fence_status(&key))
@@ -144,7 +146,8 @@ impl Simulation {
             _ => Err(format!(
                 "branch states {rows:?} are inconsistent with the acknowledged decision {:?}",
                 tcc.acknowledged_decision
-            )),
+            )
+            .into()),
         }
     }
 }

@@ -430,7 +430,7 @@ impl Simulation {
             ServiceKind::Transactions => self.coordinator.restart(node),
         };
         if let Err(error) = restarted {
-            self.violation = Some(error);
+            self.violation = Some(error.to_string());
         }
     }
 

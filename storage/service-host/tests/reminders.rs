@@ -9,8 +9,8 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_sim_cluster::Random;
 use diwan_sim_cluster::service::{Script, run_simulation};
+use diwan_sim_cluster::{BoxError, Random};
 use diwan_storage_log::{LogTime, SnapshotWriter};
 use diwan_storage_raft::{Configuration, PeerId};
 use diwan_storage_runtime::{GroupOptions, NodeHandle, NodeOptions};
@@ -134,9 +134,9 @@ impl Script for ReminderWorkload {
         Command::Heard(name)
     }
 
-    fn check(&self, state: &Reminders) -> Result<(), String> {
+    fn check(&self, state: &Reminders) -> Result<(), BoxError> {
         match self.acknowledged.difference(&self.rung).next() {
-            Some(name) => Err(format!("reminder {name} never rang")),
+            Some(name) => Err(format!("reminder {name} never rang").into()),
             None if !state.0.is_empty() => Err("reminders are left".into()),
             None => Ok(()),
         }

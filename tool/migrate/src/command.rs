@@ -10,7 +10,7 @@ use diwan_core_terminal::read_text;
 use crate::open_api::{Credentials, Server};
 use crate::rocketmq::RocketMqArguments;
 use crate::xxl_job::{DatabaseLogin, XxlJobArguments};
-use crate::{Error, apollo, nacos, rocketmq, xxl_job};
+use crate::{DatabaseError, Error, apollo, nacos, rocketmq, xxl_job};
 
 /// The arguments of `diwan migrate`.
 #[derive(Args)]
@@ -157,7 +157,9 @@ impl Migrate {
     /// An argument or file is invalid, or a server has failed.
     pub async fn execute(
         self,
-        read_database: impl AsyncFnOnce(DatabaseLogin) -> Result<diwan_wire_xxl::Database, String>,
+        read_database: impl AsyncFnOnce(
+            DatabaseLogin,
+        ) -> Result<diwan_wire_xxl::Database, DatabaseError>,
     ) -> Result<bool, Error> {
         match self.source {
             Source::Nacos(arguments) => nacos::migrate_nacos(&arguments).await,

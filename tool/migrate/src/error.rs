@@ -4,6 +4,9 @@ use std::path::PathBuf;
 
 use diwan_app_mq::MqError;
 
+/// An error of the MySQL client, which the caller of a migration supplies.
+pub type DatabaseError = Box<dyn std::error::Error + Send + Sync>;
+
 /// The reason why a migration, or one of its requests, has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -55,7 +58,7 @@ pub enum Error {
     #[error("nothing was imported from {0}: {1}")]
     XxlJob(String, diwan_wire_xxl::ImportError),
     #[error("cannot read the database {0}: {1}")]
-    Database(String, String),
+    Database(String, DatabaseError),
     #[error("the database {0} has not responded within two minutes")]
     DatabaseTimeout(String),
     #[error("the source must be a file, or a mysql:// URL for `diwan migrate xxl-job --from`")]

@@ -18,5 +18,5 @@ mod rocketmq;
 mod xxl_job;
 
 pub use command::Migrate;
-pub use error::Error;
+pub use error::{DatabaseError, Error};
 pub use xxl_job::{DatabaseLogin, import_jobs, read_xxl_dump};

@@ -13,7 +13,7 @@ use diwan_wire_admin::job::{JobImport, JobImportQuery, JobImportResult};
 use diwan_wire_xxl::Database;
 use percent_encoding::percent_decode_str;
 
-use crate::Error;
+use crate::{DatabaseError, Error};
 
 /// Timeout for reading the database, and for the import.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -62,7 +62,7 @@ pub struct DatabaseLogin {
 /// `read_database`.
 pub(crate) async fn migrate_xxl_job(
     arguments: &XxlJobArguments,
-    read_database: impl AsyncFnOnce(DatabaseLogin) -> Result<Database, String>,
+    read_database: impl AsyncFnOnce(DatabaseLogin) -> Result<Database, DatabaseError>,
 ) -> Result<bool, Error> {
     let source = arguments
         .from

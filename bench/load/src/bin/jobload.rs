@@ -15,6 +15,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use diwan_load::BoxError;
 use diwan_load::executor::{Executor, SchedulerNodes};
 use diwan_load::histogram::Histogram;
 use diwan_load::http::Connection;
@@ -66,7 +67,7 @@ fn main() -> ExitCode {
 
 /// Runs periodic jobs on an in-process executor, and prints their rate, their delay and the node's
 /// resource usage. With `--armed`, it measures only the memory of jobs that are not due.
-fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
+fn run_benchmark(arguments: &Arguments) -> Result<(), BoxError> {
     if let Some(count) = arguments.armed {
         let rss_before = process::rss_mb(arguments.pid)?;
         let started = Instant::now();
@@ -83,8 +84,7 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
         addresses: vec![arguments.listen.clone()],
         token: arguments.token.clone(),
     };
-    let executor =
-        Executor::start("load", Arc::new(scheduler_nodes)).map_err(|error| error.to_string())?;
+    let executor = Executor::start("load", Arc::new(scheduler_nodes))?;
     if !arguments.created {
         let schedule = format!("{{\"every_ms\":{}}}", arguments.every_ms);
         create_jobs(arguments, arguments.jobs, &schedule)?;
@@ -126,7 +126,7 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
     Ok(())
 }
 
-fn create_jobs(arguments: &Arguments, count: u32, schedule: &str) -> Result<(), String> {
+fn create_jobs(arguments: &Arguments, count: u32, schedule: &str) -> Result<(), BoxError> {
     let creators: Vec<_> = (0..CREATORS)
         .map(|creator| {
             let admin = arguments.admin.clone();

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Parser;
+use diwan_load::BoxError;
 use diwan_load::histogram::Histogram;
 use diwan_load::process;
 use diwan_wire_rocketmq::codes::{request as code, response};
@@ -357,7 +358,7 @@ fn create_topic(arguments: &Arguments, topic: &str) -> io::Result<()> {
     }
 }
 
-fn measure_time_to_first_write(arguments: &Arguments) -> Result<(), String> {
+fn measure_time_to_first_write(arguments: &Arguments) -> Result<(), BoxError> {
     let started = Instant::now();
     while started.elapsed() < Duration::from_secs(600) {
         if create_topic(arguments, "restarted").is_ok() {
@@ -370,14 +371,11 @@ fn measure_time_to_first_write(arguments: &Arguments) -> Result<(), String> {
         thread::sleep(Duration::from_millis(1));
     }
 
-    Err(format!(
-        "timed out waiting for a response from {}",
-        arguments.broker
-    ))
+    Err(format!("timed out waiting for a response from {}", arguments.broker).into())
 }
 
 /// Runs the producers and consumers that `arguments` ask for, and prints the results.
-fn run_benchmark(arguments: Arguments) -> Result<(), String> {
+fn run_benchmark(arguments: Arguments) -> Result<(), BoxError> {
     let describe_error = |error: io::Error| format!("{}: {error}", arguments.broker);
     let new_topic = || format!("load-{}", std::process::id());
     let topic = arguments.topic.clone().unwrap_or_else(new_topic);
@@ -431,7 +429,7 @@ fn run_benchmark(arguments: Arguments) -> Result<(), String> {
 }
 
 /// Prints the throughput and latencies of a run, in which the node used `cpu_us` of CPU time.
-fn print_results(shared: &LoadState, elapsed_s: f64, cpu_us: u64) -> Result<(), String> {
+fn print_results(shared: &LoadState, elapsed_s: f64, cpu_us: u64) -> Result<(), BoxError> {
     let arguments = &shared.arguments;
     if arguments.replay {
         println!(

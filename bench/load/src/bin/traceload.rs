@@ -12,6 +12,7 @@ use std::thread;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
+use diwan_load::BoxError;
 use diwan_load::histogram::Histogram;
 use diwan_load::http::Connection;
 use diwan_load::process;
@@ -55,7 +56,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn run_benchmark(arguments: &Arguments) -> Result<(), String> {
+fn run_benchmark(arguments: &Arguments) -> Result<(), BoxError> {
     let cpu = process::cpu_us(arguments.pid)?;
     let started = Instant::now();
     let bytes = arguments.data.as_deref().map_or(0, directory_size);
@@ -116,7 +117,7 @@ fn directory_size(directory: &Path) -> u64 {
         .sum()
 }
 
-fn measure_queries(arguments: &Arguments) -> Result<(), String> {
+fn measure_queries(arguments: &Arguments) -> Result<(), BoxError> {
     if arguments.questions == 0 {
         return Ok(());
     }
@@ -140,7 +141,7 @@ fn measure_queries(arguments: &Arguments) -> Result<(), String> {
             latencies.quantile_us(0.5) / 1e3,
             latencies.quantile_us(0.99) / 1e3
         );
-        Ok::<(), String>(())
+        Ok::<(), BoxError>(())
     };
 
     measure("trace by ID", &|query_number| {

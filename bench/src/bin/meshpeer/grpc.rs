@@ -1,11 +1,12 @@
 //! Unary gRPC calls with 1 KiB in each direction: an upstream and a closed-loop load generator.
 
 use std::cell::RefCell;
-use std::error::Error;
+
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use diwan_load::BoxError;
 use h2::client::SendRequest;
 use hyper::{HeaderMap, Request, Response};
 use tokio::net::{TcpListener, TcpStream};
@@ -14,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::statistics::LoadStatistics;
 
-type BenchResult = Result<(), Box<dyn Error>>;
+type BenchResult = Result<(), BoxError>;
 
 const WINDOW_BYTES: u32 = 16 << 20;
 
@@ -27,14 +28,11 @@ fn encoded_message() -> Bytes {
     Bytes::from_static(&MESSAGE)
 }
 
-fn block_on_local(work: impl Future<Output = BenchResult>) -> Result<(), String> {
+fn block_on_local(work: impl Future<Output = BenchResult>) -> BenchResult {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
-        .build();
-    let runtime = runtime.map_err(|error| error.to_string())?;
-    LocalSet::new()
-        .block_on(&runtime, work)
-        .map_err(|error| error.to_string())
+        .build()?;
+    LocalSet::new().block_on(&runtime, work)
 }
 
 async fn discard_body(body: &mut h2::RecvStream) -> BenchResult {
@@ -44,7 +42,7 @@ async fn discard_body(body: &mut h2::RecvStream) -> BenchResult {
     Ok(())
 }
 
-pub(crate) fn run_upstream(addr: &str) -> Result<(), String> {
+pub(crate) fn run_upstream(addr: &str) -> BenchResult {
     block_on_local(async {
         let listener = TcpListener::bind(addr).await?;
         loop {
@@ -86,7 +84,7 @@ pub(crate) fn generate_load(
     in_flight: usize,
     seconds: u64,
     pid: u32,
-) -> Result<(), String> {
+) -> BenchResult {
     block_on_local(async {
         let statistics = Rc::new(RefCell::new(LoadStatistics::start(pid)?));
 
@@ -121,7 +119,7 @@ pub(crate) fn generate_load(
         // The first second is a warm-up, so its results are discarded.
         statistics.replace(LoadStatistics::start(pid)?);
         sleep(Duration::from_secs(seconds)).await;
-        Ok(statistics.borrow().print_json(encoded_message().len())?)
+        statistics.borrow().print_json(encoded_message().len())
     })
 }
 

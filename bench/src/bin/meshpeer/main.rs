@@ -8,6 +8,7 @@ mod statistics;
 mod upstream;
 
 use clap::Parser;
+use diwan_load::BoxError;
 
 #[derive(Parser)]
 enum Arguments {
@@ -39,7 +40,7 @@ enum Arguments {
     },
 }
 
-fn main() -> Result<(), String> {
+fn main() -> Result<(), BoxError> {
     match Arguments::parse() {
         Arguments::Upstream { addr, bytes } => upstream::run_upstream(&addr, bytes),
         Arguments::Http {

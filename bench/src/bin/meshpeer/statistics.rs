@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use diwan_load::BoxError;
 use diwan_load::histogram::Histogram;
 use diwan_load::process;
 
@@ -16,7 +17,7 @@ pub(crate) struct LoadStatistics {
 }
 
 impl LoadStatistics {
-    pub(crate) fn start(pid: u32) -> Result<Self, String> {
+    pub(crate) fn start(pid: u32) -> Result<Self, BoxError> {
         Ok(Self {
             pid,
             cpu_us: process::cpu_us(pid)?,
@@ -33,7 +34,7 @@ impl LoadStatistics {
     }
 
     /// Prints one JSON line, as rpcload does.
-    pub(crate) fn print_json(&self, bytes: usize) -> Result<(), String> {
+    pub(crate) fn print_json(&self, bytes: usize) -> Result<(), BoxError> {
         let Self {
             pid,
             latency,

@@ -13,6 +13,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand};
+use diwan_load::BoxError;
 use diwan_load::process;
 use diwan_wire_bolt::Frame;
 use diwan_wire_registry::Request;
@@ -20,7 +21,7 @@ use diwan_wire_registry::Request;
 use connections::{ConnectionSet, ReceivedFrame, acknowledge_push};
 use requests::{count_instances, find_stamp, publisher_request, stamped_data, subscriber_request};
 
-type BenchResult<T = ()> = Result<T, Box<dyn std::error::Error>>;
+type BenchResult<T = ()> = Result<T, BoxError>;
 
 /// Generates load for a registry.
 #[derive(Parser)]

@@ -14,11 +14,7 @@ impl RunCommand for Migrate {
         "Move the data of Nacos, Apollo, RocketMQ or XXL-JOB to Diwan, without downtime";
 
     fn run(self) -> Result<ExitCode> {
-        let read = async |login| {
-            read_xxl_database(&login)
-                .await
-                .map_err(|error| error.to_string())
-        };
+        let read = async |login| Ok(read_xxl_database(&login).await?);
         Ok(crate::exit_code(crate::block_on(self.execute(read))??))
     }
 }

@@ -89,20 +89,37 @@ const KEYWORDS: [&str; 48] = [
     "virtual", "where", "while", "yield",
 ];
 
-fn parse_name(text: &str) -> Result<String, String> {
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum NameError {
+    #[error("expected a lower-case letter, followed by up to 49 lower-case letters, digits and -")]
+    Malformed,
+    #[error("this name is reserved and cannot be used for a crate")]
+    Reserved,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ProjectError {
+    #[error(
+        "the Diwan SDK was not found in {}. Use --diwan DIR to name the share/diwan/sdk directory \
+         of a release, or a source checkout",
+        .searched.join(" or ")
+    )]
+    SdkNotFound { searched: Vec<String> },
+    #[error("{}: {error}", .path.display())]
+    Write { path: PathBuf, error: io::Error },
+}
+
+fn parse_name(text: &str) -> Result<String, NameError> {
     let plain = |char: char| char.is_ascii_lowercase() || char.is_ascii_digit() || char == '-';
     if !text.starts_with(|char: char| char.is_ascii_lowercase())
         || !text.chars().all(plain)
         || text.ends_with('-')
         || text.len() > 50
     {
-        return Err(
-            "expected a lower-case letter, followed by up to 49 lower-case letters, digits and -"
-                .to_owned(),
-        );
+        return Err(NameError::Malformed);
     }
     if RESERVED.contains(&text) || KEYWORDS.contains(&text) || text.starts_with("diwan-") {
-        return Err("this name is reserved and cannot be used for a crate".to_owned());
+        return Err(NameError::Reserved);
     }
     Ok(text.to_owned())
 }
@@ -166,7 +183,7 @@ fn create_project(New { name, dubbo, diwan }: &New) -> crate::Result<ExitCode> {
 
 /// Returns the absolute path of the SDK: the directory that the user named, the copy that is
 /// installed with this binary, or the checkout that the binary was built from.
-fn find_sdk(explicit: Option<&Path>) -> Result<PathBuf, String> {
+fn find_sdk(explicit: Option<&Path>) -> Result<PathBuf, ProjectError> {
     let candidates: Vec<PathBuf> = if let Some(explicit) = explicit {
         vec![explicit.to_owned()]
     } else {
@@ -181,21 +198,23 @@ fn find_sdk(explicit: Option<&Path>) -> Result<PathBuf, String> {
             .collect()
     };
 
-    let found = candidates
+    let sdk = candidates
         .iter()
         .filter(|directory| directory.join("app/diwan/Cargo.toml").is_file())
         .find_map(|directory| directory.canonicalize().ok());
-    found.ok_or_else(|| {
-        let searched: Vec<_> = candidates.iter().map(|path| path.to_string_lossy()).collect();
-        format!(
-            "the Diwan SDK was not found in {}. Use --diwan DIR to name the share/diwan/sdk directory of a release, or a source checkout",
-            searched.join(" or ")
-        )
+    sdk.ok_or_else(|| ProjectError::SdkNotFound {
+        searched: candidates
+            .iter()
+            .map(|path| path.display().to_string())
+            .collect(),
     })
 }
 
-fn write_file(path: &Path, text: &str) -> Result<(), String> {
-    let with_path = |error| format!("{}: {error}", path.display());
+fn write_file(path: &Path, text: &str) -> Result<(), ProjectError> {
+    let with_path = |error| ProjectError::Write {
+        path: path.to_owned(),
+        error,
+    };
     if let Some(directory) = path.parent() {
         fs::create_dir_all(directory).map_err(with_path)?;
     }

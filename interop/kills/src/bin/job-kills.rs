@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use diwan_kills::BoxError;
 use diwan_kills::node::{Node, configure_cluster, loopback_address};
 use diwan_load::executor::{Executor, ReceivedRun, SchedulerNodes};
 use diwan_load::http::Connection;
@@ -60,19 +61,19 @@ impl ReceivedRuns {
 
     /// Checks that every due time has exactly one run. Returns the number of runs that were
     /// delivered more than once.
-    fn check(&self, every_ms: u64) -> Result<usize, String> {
+    fn check(&self, every_ms: u64) -> Result<usize, BoxError> {
         let mut last_due_by_job = BTreeMap::new();
         for ((job, due_ms), ids) in &self.runs {
             if ids.len() > 1 {
-                return Err(format!("job {job} has several runs for {due_ms}: {ids:?}"));
+                return Err(format!("job {job} has several runs for {due_ms}: {ids:?}").into());
             }
             let previous_due = last_due_by_job.insert(job, due_ms);
             if let Some(previous_due) =
                 previous_due.filter(|previous_due| *previous_due + every_ms != *due_ms)
             {
-                return Err(format!(
-                    "job {job} did not run between {previous_due} and {due_ms}"
-                ));
+                return Err(
+                    format!("job {job} did not run between {previous_due} and {due_ms}").into(),
+                );
             }
         }
 
@@ -89,7 +90,7 @@ fn main() -> ExitCode {
 
 /// Repeatedly kills the scheduler's leader while periodic jobs run. Then checks that no due time
 /// was lost or scheduled twice, and returns a summary.
-fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
+fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, BoxError> {
     let mut random = Random::new(seed);
     let location = (&*arguments.place, arguments.port);
     let config = |port| format!("[job]\nlisten = \"{}\"\n", loopback_address(port + 2));
@@ -104,8 +105,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
         node.start(&arguments.diwan)?;
     }
 
-    let executor =
-        Executor::start("load", Arc::new(scheduler_nodes)).map_err(|error| error.to_string())?;
+    let executor = Executor::start("load", Arc::new(scheduler_nodes))?;
     let mut received = ReceivedRuns::default();
     let jobs: BTreeSet<u64> = (0..arguments.jobs).collect();
     let body = format!(
@@ -137,10 +137,9 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
             if killed_at.elapsed() > WAIT_TIMEOUT {
                 let log_tails = nodes.iter().map(|node| node.process.log_tail());
                 let log_tails: Vec<String> = log_tails.collect();
-                return Err(format!(
-                    "no run for {WAIT_TIMEOUT:?}\n{}",
-                    log_tails.join("\n")
-                ));
+                return Err(
+                    format!("no run for {WAIT_TIMEOUT:?}\n{}", log_tails.join("\n")).into(),
+                );
             }
             thread::sleep(Duration::from_millis(5));
             received.add(executor.take_runs());
@@ -173,15 +172,17 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
 }
 
 /// Sends a request to each node in turn until one succeeds.
-fn request_any_node(nodes: &[Node], request: &str, body: &str) -> Result<String, String> {
+fn request_any_node(nodes: &[Node], request: &str, body: &str) -> Result<String, BoxError> {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     for node in nodes.iter().cycle() {
         let connection = Connection::open(&node.admin);
         match connection.and_then(|mut admin| admin.send_json(request, "", body)) {
             Ok(response) => return Ok(response),
-            Err(error) if Instant::now() > deadline => return Err(format!("{request}: {error}")),
+            Err(error) if Instant::now() > deadline => {
+                return Err(format!("{request}: {error}").into());
+            }
             Err(_) => thread::sleep(Duration::from_millis(50)),
         }
     }
-    Err("the cluster has no nodes".to_owned())
+    Err("the cluster has no nodes".into())
 }

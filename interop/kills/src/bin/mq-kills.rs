@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use diwan_app_mq::{Consumer, Message, MqError, MqOptions, Producer};
+use diwan_kills::BoxError;
 use diwan_kills::node::{Node, configure_cluster, loopback_address};
 use diwan_kills::rewind::Losses;
 use diwan_sim_cluster::Random;
@@ -122,7 +123,7 @@ fn wait_until_consumed(
     nodes: &[Node],
     record: &MessageRecord,
     consumer: &str,
-) -> Result<(), String> {
+) -> Result<(), BoxError> {
     let started = Instant::now();
     while !record.lost_messages().is_empty() && started.elapsed() < 2 * WAIT_TIMEOUT {
         thread::sleep(Duration::from_millis(50));
@@ -138,16 +139,16 @@ fn wait_until_consumed(
     Err(format!(
         "{count} of {acknowledged} acknowledged messages did not reach {consumer}, such as {examples:?}\n{}",
         log_tails(nodes)
-    ))
+    ).into())
 }
 
 /// Kills nodes while messages are sent and consumed. Then checks that every acknowledged message was
 /// consumed and can be read again, and returns a summary.
-fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
+fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, BoxError> {
     let mut random = Random::new(seed);
     let (mut nodes, name_servers) = start_cluster(arguments)?;
 
-    let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
+    let runtime = tokio::runtime::Runtime::new()?;
     let record = Arc::new(MessageRecord::default());
     let options = MqOptions {
         request_timeout: Duration::from_secs(1),
@@ -166,7 +167,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
         }
         start_consumer("kills", options.clone(), record.clone()).await
     });
-    let consumer = consumer.map_err(|error| error.to_string())?;
+    let consumer = consumer?;
     wait_until_accepted(&nodes, &record)?;
 
     let KillResults {
@@ -179,9 +180,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
     // The set of acknowledged messages must be final before the consumer is compared with it.
     // Otherwise a send that completes after the wait below would be reported as lost.
     for sender in senders {
-        runtime
-            .block_on(sender)
-            .map_err(|error| error.to_string())?;
+        runtime.block_on(sender)?;
     }
 
     wait_until_consumed(&nodes, &record, "the running consumer")?;
@@ -192,7 +191,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
 
     // A second group reads everything again, which includes the sealed segments.
     let replay = runtime.block_on(start_consumer("replay", options, record.clone()));
-    let replay = replay.map_err(|error| error.to_string())?;
+    let replay = replay?;
     wait_until_consumed(&nodes, &record, "a consumer that starts at the beginning")?;
     runtime.block_on(replay.stop());
     check_no_file_lost(&nodes)?;
@@ -205,10 +204,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
             .unwrap_or(0)
     });
     if arguments.tier.is_some() && tiered_mb == 0 {
-        return Err(format!(
-            "no segment reached the tier\n{}",
-            log_tails(&nodes)
-        ));
+        return Err(format!("no segment reached the tier\n{}", log_tails(&nodes)).into());
     }
 
     failover_times.sort_unstable();
@@ -227,7 +223,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
 }
 
 /// Starts the nodes. Returns them and the addresses of their name servers.
-fn start_cluster(arguments: &Arguments) -> Result<(Vec<Node>, Vec<String>), String> {
+fn start_cluster(arguments: &Arguments) -> Result<(Vec<Node>, Vec<String>), BoxError> {
     let location = (&*arguments.place, arguments.port);
     let tier = arguments.tier.as_ref();
     let tier = tier.map_or_else(String::new, |url| {
@@ -265,7 +261,7 @@ fn kill_leaders(
     nodes: &mut [Node],
     record: &MessageRecord,
     random: &mut Random,
-) -> Result<KillResults, String> {
+) -> Result<KillResults, BoxError> {
     let mut failover_times = Vec::new();
     let mut losses = Losses::default();
     let mut killed = 0;
@@ -306,7 +302,7 @@ fn kill_leaders(
 }
 
 /// Waits until one more message is acknowledged.
-fn wait_until_accepted(nodes: &[Node], record: &MessageRecord) -> Result<(), String> {
+fn wait_until_accepted(nodes: &[Node], record: &MessageRecord) -> Result<(), BoxError> {
     let count_before = record.acknowledged.lock().len();
     let started = Instant::now();
     while record.acknowledged.lock().len() == count_before {
@@ -314,7 +310,8 @@ fn wait_until_accepted(nodes: &[Node], record: &MessageRecord) -> Result<(), Str
             return Err(format!(
                 "no message was accepted within {WAIT_TIMEOUT:?}\n{}",
                 log_tails(nodes)
-            ));
+            )
+            .into());
         }
         thread::sleep(Duration::from_millis(2));
     }
@@ -322,12 +319,12 @@ fn wait_until_accepted(nodes: &[Node], record: &MessageRecord) -> Result<(), Str
 }
 
 /// Fails if a power failure has cost a node a file. Repairs from other members would hide that.
-fn check_no_file_lost(nodes: &[Node]) -> Result<(), String> {
+fn check_no_file_lost(nodes: &[Node]) -> Result<(), BoxError> {
     for node in nodes {
-        let log = fs::read(node.process.log_path()).map_err(|error| error.to_string())?;
+        let log = fs::read(node.process.log_path())?;
         let log = String::from_utf8_lossy(&log);
         if let Some(line) = log.lines().find(|line| line.contains("::integrity::")) {
-            return Err(format!("a node has lost a file that it had synced: {line}"));
+            return Err(format!("a node has lost a file that it had synced: {line}").into());
         }
     }
     Ok(())

@@ -14,6 +14,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use diwan_kills::BoxError;
 use diwan_kills::network::Network;
 use diwan_kills::process::{Process, command_in_namespace};
 use diwan_sim_cluster::Random;
@@ -108,11 +109,11 @@ struct Node {
 }
 
 impl Node {
-    fn start(&mut self, program: &PathBuf) -> Result<(), String> {
+    fn start(&mut self, program: &PathBuf) -> Result<(), BoxError> {
         let describe_error = |error: std::io::Error| format!("{}: {error}", program.display());
         let mut command = command_in_namespace(self.namespace.as_deref(), program);
         command.args(["server", "--config"]).arg(&self.config);
-        self.process.start(&mut command).map_err(describe_error)
+        Ok(self.process.start(&mut command).map_err(describe_error)?)
     }
 
     fn stop_with(&mut self, signal: Signal) {
@@ -121,7 +122,7 @@ impl Node {
     }
 }
 
-fn configure_nodes(arguments: &Arguments, network: &Network) -> Result<Vec<Node>, String> {
+fn configure_nodes(arguments: &Arguments, network: &Network) -> Result<Vec<Node>, BoxError> {
     let peers: Vec<String> = network
         .addresses()
         .iter()
@@ -133,7 +134,7 @@ fn configure_nodes(arguments: &Arguments, network: &Network) -> Result<Vec<Node>
         let ip = address.ip();
         let port = address.port();
         let directory = arguments.place.join(index.to_string());
-        std::fs::create_dir_all(&directory).map_err(|error| error.to_string())?;
+        std::fs::create_dir_all(&directory)?;
         let config = directory.join("config.toml");
 
         let text = format!(
@@ -145,7 +146,7 @@ fn configure_nodes(arguments: &Arguments, network: &Network) -> Result<Vec<Node>
             port + 3,
             port + 4,
         );
-        std::fs::write(&config, text).map_err(|error| error.to_string())?;
+        std::fs::write(&config, text)?;
 
         nodes.push(Node {
             address: *address,
@@ -159,7 +160,7 @@ fn configure_nodes(arguments: &Arguments, network: &Network) -> Result<Vec<Node>
 }
 
 /// Starts the nodes and the clients, injects the faults, and returns a summary.
-fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, String> {
+fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, BoxError> {
     let started = Instant::now();
     let mut random = Random::new(seed);
     let ports: Vec<u16> = (0..arguments.nodes)
@@ -218,7 +219,7 @@ fn inject_faults_and_check(
     shared: &TestState,
     random: &mut Random,
     started: Instant,
-) -> Result<String, String> {
+) -> Result<String, BoxError> {
     if network.can_cut() {
         thread::sleep(Duration::from_secs(1));
         network.verify_cuts()?;
@@ -244,7 +245,8 @@ fn inject_faults_and_check(
                     "node {} exited ({status}): {}",
                     node.address,
                     node.process.log_tail()
-                ));
+                )
+                .into());
             }
         }
     }
@@ -311,13 +313,13 @@ fn wait_until(
     shared: &TestState,
     timeout: Duration,
     is_satisfied: impl Fn(&ExpectedState) -> bool,
-) -> Result<(), String> {
+) -> Result<(), BoxError> {
     let deadline = Instant::now() + timeout;
     loop {
         {
             let expected = shared.lock_expected();
             if let Some(violation) = &expected.violation {
-                return Err(violation.clone());
+                return Err(violation.clone().into());
             }
             if is_satisfied(&expected) {
                 return Ok(());
@@ -329,7 +331,8 @@ fn wait_until(
                     .collect();
                 return Err(format!(
                     "the clients' lists did not converge within {timeout:?}: {mismatches:#?}"
-                ));
+                )
+                .into());
             }
         }
         thread::sleep(Duration::from_millis(20));
@@ -338,11 +341,11 @@ fn wait_until(
 
 /// Waits four seconds without faults, and then marks the instances that all nodes have pushed as
 /// established.
-fn mark_established_instances(shared: &TestState) -> Result<(), String> {
+fn mark_established_instances(shared: &TestState) -> Result<(), BoxError> {
     let _ = wait_until(shared, Duration::from_secs(4), |_| false);
     let mut expected = shared.lock_expected();
     if let Some(violation) = &expected.violation {
-        return Err(violation.clone());
+        return Err(violation.clone().into());
     }
     let nodes = shared.sessions.len();
     let reported_by = |key: &&InstanceKey| {
@@ -365,7 +368,7 @@ fn inject_fault(
     network: &mut Network,
     program: &PathBuf,
     random: &mut Random,
-) -> Result<&'static str, String> {
+) -> Result<&'static str, BoxError> {
     let victim = random.below(nodes.len() as u64) as usize;
     let sleep_between = |random: &mut Random, low, high| {
         thread::sleep(Duration::from_millis(random.between(low, high)));

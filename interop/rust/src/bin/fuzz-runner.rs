@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{fs, io, thread};
 
 use clap::Parser;
+use diwan_interop::BoxError;
 use diwan_wire_bolt::{Decoded, decode};
 use diwan_wire_hessian::testing::{Random, mutate};
 use parking_lot::Mutex;
@@ -363,7 +364,7 @@ fn main() -> ExitCode {
 
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(message) => report_failure(&message),
+        Err(error) => report_failure(&error.to_string()),
     }
 }
 
@@ -372,7 +373,7 @@ fn fuzz_selected_targets(
     arguments: &Arguments,
     frames: &[Vec<u8>],
     seeds: &[u64],
-) -> Result<(), String> {
+) -> Result<(), BoxError> {
     let is_selected = |target: &&FuzzTarget| {
         let only = arguments.target.as_deref();
         only.is_none_or(|name| name == target.name)
@@ -403,10 +404,9 @@ fn fuzz_selected_targets(
                 .spawn_scoped(scope, work)
         };
         let workers: Result<Vec<_>, _> = (0..cores).map(start).collect();
-        let workers = workers.map_err(|error| error.to_string())?;
-        workers.into_iter().try_for_each(|worker| {
+        workers?.into_iter().try_for_each(|worker| {
             let result = worker.join();
-            result.unwrap_or_else(|_| Err("the runner itself panicked".to_owned()))
+            result.unwrap_or_else(|_| Err("the runner itself panicked".into()))
         })
     })
 }
@@ -417,7 +417,7 @@ fn fuzz_with_seeds(
     corpus: &[Vec<u8>],
     seeds: &[u64],
     arguments: &Arguments,
-) -> Result<(), String> {
+) -> Result<(), BoxError> {
     let name = target.name;
     for &seed in seeds {
         let time_per_seed = Duration::from_secs(arguments.seconds) / seeds.len() as u32;
@@ -428,7 +428,8 @@ fn fuzz_with_seeds(
                 return Err(format!(
                     "{name}: input {number} of seed {seed} panics: \
                      --target {name} --seed {seed} --input {number}\n{hex}"
-                ));
+                )
+                .into());
             }
         }
     }

@@ -115,9 +115,10 @@ async fn run_cases_for_version(run: &mut CaseRunner, prefix: &str, caller: &Gree
         let outcome = peer
             .greet(caller.head, GREETING_CLASS, &greeting, short_timeout)
             .await;
-        let text = outcome
-            .err()
-            .unwrap_or_else(|| "the call succeeded unexpectedly".into());
+        let text = outcome.err().map_or_else(
+            || "the call succeeded unexpectedly".into(),
+            |error| error.to_string(),
+        );
         check_true(&text, text.contains("no response within"))?;
         // The late response must not be mistaken for that of the next call.
         sleep(Duration::from_millis(500)).await;
@@ -148,7 +149,8 @@ async fn expect_error_text(caller: &GreetingCaller, class: &[u8], text: &str) ->
     let greeting = Greeting::new(text, 5);
     let peer = caller.client.peer();
     let outcome = peer.greet(caller.head, class, &greeting, TIMEOUT).await;
-    outcome
-        .err()
-        .unwrap_or_else(|| "the call succeeded unexpectedly".into())
+    outcome.err().map_or_else(
+        || "the call succeeded unexpectedly".into(),
+        |error| error.to_string(),
+    )
 }

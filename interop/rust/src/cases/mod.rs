@@ -41,6 +41,12 @@ impl From<SetupError> for CaseFailure {
     }
 }
 
+impl From<crate::BoxError> for CaseFailure {
+    fn from(error: crate::BoxError) -> Self {
+        Self(error.to_string())
+    }
+}
+
 impl From<String> for CaseFailure {
     fn from(reason: String) -> Self {
         Self(reason)

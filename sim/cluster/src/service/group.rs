@@ -8,6 +8,8 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::clocks::WallClocks;
 
+use crate::BoxError;
+
 /// Number of nodes in a group.
 pub const NODES: usize = 3;
 
@@ -297,7 +299,7 @@ impl<S: Replicated> Group<S> {
     /// # Errors
     ///
     /// Fails if the snapshot cannot be restored.
-    pub fn restart(&mut self, node: usize) -> Result<(), String> {
+    pub fn restart(&mut self, node: usize) -> Result<(), BoxError> {
         if self.nodes[node].alive {
             return Ok(());
         }

@@ -16,7 +16,7 @@ use diwan_wire_hash::{FNV_OFFSET_BASIS, fnv1a_extend};
 
 pub use group::{Group, NODES, ProposalOutcome, Replicated};
 
-use crate::{Counts, Random, Report, Violation};
+use crate::{BoxError, Counts, Random, Report, Violation};
 
 const SECOND_US: u64 = 1_000_000;
 /// Interval at which the timers of the service are polled.
@@ -65,7 +65,7 @@ pub trait Script {
     /// # Errors
     ///
     /// Returns a description of the violated invariant.
-    fn observe(&mut self, _now: LogTime, _state: &Self::Service) -> Result<(), String> {
+    fn observe(&mut self, _now: LogTime, _state: &Self::Service) -> Result<(), BoxError> {
         Ok(())
     }
     /// Checks invariants at the end of the run, when no work is left.
@@ -73,7 +73,7 @@ pub trait Script {
     /// # Errors
     ///
     /// Returns a description of the violated invariant.
-    fn check(&self, state: &Self::Service) -> Result<(), String>;
+    fn check(&self, state: &Self::Service) -> Result<(), BoxError>;
 }
 
 /// Adapter that lets a group replicate the service of a script.
@@ -140,10 +140,10 @@ pub fn run_simulation<P: Script + Clone>(seed: u64, mut script: P) -> Report {
         digest: simulation.digest,
         duration_micros,
         counts: simulation.counts,
-        violation: violation.map(|description| Violation {
+        violation: violation.map(|error| Violation {
             seconds: duration_micros / SECOND_US,
             micros: duration_micros % SECOND_US,
-            what: description,
+            what: error.to_string(),
         }),
     }
 }
@@ -159,7 +159,7 @@ impl<P: Script> Simulation<P> {
         self.now_us < self.faults_until_us
     }
 
-    fn run_to_end(&mut self, script: &mut P) -> Result<(), String> {
+    fn run_to_end(&mut self, script: &mut P) -> Result<(), BoxError> {
         self.group.set_version(script.version());
         self.group.elect(0);
         self.schedule_after(0, Event::Ask);
@@ -184,8 +184,7 @@ impl<P: Script> Simulation<P> {
         let mut snapshots = Vec::new();
         for state in self.group.catch_up_all() {
             let mut snapshot = Vec::new();
-            let result = P::Service::snapshot(state)(&mut snapshot);
-            result.map_err(|error| error.to_string())?;
+            P::Service::snapshot(state)(&mut snapshot)?;
             script.check(&state.lock())?;
             snapshots.push(snapshot);
         }
@@ -197,7 +196,7 @@ impl<P: Script> Simulation<P> {
         }
     }
 
-    fn handle_event(&mut self, script: &mut P, event: Event<P::Service>) -> Result<(), String> {
+    fn handle_event(&mut self, script: &mut P, event: Event<P::Service>) -> Result<(), BoxError> {
         match event {
             Event::Ask => {
                 if self.is_fault_phase() {
@@ -267,7 +266,7 @@ impl<P: Script> Simulation<P> {
     }
 
     /// Does what the service host does when a leader is elected or its wall clock is set.
-    fn report_clock(&mut self, script: &mut P) -> Result<(), String> {
+    fn report_clock(&mut self, script: &mut P) -> Result<(), BoxError> {
         let wall_us = self.group.wall_us(self.now_us);
         if wall_us.abs_diff(self.now_us) > CLOCK_ERROR_US_MAX {
             return Err("the leader trusts a clock that is wrong by a year".into());

@@ -92,15 +92,21 @@ impl<'a> NamespaceFile<'a> {
     }
 }
 
-fn parse_json_entry<T: DeserializeOwned + Default>(entry: &Entry<'_>) -> Result<T, String> {
-    let describe = |error: &dyn std::fmt::Display| format!("{}: {error}", entry.name);
-    let content = entry
-        .content(ENTRY_BYTES_MAX)
-        .map_err(|error| describe(&error))?;
+/// The reason why an entry of the zip file cannot be read.
+#[derive(Debug, thiserror::Error)]
+enum EntryError {
+    #[error(transparent)]
+    Zip(#[from] ZipError),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+}
+
+fn parse_json_entry<T: DeserializeOwned + Default>(entry: &Entry<'_>) -> Result<T, EntryError> {
+    let content = entry.content(ENTRY_BYTES_MAX)?;
     if content.is_empty() {
         return Ok(T::default());
     }
-    serde_json::from_slice(&content).map_err(|error| describe(&error))
+    Ok(serde_json::from_slice(&content)?)
 }
 
 /// Returns the text of a namespace, or `None` if it has no value.
@@ -178,7 +184,7 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
                     _ = public_namespaces.insert((parsed.app_id, parsed.name))
                 }
                 Ok(_) => {}
-                Err(reason) => problems.push(reason),
+                Err(error) => problems.push(format!("{}: {error}", entry.name)),
             }
         } else if !entry.name.ends_with(".metadata") && !entry.name.ends_with('/') {
             export
@@ -196,7 +202,8 @@ pub(crate) fn read_export(file: &[u8], environment: Option<&str>) -> Result<Expo
         .iter()
         .filter(|(parsed, _)| parsed.environment == environment)
     {
-        let items = parse_json_entry(entry).map_err(|reason| problems.push(reason));
+        let items = parse_json_entry(entry)
+            .map_err(|error| problems.push(format!("{}: {error}", entry.name)));
         // Apollo falls back to the default cluster if a cluster's namespace was never released.
         let Some(content) = items
             .ok()

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use diwan_app_rpc::SetupError;
 use diwan_app_rpc::client::Discovery as _;
 use diwan_app_rpc::registry::{Announcement, Publication, RegistryClient};
 use diwan_proxy_mesh::Applications;
@@ -46,7 +47,7 @@ impl LocalServiceRegistry {
         self.published.lock()
     }
 
-    fn announce(&self, provider: LocalProvider) -> Result<(), String> {
+    fn announce(&self, provider: LocalProvider) -> Result<(), SetupError> {
         let saved = provider.clone();
         let mut attributes = std::collections::BTreeMap::new();
         for (key, value) in [
@@ -70,8 +71,9 @@ impl LocalServiceRegistry {
         // other hosts can reach.
         let listen_address = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), provider.port);
         let name = strip_default_suffix(provider.service);
-        let published = self.registry.publish(&name, &announcement, listen_address);
-        let published = published.map_err(|error| error.to_string())?;
+        let published = self
+            .registry
+            .publish(&name, &announcement, listen_address)?;
 
         self.published().insert(name, (saved, published));
         self.save_published();
@@ -99,6 +101,7 @@ impl LocalServiceRegistry {
         for provider in saved.unwrap_or_default() {
             let service = provider.service.clone();
             if let Err(error) = self.announce(provider) {
+                let error = error.to_string();
                 tracing::warn!(service, error, "failed to republish the service");
             }
         }
@@ -130,7 +133,7 @@ impl LocalServices for LocalServiceRegistry {
 
     fn publish(&self, provider: LocalProvider, _: Option<String>) -> LocalResult<()> {
         let announced = self.announce(provider);
-        Box::pin(async { announced.map_err(LocalError::Rejected) })
+        Box::pin(async { announced.map_err(|error| LocalError::Rejected(error.to_string())) })
     }
 
     fn unpublish(&self, service: String) -> LocalResult<()> {
