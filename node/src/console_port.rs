@@ -26,7 +26,7 @@ use super::limits::{CONSOLE_CONNECTIONS, admin_body_rules};
 use super::login_page::{Alert, html_response, render_login_page};
 use super::oidc::{FLOW_COOKIE, LoginError, Oidc};
 use super::settings::{Console, Tls};
-use super::{ServeError, certificate, console_assets, io_error as failed};
+use super::{ServeError, certificate, console_assets, io_error};
 use crate::ConfigError;
 use diwan_core_auth::reject_foreign_pages;
 use diwan_core_http::server::{serve_connection, with_body_rules};
@@ -104,8 +104,8 @@ impl ConsolePort {
             self.address,
             PortPolicy::new("console.listen", None, encryption),
         );
-        let listener = listener.map_err(failed(format!("console.listen = {}", self.address)))?;
-        let local = listener.local_addr().map_err(failed("console.listen"))?;
+        let listener = listener.map_err(io_error(format!("console.listen = {}", self.address)))?;
+        let local = listener.local_addr().map_err(io_error("console.listen"))?;
 
         let (ready, connections) = mpsc::channel(READY_MAX);
         let files = self.files.clone();

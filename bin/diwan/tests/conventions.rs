@@ -342,7 +342,7 @@ fn a_reset_shows_the_old_and_new_offsets_and_a_dry_run_changes_nothing() {
 /// `script` provides the terminal.
 #[test]
 #[ignore = "needs script(1)"]
-fn a_reset_asks_on_a_terminal_before_it_skips_messages() {
+fn a_reset_prompts_on_a_terminal_before_it_skips_messages() {
     let (_root, queue) = start_queue_with_backlog();
     let program = env!("CARGO_BIN_EXE_diwan");
     let admin = &queue.node.admin;

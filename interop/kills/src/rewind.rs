@@ -60,12 +60,12 @@ struct FileChange {
 }
 
 enum NameChange {
-    Appears(String),
-    Goes {
+    Create(String),
+    Unlink {
         kept: u64,
         name: String,
     },
-    Becomes {
+    Rename {
         inode: u64,
         kept: u64,
         from: String,
@@ -285,7 +285,7 @@ fn undo_name_change(
     };
 
     match change {
-        NameChange::Appears(name) => {
+        NameChange::Create(name) => {
             let path = directory.join(name);
             match fs::symlink_metadata(&path) {
                 Err(_) => return Ok(false),
@@ -293,14 +293,14 @@ fn undo_name_change(
                 Ok(_) => fs::remove_file(path)?,
             }
         }
-        NameChange::Goes { kept, name } => {
+        NameChange::Unlink { kept, name } => {
             let path = directory.join(name);
             if path.exists() {
                 return Ok(false);
             }
             restore(kept, &path)?;
         }
-        NameChange::Becomes {
+        NameChange::Rename {
             inode,
             kept,
             from,
@@ -375,12 +375,12 @@ fn parse_journal(mut bytes: &[u8]) -> io::Result<Journal> {
             b'c' => {
                 journal
                     .names
-                    .push((number, inode, NameChange::Appears(fields.rest_as_string())))
+                    .push((number, inode, NameChange::Create(fields.rest_as_string())))
             }
 
             b'u' => {
                 fields.read_u64().ok_or_else(malformed)?;
-                let change = NameChange::Goes {
+                let change = NameChange::Unlink {
                     kept: fields.read_u64().ok_or_else(malformed)?,
                     name: fields.rest_as_string(),
                 };
@@ -392,7 +392,7 @@ fn parse_journal(mut bytes: &[u8]) -> io::Result<Journal> {
                 let kept = fields.read_u64().ok_or_else(malformed)?;
                 let text = fields.rest_as_string();
                 let (from, to) = text.split_once('\0').ok_or_else(malformed)?;
-                let change = NameChange::Becomes {
+                let change = NameChange::Rename {
                     inode: moved_inode,
                     kept,
                     from: from.to_owned(),

@@ -138,7 +138,10 @@ impl Request for HypotheticalRequest<'_> {
 /// # Errors
 ///
 /// Returns all diagnostics if the configuration is invalid.
-pub fn why(file: impl Into<Origin>, query: &RouteQuery) -> Result<String, Vec<Diagnostic>> {
+pub fn explain_route(
+    file: impl Into<Origin>,
+    query: &RouteQuery,
+) -> Result<String, Vec<Diagnostic>> {
     let (snapshot, _) = load_snapshot(&file.into(), None)?;
 
     let mut text = String::new();

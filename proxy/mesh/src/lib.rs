@@ -57,6 +57,6 @@ mod worker;
 mod zipkin;
 
 pub use config::{Diagnostic, Origin};
-pub use explain::{RouteQuery, why};
+pub use explain::{RouteQuery, explain_route};
 pub use managed::Manager;
 pub use mesh::{Applications, LogLevel, Mesh, check_config, check_config_with_notes};

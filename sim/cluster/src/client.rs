@@ -108,8 +108,8 @@ impl Simulation {
         };
 
         let delay = self.random.between(100, 3_000);
-        self.schedule_after(delay, Event::Arrive { operation_id, node });
-        self.schedule_after(4_000_000, Event::GiveUp { operation_id });
+        self.schedule_after(delay, Event::OperationArrival { operation_id, node });
+        self.schedule_after(4_000_000, Event::OperationTimeout { operation_id });
     }
 
     /// Delivers a client's put or get to `node`, after any pause of that node.
@@ -118,7 +118,7 @@ impl Simulation {
             return;
         };
         if let Some(until) = self.pause_end(node) {
-            return self.schedule_at(until, Event::Arrive { operation_id, node });
+            return self.schedule_at(until, Event::OperationArrival { operation_id, node });
         }
 
         let now = self.nodes[node].clock.local_time(self.now);

@@ -386,7 +386,7 @@ impl Simulation {
                 .permille(self.faults.rates.partition_after_change_permille)
             {
                 let delay = self.random.below(60_000);
-                self.schedule_after(delay, Event::Part { node: leader });
+                self.schedule_after(delay, Event::Partition { node: leader });
             }
         }
         self.process_ready(leader, group);

@@ -72,7 +72,7 @@ impl Simulation {
         self.counts.add("starts");
         if self.options.idles {
             let incarnation = self.nodes[node].incarnation;
-            self.schedule_after(0, Event::Watch { node, incarnation });
+            self.schedule_after(0, Event::LivenessCheck { node, incarnation });
         }
         self.process_ready_of_all_groups(node);
     }

@@ -44,10 +44,10 @@ impl Simulation {
             return;
         }
         if let Some(until) = self.pause_end(node) {
-            return self.schedule_at(until, Event::Watch { node, incarnation });
+            return self.schedule_at(until, Event::LivenessCheck { node, incarnation });
         }
 
-        self.schedule_after(TICK_MICROS, Event::Watch { node, incarnation });
+        self.schedule_after(TICK_MICROS, Event::LivenessCheck { node, incarnation });
         let host = &mut self.nodes[node];
         let now = host.clock.local_time(self.now);
         let Some(process) = &mut host.process else {

@@ -52,7 +52,7 @@ impl Simulation {
             (false, true) => {
                 self.counts.add("writes rejected by a full disk");
                 let delay = self.random.between(20_000, 500_000);
-                self.schedule_after(delay, Event::Room { node, incarnation });
+                self.schedule_after(delay, Event::CheckDiskSpace { node, incarnation });
             }
             (true, true) if flushed.bytes > 0 => self.counts.add("writes into the reserve"),
             (true, false) => self.counts.add("recoveries from a full disk"),
@@ -86,7 +86,7 @@ impl Simulation {
         let process = self.nodes[node].process.as_ref();
         if process.is_some_and(|process| process.queue.is_disk_full()) {
             let delay = self.random.between(2_000, 200_000);
-            self.schedule_after(delay, Event::Room { node, incarnation });
+            self.schedule_after(delay, Event::CheckDiskSpace { node, incarnation });
         }
     }
 
@@ -155,6 +155,6 @@ impl Simulation {
         let store = &mut self.nodes[node].store;
         store.set_full(Some((free, snapshots_fit)));
         let duration_micros = self.random.between(500_000, 20_000_000);
-        self.schedule_after(duration_micros, Event::Free { node });
+        self.schedule_after(duration_micros, Event::FreeDiskSpace { node });
     }
 }

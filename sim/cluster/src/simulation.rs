@@ -30,9 +30,9 @@ const FAULT_FREE_MICROS: u64 = 40_000_000;
 const HALF_FAULT_FREE_MICROS: u64 = FAULT_FREE_MICROS / 2;
 
 pub(crate) enum Event {
-    Arrives(Packet),
+    PacketArrival(Packet),
     /// A node sends the message batches that its members have accumulated.
-    Departs {
+    SendBatches {
         node: usize,
         incarnation: u64,
     },
@@ -81,7 +81,7 @@ pub(crate) enum Event {
     Start {
         node: usize,
     },
-    Part {
+    Partition {
         node: usize,
     },
     Crash {
@@ -89,12 +89,12 @@ pub(crate) enum Event {
         incarnation: u64,
     },
     /// A node with a full disk checks for free space.
-    Room {
+    CheckDiskSpace {
         node: usize,
         incarnation: u64,
     },
     /// Space is freed on a full disk.
-    Free {
+    FreeDiskSpace {
         node: usize,
     },
     /// The operator checks whether a permanently lost member is still in a configuration.
@@ -102,7 +102,7 @@ pub(crate) enum Event {
     /// The next step of the recovery from a lost disk is due.
     DiskLoss,
     /// A node runs its periodic liveness check of the other nodes.
-    Watch {
+    LivenessCheck {
         node: usize,
         incarnation: u64,
     },
@@ -110,22 +110,22 @@ pub(crate) enum Event {
     Client {
         client: Client,
     },
-    Arrive {
+    OperationArrival {
         operation_id: u64,
         node: usize,
     },
-    GiveUp {
+    OperationTimeout {
         operation_id: u64,
     },
     Fault,
-    Calm,
+    StopFaults,
     /// End of the phase in which only one member is partitioned.
-    HalfCalm,
+    HealNetwork,
 }
 
 impl Event {
-    /// Returns the node and the incarnation of the process that an event is for. `Departs` and
-    /// `Watch` are left out, because their handlers check the incarnation.
+    /// Returns the node and the incarnation of the process that an event is for. `SendBatches` and
+    /// `LivenessCheck` are left out, because their handlers check the incarnation.
     fn target_process(&self) -> Option<(usize, u64)> {
         match *self {
             Self::Timer {
@@ -145,7 +145,7 @@ impl Event {
                 node, incarnation, ..
             }
             | Self::Crash { node, incarnation }
-            | Self::Room { node, incarnation } => Some((node, incarnation)),
+            | Self::CheckDiskSpace { node, incarnation } => Some((node, incarnation)),
             _ => None,
         }
     }
@@ -238,7 +238,7 @@ impl Simulation {
         }
 
         simulation.schedule_after(3_000_000, Event::Fault);
-        simulation.schedule_at(options.minutes * 60_000_000, Event::Calm);
+        simulation.schedule_at(options.minutes * 60_000_000, Event::StopFaults);
         simulation
     }
 
@@ -294,11 +294,11 @@ impl Simulation {
         }
 
         match event {
-            Event::Arrives(packet) => match self.pause_end(self.node_index(&packet.to)) {
-                Some(until) => self.schedule_at(until, Event::Arrives(packet)),
+            Event::PacketArrival(packet) => match self.pause_end(self.node_index(&packet.to)) {
+                Some(until) => self.schedule_at(until, Event::PacketArrival(packet)),
                 None => self.receive_packet(packet),
             },
-            Event::Departs { node, incarnation } => self.send_batches(node, incarnation),
+            Event::SendBatches { node, incarnation } => self.send_batches(node, incarnation),
 
             Event::Timer {
                 node, group, at, ..
@@ -337,7 +337,7 @@ impl Simulation {
 
             Event::Resume { node } => self.process_ready_of_all_groups(node),
             Event::Start { node } => self.start_node(node),
-            Event::Part { node } => {
+            Event::Partition { node } => {
                 if !self.is_fault_free_phase() {
                     self.inject_partition(node);
                 }
@@ -350,21 +350,25 @@ impl Simulation {
                 self.schedule_after(downtime_micros, Event::Start { node });
             }
 
-            Event::Room { node, .. } => self.retry_after_full_disk(node),
-            Event::Free { node } => self.nodes[node].store.set_full(None),
+            Event::CheckDiskSpace { node, .. } => self.retry_after_full_disk(node),
+            Event::FreeDiskSpace { node } => self.nodes[node].store.set_full(None),
             Event::DiskLoss => self.advance_disk_loss(),
             Event::Operator => self.replace_member(),
-            Event::Watch { node, incarnation } => self.run_liveness_check(node, incarnation),
+            Event::LivenessCheck { node, incarnation } => {
+                self.run_liveness_check(node, incarnation)
+            }
             Event::Ping(ping) => self.on_ping_arrival(ping),
 
             Event::Client { client } => self.start_client_operation(client),
-            Event::Arrive { operation_id, node } => self.on_operation_arrival(operation_id, node),
-            Event::GiveUp { operation_id } => self.finish_unknown(operation_id),
+            Event::OperationArrival { operation_id, node } => {
+                self.on_operation_arrival(operation_id, node)
+            }
+            Event::OperationTimeout { operation_id } => self.finish_unknown(operation_id),
             Event::Fault => self.inject_fault(),
 
-            Event::Calm => self.start_fault_free_phase(),
+            Event::StopFaults => self.start_fault_free_phase(),
 
-            Event::HalfCalm => {
+            Event::HealNetwork => {
                 self.check_progress(20, "with one deaf member");
                 self.network = Network::fault_free();
             }
@@ -422,7 +426,7 @@ impl Simulation {
         let isolates_leader = self.options.hostile_changes || self.random.permille(500);
         if isolates_leader && self.sync_delay_micros == 0 {
             self.cut_inbound_links_of_leader();
-            self.schedule_after(HALF_FAULT_FREE_MICROS, Event::HalfCalm);
+            self.schedule_after(HALF_FAULT_FREE_MICROS, Event::HealNetwork);
         }
     }
 

@@ -152,7 +152,7 @@ impl Simulation {
 
         if is_first {
             let delay = self.random.below(BATCH_DELAY_MICROS_MAX);
-            self.schedule_after(delay, Event::Departs { node, incarnation });
+            self.schedule_after(delay, Event::SendBatches { node, incarnation });
         }
     }
 
@@ -162,7 +162,7 @@ impl Simulation {
             return;
         }
         if let Some(until) = self.pause_end(node) {
-            return self.schedule_at(until, Event::Departs { node, incarnation });
+            return self.schedule_at(until, Event::SendBatches { node, incarnation });
         }
 
         let Some(process) = &mut self.nodes[node].process else {
@@ -205,7 +205,7 @@ impl Simulation {
                 from: self.nodes[node].id.clone(),
                 content: content.clone(),
             };
-            self.schedule_after(delay, Event::Arrives(packet));
+            self.schedule_after(delay, Event::PacketArrival(packet));
         }
         copies
     }

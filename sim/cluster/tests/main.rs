@@ -4,4 +4,4 @@
 mod disk;
 mod engine;
 mod engine_input;
-mod worlds;
+mod simulation;

@@ -111,10 +111,10 @@ pub(crate) enum Event {
     Decide(usize),
     /// An order reaches its bank.
     Request(u64, BankOrder),
-    Answer(u64, BankReply),
+    Response(u64, BankReply),
     Timeout(u64),
     /// The outcome of a call is proposed again after the previous proposal got no response.
-    Returned(Command),
+    RetryOutcome(Command),
     Elect(ServiceKind),
     Restart(ServiceKind, usize),
     /// A timer is due.
@@ -312,7 +312,7 @@ impl Simulation {
         let is_work = |event: &Event| {
             matches!(
                 event,
-                Event::Start(_) | Event::Decide(_) | Event::Returned(_)
+                Event::Start(_) | Event::Decide(_) | Event::RetryOutcome(_)
             )
         };
 
@@ -334,7 +334,7 @@ impl Simulation {
                 self.orders_in_flight -= 1;
                 self.on_order_arrival(token, &order);
             }
-            Event::Answer(token, reply) => match self.waiting.remove(&token) {
+            Event::Response(token, reply) => match self.waiting.remove(&token) {
                 Some(waiter) => self.on_reply(waiter, Ok(reply)),
                 None => self.counts.add("late responses"),
             },
@@ -344,7 +344,7 @@ impl Simulation {
                     self.on_reply(waiter, Err(CallFailure::Timeout));
                 }
             }
-            Event::Returned(command) => self.propose_call_outcome(command),
+            Event::RetryOutcome(command) => self.propose_call_outcome(command),
             Event::Elect(service) => self.elect_leader(service),
             Event::Restart(service, node) => self.restart_node(service, node),
             Event::Tick => self.next_tick_us = u64::MAX,

@@ -33,7 +33,7 @@ pub(crate) struct ConnectionSet {
 
 /// A received frame.
 pub(crate) enum ReceivedFrame<'a> {
-    Answer,
+    Response,
     Request(&'a Frame<'a>),
 }
 
@@ -131,7 +131,7 @@ impl ConnectionSet {
                 link.input.extend_from_slice(&self.buffer[..count]);
                 let consumed = for_each_frame(&link.input, |frame| {
                     let received = match frame.head.kind {
-                        Kind::Response { .. } => ReceivedFrame::Answer,
+                        Kind::Response { .. } => ReceivedFrame::Response,
                         _ => ReceivedFrame::Request(frame),
                     };
                     on_frame(index, received, &mut link.output);
@@ -180,7 +180,7 @@ impl ConnectionSet {
             self.poll_once(
                 Duration::from_millis(100),
                 |link, received, out| match received {
-                    ReceivedFrame::Answer => on_response(link),
+                    ReceivedFrame::Response => on_response(link),
                     ReceivedFrame::Request(frame) => {
                         on_push(link, frame);
                         acknowledge_push(frame, out);

@@ -327,7 +327,7 @@ fn send_pipelined(
         links.poll_once(
             Duration::from_millis(100),
             |link, received, out| match received {
-                ReceivedFrame::Answer => {
+                ReceivedFrame::Response => {
                     responses.set(responses.get() + 1);
                     in_flight[link] -= 1;
                     // Refill a connection in batches: when half of its window is free, and when it
@@ -402,7 +402,7 @@ fn measure_sequential_registrations(
             links.poll_once(
                 Duration::from_millis(100),
                 |_, received, out| match received {
-                    ReceivedFrame::Answer => has_response = true,
+                    ReceivedFrame::Response => has_response = true,
                     ReceivedFrame::Request(frame) => {
                         pushes += 1;
                         acknowledge_push(frame, out);
@@ -614,7 +614,7 @@ fn measure_rolling_restart(
         while Instant::now() < due {
             let remaining = due.saturating_duration_since(Instant::now());
             links.poll_once(remaining, |link, received, out| match received {
-                ReceivedFrame::Answer => responses.set(responses.get() + 1),
+                ReceivedFrame::Response => responses.set(responses.get() + 1),
                 ReceivedFrame::Request(frame) => {
                     tracker.record_push(link, frame);
                     acknowledge_push(frame, out);

@@ -33,7 +33,7 @@ const KEEP_BLOCKS: u64 = 4;
 const LOG_NAME: &str = "sim";
 
 enum Event {
-    Arrive {
+    RequestArrival {
         node: usize,
         incarnation: u64,
         id: u64,
@@ -51,21 +51,21 @@ enum Event {
         node: usize,
         incarnation: u64,
     },
-    Hint {
+    ChangeHint {
         node: usize,
     },
-    Frozen {
+    SnapshotWritten {
         node: usize,
         incarnation: u64,
         position: Position,
         pieces: Vec<Bytes>,
     },
     Client,
-    Put {
+    OperationArrival {
         operation_id: u64,
         node: usize,
     },
-    GiveUp {
+    OperationTimeout {
         operation_id: u64,
     },
     Fault,
@@ -240,9 +240,9 @@ impl Simulation {
         let paused_until = match &event {
             Event::Reply { node, .. }
             | Event::Wake { node, .. }
-            | Event::Hint { node }
-            | Event::Frozen { node, .. }
-            | Event::Put { node, .. } => self.nodes[*node].paused_until,
+            | Event::ChangeHint { node }
+            | Event::SnapshotWritten { node, .. }
+            | Event::OperationArrival { node, .. } => self.nodes[*node].paused_until,
             _ => 0,
         };
         if paused_until > self.now {
@@ -250,7 +250,7 @@ impl Simulation {
         }
 
         match event {
-            Event::Arrive {
+            Event::RequestArrival {
                 node,
                 incarnation,
                 id,
@@ -278,13 +278,13 @@ impl Simulation {
                 });
             }
 
-            Event::Hint { node } => {
+            Event::ChangeHint { node } => {
                 let incarnation = self.nodes[node].incarnation;
                 let now = self.local_time(node);
                 self.drive_node(node, incarnation, |process| process.log.on_change_hint(now));
             }
 
-            Event::Frozen {
+            Event::SnapshotWritten {
                 node,
                 incarnation,
                 position,
@@ -298,8 +298,10 @@ impl Simulation {
             }
 
             Event::Client => self.start_client_operation(),
-            Event::Put { operation_id, node } => self.on_operation_arrival(operation_id, node),
-            Event::GiveUp { operation_id } => self.finish_unknown(operation_id),
+            Event::OperationArrival { operation_id, node } => {
+                self.on_operation_arrival(operation_id, node)
+            }
+            Event::OperationTimeout { operation_id } => self.finish_unknown(operation_id),
             Event::Fault => self.inject_fault(),
             Event::Start { node } => self.start_node(node),
         }
@@ -478,7 +480,7 @@ impl Simulation {
         let micros = self.random.between(1_000, 200_000);
         self.schedule_after(
             micros,
-            Event::Frozen {
+            Event::SnapshotWritten {
                 node,
                 incarnation,
                 position,
@@ -544,7 +546,7 @@ impl Simulation {
         }
 
         let is_duplicated = self.roll_fault(fault_permille);
-        let arrival_event = |request| Event::Arrive {
+        let arrival_event = |request| Event::RequestArrival {
             node,
             incarnation,
             id,
@@ -617,7 +619,7 @@ impl Simulation {
             for node in 0..NODES {
                 if self.random.permille(800) {
                     let delay = self.random.between(100, 2_000);
-                    self.schedule_after(delay, Event::Hint { node });
+                    self.schedule_after(delay, Event::ChangeHint { node });
                 }
             }
         }

@@ -94,7 +94,7 @@ impl<P: Script> Replicated for ScriptedService<P> {
 
 enum Event<S: Service> {
     /// A client issues a new command.
-    Ask,
+    ClientCommand,
     /// A command with an unknown outcome is retried.
     Submit(S::Command),
     /// An effect that the leader of the given epoch requested is performed.
@@ -162,7 +162,7 @@ impl<P: Script> Simulation<P> {
     fn run_to_end(&mut self, script: &mut P) -> Result<(), BoxError> {
         self.group.set_version(script.version());
         self.group.elect(0);
-        self.schedule_after(0, Event::Ask);
+        self.schedule_after(0, Event::ClientCommand);
         self.schedule_after(0, Event::Tick);
 
         while let Some(((at_us, _), event)) = self.events.pop_first() {
@@ -198,10 +198,10 @@ impl<P: Script> Simulation<P> {
 
     fn handle_event(&mut self, script: &mut P, event: Event<P::Service>) -> Result<(), BoxError> {
         match event {
-            Event::Ask => {
+            Event::ClientCommand => {
                 if self.is_fault_phase() {
                     let pause_us = self.random.below(SECOND_US);
-                    self.schedule_after(pause_us, Event::Ask);
+                    self.schedule_after(pause_us, Event::ClientCommand);
                     self.maybe_set_a_clock();
 
                     let command = script.next_command(&mut self.random);

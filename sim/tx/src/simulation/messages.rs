@@ -93,7 +93,7 @@ impl Simulation {
         }
 
         let delay_us = self.random.between(500, 50_000);
-        self.schedule_after(delay_us, Event::Answer(token, response));
+        self.schedule_after(delay_us, Event::Response(token, response));
     }
 
     pub(super) fn on_reply(&mut self, waiter: Waiter, response: Result<BankReply, CallFailure>) {
@@ -136,7 +136,7 @@ impl Simulation {
     pub(super) fn propose_call_outcome(&mut self, command: Command) {
         let data = host::batch(std::slice::from_ref(&command));
         if self.propose(ServiceKind::Sagas, data).is_none() && self.random.chance(1, 2) {
-            self.schedule_after(100_000, Event::Returned(command));
+            self.schedule_after(100_000, Event::RetryOutcome(command));
         }
     }
 }

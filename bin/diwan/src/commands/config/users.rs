@@ -1,7 +1,7 @@
 //! `diwan config user` and `diwan config key`.
 
 use clap::Subcommand;
-use diwan_app_admin_client::config::{describe_grants as rights, grant_path as grant};
+use diwan_app_admin_client::config::{describe_grants, grant_path};
 use diwan_core_terminal::{columns, read_password};
 use diwan_wire_admin::users::{NewSecret, PutGrant, PutUser, UserList};
 
@@ -72,7 +72,7 @@ impl UserCommand {
     pub(super) fn run(&self, api: Api<'_>) -> Result {
         match self {
             Self::List(filter) => api.get(&["users"]).query(&filter.query()).print(|list: UserList| {
-                columns!(for user in list.users; "USER" => user.name, "PERMISSIONS" => rights(&user))
+                columns!(for user in list.users; "USER" => user.name, "PERMISSIONS" => describe_grants(&user))
             }),
             &Self::Put { ref name, superuser, allow_short_password } => {
                 let password = Some(read_password("password")?);
@@ -84,12 +84,12 @@ impl UserCommand {
                 api.delete(&["users", name]).print_confirmation(format!("Deleted user {name}."))
             }
             Self::Grant { name, resource, write } => {
-                let request = api.put(&grant(name, resource)?).json(&PutGrant { write: *write });
+                let request = api.put(&grant_path(name, resource)?).json(&PutGrant { write: *write });
                 let access = if *write { "read and write" } else { "read" };
                 request.print_confirmation(format!("Granted {name} {access} access to {resource}."))
             }
             Self::Revoke { name, resource } => {
-                let request = api.delete(&grant(name, resource)?);
+                let request = api.delete(&grant_path(name, resource)?);
                 request.print_confirmation(format!("Revoked the access of {name} to {resource}."))
             }
         }

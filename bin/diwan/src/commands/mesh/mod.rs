@@ -11,7 +11,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use diwan::config::NacosOptions;
 use diwan_proxy_mesh::{
-    Diagnostic, LogLevel, Manager, Origin, RouteQuery, check_config_with_notes, why,
+    Diagnostic, LogLevel, Manager, Origin, RouteQuery, check_config_with_notes, explain_route,
 };
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{oneshot, watch};
@@ -79,7 +79,7 @@ impl super::RunCommand for Mesh {
                 protocol,
                 target,
                 more,
-            }) => Ok(explain_route(&file, protocol, target, &more)),
+            }) => Ok(print_route_explanation(&file, protocol, target, &more)),
             Some(Action::Proxies(proxies)) => proxies.run().map(|()| ExitCode::SUCCESS),
             None => {
                 let source = match (self.config, self.managed.connect()?) {
@@ -118,7 +118,12 @@ fn check_file(file: &File) -> ExitCode {
     ExitCode::from(code)
 }
 
-fn explain_route(file: &File, protocol: String, target: String, words: &[String]) -> ExitCode {
+fn print_route_explanation(
+    file: &File,
+    protocol: String,
+    target: String,
+    words: &[String],
+) -> ExitCode {
     let headers = words.iter().map(|word| match word.split_once('=') {
         Some((key, value)) => (key.to_owned(), value.to_owned()),
         None => ("method".to_owned(), word.clone()),
@@ -129,7 +134,7 @@ fn explain_route(file: &File, protocol: String, target: String, words: &[String]
         headers: headers.collect(),
     };
 
-    match why(file.origin(), &query) {
+    match explain_route(file.origin(), &query) {
         Ok(text) => {
             print!("{text}");
             ExitCode::SUCCESS

@@ -28,8 +28,11 @@ impl Simulation {
             self.random.below(NODES as u64) as usize
         };
         let delay = self.random.between(100, 2_000);
-        self.schedule_after(delay, Event::Put { operation_id, node });
-        self.schedule_after(CLIENT_TIMEOUT_MICROS, Event::GiveUp { operation_id });
+        self.schedule_after(delay, Event::OperationArrival { operation_id, node });
+        self.schedule_after(
+            CLIENT_TIMEOUT_MICROS,
+            Event::OperationTimeout { operation_id },
+        );
     }
 
     pub(super) fn on_operation_arrival(&mut self, operation_id: u64, node: usize) {
