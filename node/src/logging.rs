@@ -79,22 +79,18 @@ pub(crate) fn active_filter() -> String {
     ACTIVE_FILTER.lock().clone()
 }
 
-/// Changes the log level, overriding `DIWAN_LOG`. Invalid parts of `level` are ignored.
-pub fn change(level: &str) {
-    activate_filter(level, EnvFilter::new(level));
-}
-
-/// Like [`change`], but keeps the active filter if `level` is invalid.
-pub(crate) fn try_change(level: &str) -> Result<(), ParseError> {
-    activate_filter(level, parse_filter(level)?);
-    Ok(())
-}
-
-fn activate_filter(level: &str, filter: EnvFilter) {
+/// Changes the log filter, overriding `DIWAN_LOG`.
+///
+/// # Errors
+///
+/// Returns an error if `level` is not a valid filter. The active filter is then kept.
+pub fn change_filter(level: &str) -> Result<(), ParseError> {
+    let filter = parse_filter(level)?;
     if let Some(replace) = REPLACE_FILTER.get() {
         // The lock keeps the text and the filter consistent under concurrent changes.
         let mut active = ACTIVE_FILTER.lock();
         replace(filter);
         level.clone_into(&mut active);
     }
+    Ok(())
 }

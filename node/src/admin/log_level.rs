@@ -22,7 +22,7 @@ pub(super) async fn set_log_level(_: Admin, call: ApiRequest) -> Reply<LogLevel>
         ));
     }
 
-    logging::try_change(&filter)
+    logging::change_filter(&filter)
         .map_err(|error| ApiError::invalid(format!("invalid log filter {filter:?}: {error}")))?;
     tracing::info!(filter, "changed the log filter");
 

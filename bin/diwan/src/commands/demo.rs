@@ -38,7 +38,7 @@ impl RunCommand for Demo {
 
         if self.options.keep && std::env::var_os("DIWAN_LOG").is_none() {
             // The sample shop's failures are deliberate, and their log lines would hide the address.
-            diwan_node::logging::change("warn,diwan_app_mq=off,diwan_app_tx=off");
+            diwan_node::logging::change_filter("warn,diwan_app_mq=off,diwan_app_tx=off")?;
         }
         let verdict = demo::run(&self.options, programs)?;
         Ok(crate::exit_code(verdict == Verdict::Passed))

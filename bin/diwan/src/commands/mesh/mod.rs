@@ -253,10 +253,12 @@ async fn serve_proxy(mut source: ConfigSource, lifeline: bool) -> ExitCode {
 async fn follow_log_level(mut levels: watch::Receiver<LogLevel>) {
     while levels.changed().await.is_ok() {
         let requested = *levels.borrow_and_update();
-        diwan_node::logging::change(match requested.level {
+        let level = match requested.level {
             _ if requested.is_off => "off",
             "FATAL" => "error",
             other => other,
-        });
+        };
+        // Each of these levels is a valid filter.
+        let _ = diwan_node::logging::change_filter(level);
     }
 }
