@@ -62,6 +62,8 @@ enum CorpusKind {
     Queues,
     /// Apollo's export files and access keys.
     Apollo,
+    /// RocketMQ's ACLs, and the messages of its name server.
+    RocketMqAcl,
     /// Dumps of XXL-JOB's database, and its Hessian calls.
     Xxl,
     /// Cron expressions, forms and workflows.
@@ -96,7 +98,7 @@ enum CorpusKind {
     Backups,
 }
 
-const TARGETS: [FuzzTarget; 39] = [
+const TARGETS: [FuzzTarget; 40] = [
     FuzzTarget {
         name: "sharding",
         run: diwan_proxy_sharding::fuzz::fuzz_all,
@@ -156,6 +158,11 @@ const TARGETS: [FuzzTarget; 39] = [
         name: "apollo",
         run: diwan_tool_migrate::fuzz::fuzz_apollo,
         corpus_kind: CorpusKind::Apollo,
+    },
+    FuzzTarget {
+        name: "acl",
+        run: diwan_tool_migrate::fuzz::fuzz_rocketmq,
+        corpus_kind: CorpusKind::RocketMqAcl,
     },
     FuzzTarget {
         name: "xxl",
@@ -499,6 +506,7 @@ fn load_corpus(kind: CorpusKind, frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
         CorpusKind::RocketMq => return diwan_wire_rocketmq::fuzz::seeds(),
         CorpusKind::Queues => return diwan_service_mq::fuzz::seed_inputs(),
         CorpusKind::Apollo => return diwan_tool_migrate::fuzz::apollo_seeds(),
+        CorpusKind::RocketMqAcl => return diwan_tool_migrate::fuzz::rocketmq_seeds(),
         CorpusKind::Xxl => return diwan_wire_xxl::fuzz::seed_inputs(),
         CorpusKind::Jobs => return diwan_service_job::fuzz::job_seeds(),
         CorpusKind::Values => return diwan_service_config::fuzz::seeds(),
