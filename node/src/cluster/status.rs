@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use diwan_storage_external_runtime::LogStatus;
+use diwan_storage_raft::ClusterId;
 use diwan_storage_runtime::NodeHandle;
 use diwan_wire_admin::cluster::{ClusterGroup, ClusterNode, ClusterStatus};
 use tokio::task::JoinSet;
@@ -122,7 +123,51 @@ pub(crate) async fn collect_cluster_status(
     let tolerated_failures = rows.iter().map(|row| row.may_fail.unwrap_or(0));
     let tolerated_failures = tolerated_failures.min();
 
-    // A conflict or a fence stops this node, so it goes before all other problems.
+    let OwnState {
+        cluster_id,
+        stop_reason,
+    } = examine_own_node(node, monitor, system_group, &mut problems).await;
+    let verdict = match stop_reason {
+        Some(reason) => {
+            // The missing leaders are only a consequence.
+            problems.retain(|trouble| !trouble.ends_with(NO_LEADER));
+            format!("Stopped: {reason}")
+        }
+        None => summarize_health(&rows, &members, &problems),
+    };
+
+    let nodes = members.into_iter().map(|(node, member)| ClusterNode {
+        node,
+        alive: member.is_alive,
+        leads: member.led_groups,
+        behind: member.lag,
+        silent_ms: Some(member.silent_ms).filter(|ms| member.is_alive == Some(false) && *ms > 0),
+    });
+    ClusterStatus {
+        verdict,
+        cluster_id: cluster_id.map(|id| id.to_string()),
+        may_fail: tolerated_failures.unwrap_or(0),
+        troubles: problems,
+        nodes: nodes.collect(),
+        groups: rows,
+    }
+}
+
+/// The part of the status that only this node can report.
+struct OwnState {
+    cluster_id: Option<ClusterId>,
+    /// The reason why the node has stopped serving, if it has.
+    stop_reason: Option<&'static str>,
+}
+
+/// Checks this node for a conflict between two clusters and for a fence. Their descriptions go to
+/// the front of `problems`, because they explain the others.
+async fn examine_own_node(
+    node: &NodeHandle,
+    monitor: &Monitor,
+    system_group: &str,
+    problems: &mut Vec<String>,
+) -> OwnState {
     let mut stop_reason = None;
     let mut cluster_id = None;
     if let Some(own_metrics) = node.metrics().await {
@@ -150,29 +195,9 @@ pub(crate) async fn collect_cluster_status(
         problems.insert(0, fence);
     }
 
-    let verdict = match stop_reason {
-        Some(reason) => {
-            // The missing leaders are only a consequence.
-            problems.retain(|trouble| !trouble.ends_with(NO_LEADER));
-            format!("Stopped: {reason}")
-        }
-        None => summarize_health(&rows, &members, &problems),
-    };
-
-    let nodes = members.into_iter().map(|(node, member)| ClusterNode {
-        node,
-        alive: member.is_alive,
-        leads: member.led_groups,
-        behind: member.lag,
-        silent_ms: Some(member.silent_ms).filter(|ms| member.is_alive == Some(false) && *ms > 0),
-    });
-    ClusterStatus {
-        verdict,
-        cluster_id: cluster_id.map(|id| id.to_string()),
-        may_fail: tolerated_failures.unwrap_or(0),
-        troubles: problems,
-        nodes: nodes.collect(),
-        groups: rows,
+    OwnState {
+        cluster_id,
+        stop_reason,
     }
 }
 

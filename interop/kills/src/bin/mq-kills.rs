@@ -142,8 +142,8 @@ fn wait_until_consumed(
     ).into())
 }
 
-/// Kills nodes while messages are sent and consumed. Then checks that every acknowledged message was
-/// consumed and can be read again, and returns a summary.
+/// Kills nodes while messages are sent and consumed. Then checks that every acknowledged message
+/// was consumed and can be read again, and returns a summary.
 fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, BoxError> {
     let mut random = Random::new(seed);
     let (mut nodes, name_servers) = start_cluster(arguments)?;
